@@ -18,7 +18,10 @@ from majula.operations import rfc3339
 
 FILE_BYTES = 8 << 20
 FILES = 4
-"""With 200 bytes for an entry, this is 160,000 entries: years of normal operation, and a bound in case of an attack."""
+"""The number of audit files that are kept.
+
+With 200 bytes for an entry, this is 160,000 entries: years of normal operation, and a bound in case of an attack.
+"""
 
 DETAIL_BYTES = 4_096
 NAME_CHARACTERS = 256
@@ -95,7 +98,7 @@ def is_routine(what: str, detail: dict[str, Any]) -> bool:
 
 
 def _is_routine_line(line: bytes) -> bool:
-    """A damaged line is not."""
+    """Whether a line holds a routine entry. A damaged line does not."""
     entry = _entry(line.rstrip())
     return entry is not None and is_routine(entry.what, entry.detail)
 

@@ -39,7 +39,7 @@ class Grants:
         self._remembered: dict[tuple[str, str, bool], str] = {}
         has_denials = any(self._denied.values())
         self.is_all = not has_denials and all(_covers_all(self._allowed[verb]) for verb in VERBS)
-        """Everything is permitted. Check this first where each 100 ns counts."""
+        """Whether everything is permitted. Check this first where each 100 ns counts."""
 
     def __repr__(self) -> str:
         return f"Grants({', '.join(map(str, self.scopes))})"
@@ -70,8 +70,8 @@ class Grants:
         return any(levels in ((), (">",)) for levels, _ in self._denied[verb])
 
     def missing(self, verb: str, obj: str, *, pattern: bool = False) -> str:
-        """Empty if the verb is permitted. Else the missing scope (`publish:orders.eu`), or the one that denies
-        (`-publish:orders.>`). Arguments as for `allows`."""
+        """The missing scope (`publish:orders.eu`), or the one that denies
+        (`-publish:orders.>`); empty if the verb is permitted. Arguments as for `allows`."""
         if self.is_all:
             return ""
         key = (verb, obj, pattern)
@@ -94,12 +94,12 @@ class Grants:
             raise denied(scope)
 
     def require_not_denied(self, verb: str, obj: str) -> None:
-        """As `require`, for something that is permitted unless a scope denies it."""
+        """Raise PermissionDenied if a scope denies this. Unlike `require`, it needs no scope that allows it."""
         if scope := self.denial(verb, obj):
             raise denied(scope)
 
     def require_store_not_denied(self, store: str) -> None:
-        """Raises PermissionDenied if one scope denies all functions of the store, or of that whose dead letters it has."""
+        """Raise PermissionDenied if one scope denies all functions of this store, or of the store whose dead letters it has."""
         for name in (store, store.removesuffix(DEAD_SUFFIX)):
             for levels, scope in self._denied["call"]:
                 if covers(levels, (STORE_PREFIX.removesuffix("."), name, "*"), pattern=True):
@@ -149,4 +149,4 @@ def _by_verb(scopes: Iterable[Scope]) -> dict[str, tuple[_Rule, ...]]:
 
 
 ALL = grants_of(("*:*",))
-"""For sessions without a token: with `auth: none`, and of the node's own user on the Unix socket."""
+"""The permissions of sessions without a token: with `auth: none`, and of the node's own user on the Unix socket."""

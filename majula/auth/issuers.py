@@ -39,7 +39,7 @@ class Issuer(Struct, frozen=True, kw_only=True):
     bytes_per_s: float = 0.0
 
     def __repr__(self) -> str:
-        """Leaves out the key, because a traceback or a log may show this text."""
+        """Describe the issuer without the key, because a traceback or a log may show this text."""
         return f"Issuer(name={self.name!r}, algorithm={self.algorithm!r})"
 
     def includes(self, other: Issuer) -> bool:
@@ -75,7 +75,10 @@ def parse_issuer_scope(text: str) -> Scope:
 
 
 def check_placeholder(scope: Scope) -> None:
-    """Raises InvalidRequest unless each brace belongs to a `{sub}` that is a whole level, and not the first."""
+    """Check a scope's placeholders.
+
+    Raises InvalidRequest unless each brace belongs to a `{sub}` that is a whole level, and not the first.
+    """
     if scope.levels[:1] == (SUB,):  # else a user named `orders` would own the topics of another program
         raise InvalidRequest(
             f"scope {str(scope)!r}: {SUB} cannot be the first level; put a fixed one before it, as in user.{SUB}"

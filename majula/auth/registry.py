@@ -68,7 +68,7 @@ class TokenRecord(Struct, frozen=True, omit_defaults=True):
         return 0 < self.expires_at <= wall - LEEWAY_S
 
     def state(self, wall: float) -> str:
-        """`active`, `expired`, `revoked` or `used`."""
+        """The token's state: `active`, `expired`, `revoked` or `used`."""
         if self.revoked_at:
             return "revoked"
         if self.is_expired(wall):
@@ -76,7 +76,7 @@ class TokenRecord(Struct, frozen=True, omit_defaults=True):
         return "used" if self.used_at else "active"
 
     def line(self, wall: float) -> TokenLine:
-        """Its line in lists."""
+        """The token's line in lists."""
         return TokenLine(
             id=self.id,
             note=self.note,
@@ -93,7 +93,7 @@ class TokenRecord(Struct, frozen=True, omit_defaults=True):
         )
 
     def entry(self) -> TokenEntry:
-        """Its entry in the table of gateways."""
+        """The token's entry in the table of gateways."""
         return TokenEntry(
             id=self.id,
             scopes=self.scopes,
@@ -120,7 +120,7 @@ class Revoke(Struct, frozen=True):
     token: str
     who: str
     at: float = 0.0
-    """Seconds since 1970, if it has held before it is stored."""
+    """When the revocation took effect, in seconds since 1970, if that was before it is stored."""
 
     def is_of_its_own(self) -> bool:
         """Whether a session revokes its own token."""
@@ -151,16 +151,16 @@ class AuditNote(NamedTuple):
     what: str
     detail: dict[str, Any]
     at: float = 0.0
-    """Seconds since 1970; 0: the time of its writing."""
+    """The time of the entry, in seconds since 1970; 0: the time of its writing."""
 
 
 class ChangeResult(NamedTuple):
     """The result of a change."""
 
     answer: Struct | None
-    """Of the operation."""
+    """The answer of the operation."""
     audit_note: AuditNote | None
-    """None if nothing important has changed."""
+    """The note for the audit; None if nothing important has changed."""
 
     def event(self) -> tuple[str, Mapping[str, str]] | None:
         """Name and fields of the event for this change; None: there is none."""
@@ -175,7 +175,7 @@ class TokenRegistry:
     """The records of all tokens, in order of creation.
 
     Args:
-        records: from the disk.
+        records: the records that were read from the disk.
         most: maximum number, including revoked and expired tokens. A single-use token that has created the last one is extra.
     Raises:
         ValueError: a duplicate id or digest.
@@ -192,7 +192,6 @@ class TokenRegistry:
             digests.add(record.digest)
 
     def copy(self) -> TokenRegistry:
-        """A copy."""
         found = TokenRegistry(most=self._most)
         found._records = dict(self._records)
         return found
@@ -389,7 +388,7 @@ class _Stored(Struct, frozen=True):
     """The content of the file."""
 
     version: int
-    """Of the format, 1."""
+    """The version of the file format, 1."""
     tokens: tuple[TokenRecord, ...]
 
 

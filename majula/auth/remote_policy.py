@@ -29,9 +29,9 @@ class RemoteRule(msgspec.Struct, frozen=True):
     nodes: tuple[str, ...]
     """Patterns of node ids, `*` stands for any text."""
     allow: tuple[str, ...] = ()
-    """Scopes, as those of tokens."""
+    """The allowed scopes, written as those of tokens."""
     deny: tuple[str, ...] = ()
-    """Scopes too. They win over `allow`."""
+    """The denied scopes. They win over `allow`."""
 
 
 DEFAULT = (RemoteRule(("*",), REMOTE_SCOPES),)
@@ -54,14 +54,14 @@ class Rights:
         self.publish = None if grants.allows("publish", "") else grants
         """The grants to check for a published message; None: everything is allowed."""
         self.call = None if grants.allows("call", "") else grants
-        """As `publish`, for calls."""
+        """The grants to check for a call; None: everything is allowed."""
         self.send = None if grants.allows("send", "") else grants
-        """As `publish`, for private messages."""
+        """The grants to check for a private message; None: everything is allowed."""
         self.subscribe = None if grants.allows("subscribe", "") and grants.allows("observe", "") else grants
-        """As `publish`, for subscriptions."""
+        """The grants to check for a subscription; None: everything is allowed."""
         denied = {scope.verb for scope in grants.scopes if scope.denies and scope.pattern in (EVERYTHING, ">")}
         self.is_shut_out = EVERYTHING in denied or denied.issuperset(set(VERBS) - {"serve"})  # `proxy` denies that too
-        """Everything is denied, as by `*:*`."""
+        """Whether everything is denied, as by `*:*`."""
 
     def missing_to_provide(self, name: str) -> str:
         """The scope that keeps the node from providing this function; empty: none."""
@@ -93,7 +93,7 @@ class RemotePolicy:
         else:
             self.audiences.append(self._nothing)
         self.limits_reading = not all(rights.grants.allows("subscribe", "") for rights in self.audiences)
-        """Some node may not subscribe to every topic."""
+        """Whether some node may not subscribe to every topic."""
 
     def rights(self, node: str) -> Rights:
         """The rights of the clients of this node."""

@@ -45,7 +45,7 @@ class _Sealed(msgspec.Struct, frozen=True, array_like=True):
     """A sealed value."""
 
     sequence: int
-    """With `node`, the value's place."""
+    """The sequence number that, with `node`, gives the value's place in the order."""
     node: str
     series: bytes
     keys: dict[int, bytes]
@@ -88,8 +88,8 @@ class RetainedReaders:
     """Seals the values of one node, and opens those of the others.
 
     Args:
-        node_id: of this node. rules: of its `mesh.remote_policy`.
-        random_bytes: from a cryptographic source.
+        node_id: this node's id. rules: the rules of its `mesh.remote_policy`.
+        random_bytes: a cryptographic source of random bytes.
     """
 
     def __init__(self, node_id: str, rules: Sequence[RemoteRule], random_bytes: Callable[[int], bytes]) -> None:
@@ -118,7 +118,10 @@ class RetainedReaders:
             self._note_version(node, is_older=other.here == b"")
 
     def announce(self, changes: Changes) -> Changes:
-        """These changes of `node.retained` as other nodes get them, and all else that is due. Call it again while `has_more`."""
+        """Return these changes of `node.retained` as other nodes get them, and all else that is due.
+
+        Call it again while `has_more`.
+        """
         self._due |= changes
         announced: Changes = {}
         most_keys = _PORTION if self._policy.limits_reading else None
@@ -139,7 +142,7 @@ class RetainedReaders:
         return bool(self._due)
 
     def read(self, changes: Mapping[str, bytes | None]) -> tuple[dict[str, bytes | Unopened], list[str]]:
-        """These changes of `mesh.retained` as entries and removals for `RetainedOrder`."""
+        """Convert these changes of `mesh.retained` to entries and removals for `RetainedOrder`."""
         entries: dict[str, bytes | Unopened] = {}
         removed: list[str] = []
         for mesh_key, value in changes.items():
@@ -261,7 +264,7 @@ class RetainedReaders:
             self._reread |= other.values
 
     def _open(self, other: _Other, value: bytes) -> bytes | Unopened:
-        """Empty bytes for a malformed one, which `RetainedOrder` counts."""
+        """Decrypt a sealed value. A malformed one gives empty bytes, which `RetainedOrder` counts."""
         try:
             sealed = _decode_sealed(memoryview(value)[len(_SEALED) :])
         except DECODE_ERRORS:

@@ -138,7 +138,7 @@ class TokenStore:
     """Tokens and audit of one data directory. `registry` always has the state on disk.
 
     Args:
-        data_dir: of the node. The first change creates the files.
+        data_dir: the node's data directory. The first change creates the files.
         random: `secrets.token_bytes`.
     Raises:
         ConfigError: a file is damaged or cannot be read. The node must not continue without it: all clients would be locked out,

@@ -15,11 +15,11 @@ class ConfigActorSettings(Struct, frozen=True):
     """The settings of the config actor."""
 
     data_dir: str
-    """Of the node; tokens and the audit are in its folder `auth`, revisions in `config`."""
+    """The node's data directory; tokens and the audit are in its folder `auth`, revisions in `config`."""
     text: bytes = DEFAULT_NODE_FILE.encode()
     """The configuration file at the start of the node, byte for byte."""
     file: str = ""
-    """The path of that file; empty: the built-in configuration."""
+    """The path of the configuration file; empty: the built-in configuration."""
     name: str = DEFAULT_NAME
     """What messages call the file."""
     directory: str = "/"
@@ -27,7 +27,7 @@ class ConfigActorSettings(Struct, frozen=True):
     secrets: dict[str, str] = {}
     """Secrets at the start, by reference (`file:PATH`, `env:NAME`)."""
     transports: tuple[str, ...] = ()
-    """For the settings of gateways, as are `version` and `boot_epoch`."""
+    """The transports of gateways. They go into the gateways' settings, as do `version` and `boot_epoch`."""
     version: str = ""
     boot_epoch: int = 0
     is_server: bool = False
@@ -36,12 +36,12 @@ class ConfigActorSettings(Struct, frozen=True):
     """The file is that of `majula up` or `join`."""
 
     def __repr__(self) -> str:
-        """Without the secrets: settings may end up in a traceback."""
+        """Describe the settings without the secrets: they may end up in a traceback."""
         return f"ConfigActorSettings(data_dir={self.data_dir!r}, file={self.file!r})"
 
 
 def surroundings_at_start(settings: ConfigActorSettings, node_id: str) -> Surroundings:
-    """Those in which `settings.text` gives the configuration of the start again."""
+    """The surroundings in which `settings.text` gives the configuration of the start again."""
     own = Surroundings.own(directory=Path(settings.directory))
     return replace(own, secrets=settings.secrets, node_id=node_id, is_server=settings.is_server)
 

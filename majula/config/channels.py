@@ -53,7 +53,7 @@ def channel_name(channel: Channel) -> str:
 
 
 def listens_at(channel: Channel) -> tuple[str, int] | None:
-    """Its listening address; None: it does not listen."""
+    """The channel's listening address; None: it does not listen."""
     is_listener = channel.type == "server" and bool(channel.listen_addr)
     return split_address(channel.listen_addr) if is_listener else None
 

@@ -35,7 +35,7 @@ _UNQUOTED_KEYS = (*SECRET_KEYS, "key")  # that of an issuer may be a secret
 _NEEDS_QUOTES = "this value must be text in quotes"
 
 ESCAPE_ADVICE = "in double quotes, \\ begins an escape: write a path with \\ in single quotes"
-"""For a value with a control character, as `"D:\\new\\table"` has."""
+"""The advice for a value with a control character, as `"D:\\new\\table"` has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,14 +51,14 @@ class Located:
     """One value of the tree, and where it begins."""
 
     value: Any
-    """None, bool, int, float, str, a list of `Located`, or a dict from key to `Located`."""
+    """The parsed value: None, bool, int, float, str, a list of `Located`, or a dict from key to `Located`."""
     mark: Mark
     keys: dict[str, Mark] = field(default_factory=dict)
-    """For a dict, the place of each key."""
+    """The place of each key, if the value is a dict."""
     is_broken: bool = False
     """A problem is already reported for this value, so do not report another."""
     as_text: str = ""
-    """Of a boolean with capitals, which is text to a key that takes text, as in `node_id: TRUE`."""
+    """The spelling of a boolean with capitals, which is text to a key that takes text, as in `node_id: TRUE`."""
 
 
 @dataclass(slots=True)

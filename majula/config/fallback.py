@@ -46,17 +46,17 @@ class Fallback(NamedTuple):
 
 
 def digest_of(text: bytes | None) -> str:
-    """text: None for a file that is gone or cannot be read."""
+    """The SHA-256 of a file's text, in hexadecimal. It is empty for None, a file that is gone or cannot be read."""
     return "" if text is None else hashlib.sha256(text).hexdigest()
 
 
 def write_note(file: Path, note: Note) -> None:
-    """Only the user can read it, as a problem may quote a secret. Raises DiskFull or Conflict."""
+    """Write the note for this file. Only the user can read it, as a problem may quote a secret. Raises DiskFull or Conflict."""
     replace_file(_note_path(file), msgspec.json.encode(note) + b"\n", mode=0o600)
 
 
 def remove_note(file: Path) -> None:
-    """This needs no room on the disk."""
+    """Remove the note for this file. This needs no room on the disk."""
     with suppress(OSError):  # the note is missing; or it stays, and ends with the next stored revision
         _note_path(file).unlink()
         sync_directory(file.parent)
@@ -146,7 +146,7 @@ def new_missing_files(last: LoadedConfig, wanted: LoadedConfig) -> tuple[str, ..
 
 
 def _certified_name(data_dir: str) -> str:
-    """Empty: this directory has no usable certificate."""
+    """The node id in the certificate of this data directory; empty: it has no usable certificate."""
     from majula.identity.certificate import read_certificate  # noqa: PLC0415 - cryptography takes 9 MB, and this is rare
     from majula.identity.files import load_certificates  # noqa: PLC0415
 

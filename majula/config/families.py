@@ -18,7 +18,7 @@ ALL_IPV4 = "0.0.0.0"  # noqa: S104 - only where the configuration asks for all a
 
 @cache
 def has_ipv6() -> bool:
-    """False with the kernel's option `ipv6.disable=1`, and in some containers."""
+    """Whether this machine has IPv6. It has none with the kernel's option `ipv6.disable=1`, and in some containers."""
     try:
         with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
             probe.bind(("::", 0))

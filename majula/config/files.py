@@ -105,7 +105,7 @@ def expanded(text: str, base: Path, environment: Mapping[str, str], uid: int) ->
 
 
 def _check_for_windows(text: str, literal: Path, environment: Mapping[str, str]) -> None:
-    """Raises ValueError for a path that would lead elsewhere than its author means."""
+    """Raise ValueError for a Windows path that would lead elsewhere than its author means."""
     written = PureWindowsPath(text)
     has_no_root = bool(written.drive) and not written.root  # Windows keeps a working directory for each drive
     if _CONTROL.search(text) or (has_no_root and not text.isprintable()):
@@ -217,7 +217,7 @@ def replace_file(path: Path, data: bytes, *, mode: int | None = None) -> None:
     """Replace the file by `data`, synced to the disk; a link is followed.
 
     Args:
-        mode: of the file; None keeps mode and owner of the old one.
+        mode: the file's permissions; None keeps mode and owner of the old one.
     Raises:
         DiskFull: the disk is full. Conflict: it cannot be written.
     """

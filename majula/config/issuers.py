@@ -43,7 +43,7 @@ def check_issuers(config: NodeConfig, places: Places, problems: Problems) -> Non
 
 
 def check_key(algorithm: Algorithm, key: str) -> None:
-    """Raises ValueError if the key is unfit. The text of the problem never contains the key."""
+    """Check an issuer's key. Raises ValueError if it is unfit. The text of the problem never contains the key."""
     from majula.auth.signed import load_key  # noqa: PLC0415 - only a node with an issuer needs PyJWT and cryptography
 
     if key == HIDDEN:

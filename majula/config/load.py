@@ -103,21 +103,21 @@ class Surroundings:
     """Inputs of a configuration besides its file."""
 
     environment: Mapping[str, str] = field(repr=False)
-    """For `env:NAME` and for the default of `run_dir`."""
+    """The environment variables, for `env:NAME` and for the default of `run_dir`."""
     uid: int
-    """For the default of `run_dir`."""
+    """The user id, for the default of `run_dir`."""
     directory: Path
     """Base of relative paths."""
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
     """Secrets that were read before, by reference; they are not read again."""
     node_id: str = ""
-    """Of a running node whose file has none."""
+    """The id of a running node whose file has none."""
     is_server: bool | None = None
     """Whether the file must be that of a signaling server or of a node; None: its keys decide."""
 
     @staticmethod
     def own(environment: Mapping[str, str] | None = None, uid: int | None = None, directory: Path | None = None) -> Surroundings:
-        """Those of this process, unless given."""
+        """The surroundings of this process, except for the values that are given."""
         return Surroundings(
             os.environ if environment is None else environment,
             user_id() if uid is None else uid,
@@ -143,7 +143,7 @@ def load_node_config(
 
     Args:
         path: the file; None: the built-in configuration, `DEFAULT_NODE_FILE`.
-        text: in place of the file's content.
+        text: the text to use in place of the file's content.
         environment, uid, directory: see `Surroundings`; None: those of this process.
         keeps_name: if the file has no `node_id`, store the generated one for the next start.
         is_server: see `Surroundings`.
@@ -181,10 +181,10 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     """Read and check the text of a node's file.
 
     Args:
-        name: of the file, for messages.
+        name: the file's name, for messages.
         keeps_name: as in `load_node_config`.
     Raises:
-        ConfigError: as there.
+        ConfigError: `problems` has all problems.
     """
     problems, places = Problems(), Places()
     tree = read_document(data, problems)
@@ -263,7 +263,7 @@ def read_file(path: Path) -> bytes:
 
 
 def read_regular_file(path: Path) -> bytes:
-    """As `read_file`, but it refuses a pipe: reading one would block until somebody writes to it."""
+    """Read a file as `read_file` does, but refuse a pipe: reading one would block until somebody writes to it."""
     if os.path.exists(path) and not os.path.isfile(path):
         raise ConfigError(problems=(f"{files.shown(path)}:1:1: this is not a regular file",))
     return read_file(path)
@@ -477,7 +477,10 @@ def _own_paths(config: NodeConfig, referenced: tuple[str, ...]) -> tuple[str, ..
 
 
 def _warn_of_folders(config: NodeConfig, places: Places, warned: Problems) -> None:
-    """Only a warning, because a disk may be mounted later."""
+    """Warn of shared folders that are missing, or overlap the node's own.
+
+    It is only a warning, because a disk may be mounted later.
+    """
     for at, shared in enumerate(config.files):
         if not os.path.isdir(shared.path):
             warned.add(

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def canonical(address: str) -> str:
-    """The same text for all spellings of a HOST:PORT."""
+    """The canonical form of a HOST:PORT, which is the same for all its spellings."""
     host, port = split_address(address)
     with suppress(ValueError):  # a name
         host = str(ip_address(host))
@@ -89,7 +89,7 @@ class Following(Struct, frozen=True):
     """What a member's file needs for an address."""
 
     change: dict[str, Any]
-    """Of the file; empty: none."""
+    """The change to the file; empty: none."""
     left_link: str
     """The address that a changed channel has dialed; empty: no channel changes."""
     own: tuple[str, ...]

@@ -31,7 +31,10 @@ def reserving_right(rights: Iterable[NamedRight], node_id: str, choice: str) -> 
 
 
 def configured_rights(document: Mapping[str, Any], node_id: str, choice: str) -> Iterator[NamedRight]:
-    """The entries of a configuration that name nodes, for `reserving_right`. document: of `config.show`, with defaults."""
+    """The entries of a configuration that name nodes, for `reserving_right`.
+
+    document: the result of `config.show`, with defaults.
+    """
     rules = msgspec.convert(document["mesh"]["remote_policy"], tuple[RemoteRule, ...])
     yield from _policy_rights(rules, node_id, choice)
     for place, entries in (("tunnel.expose", document["tunnel"]["expose"]), ("files", document["files"])):

@@ -14,7 +14,7 @@ from majula.nats.settings import BridgeSettings, NatsSettings
 from majula.nats.subjects import is_reserved
 
 MOST_PATTERNS = 256
-"""Of one list. Each pair is compared."""
+"""The most patterns in one list. Each pair is compared."""
 
 
 def connection_settings(nats: Nats) -> NatsSettings:
@@ -33,7 +33,7 @@ def connection_settings(nats: Nats) -> NatsSettings:
 
 
 def bridge_settings(nats: Nats, socket: str) -> BridgeSettings:
-    """The settings of the role `nats`. socket: of a gateway."""
+    """The settings of the role `nats`. socket: a gateway's socket."""
     return BridgeSettings(
         connection=connection_settings(nats), socket=socket, exports=nats.exports, imports=nats.imports, functions=nats.functions
     )

@@ -12,7 +12,10 @@ from majula.config.schema.node import NodeConfig
 
 
 def offers_of(config: NodeConfig, who: str) -> OffersAnswer:
-    """Another node sees only what it may use, unless it may read the configuration. who: as in `Caller`."""
+    """The services and folders that this node offers.
+
+    Another node sees only what it may use, unless it may read the configuration. who: as in `Caller`.
+    """
     node = who.removeprefix("node:")
     sees_all = node == who or _may_read_configuration(config, node)
 

@@ -102,7 +102,7 @@ def render() -> str:
 
 
 def render_server() -> str:
-    """The same for the file of a signaling server."""
+    """The reference for the file of a signaling server, as Markdown."""
     sections: list[str] = []
     _section(inspect.type_info(SignalingServerConfig), "The server", sections, set())
     return "\n".join([_SERVER_HEAD, _CHANGES, effects_table(SignalingServerConfig), *sections])
@@ -186,12 +186,12 @@ def _default(field: inspect.Field, extra: dict[str, Any]) -> str:
 
 
 def shown_number(value: float | None) -> str:
-    """`10` for 10.0."""
+    """Format a number without needless decimals: `10` for 10.0."""
     return f"{value}" if isinstance(value, int) else f"{value:.12g}"
 
 
 def shown_bytes(value: float | None) -> str:
-    """In the largest unit that divides it."""
+    """Format a size in the largest unit that divides it."""
     for unit, name in ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
         if value and value % unit == 0:
             return f"{value // unit:g} {name}"

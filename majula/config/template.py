@@ -116,9 +116,9 @@ def first_node_file(*, node_id: str = "", data_dir: str = "", port: int = 18080,
     """The first file of a node: the template with these settings.
 
     Args:
-        node_id: empty: the first start generates one.
-        data_dir: empty: the default.
-        port: of the gateway; its clients need a token.
+        node_id: the node's name; empty: the first start generates one.
+        data_dir: its data directory; empty: the default.
+        port: the gateway's port; its clients need a token.
         token_file: file with the secret of the mesh; empty: none.
     """
     active: dict[str, Any] = {"majula_servers": [{"port": port, "auth": "token"}]}

@@ -78,12 +78,12 @@ def duration(value: object) -> float:
 
 
 def milliseconds(value: object) -> float:
-    """As `duration`, but the result and a number count milliseconds."""
+    """A duration in milliseconds. A number counts milliseconds; a text with a unit is read as by `duration`."""
     return duration(value) * (1_000 if isinstance(value, str) and value[-1:].isalpha() else 1)
 
 
 def size(value: object) -> int:
-    """Bytes. A number counts bytes; a text carries its unit: ``"4 MiB"``, ``"64KiB"``."""
+    """A size in bytes. A number counts bytes; a text carries its unit: ``"4 MiB"``, ``"64KiB"``."""
     if isinstance(value, int) and not isinstance(value, bool):
         return value
     if isinstance(value, str) and _BYTES.fullmatch(value):
@@ -353,7 +353,7 @@ def optional_name(value: object) -> str:
 
 
 def optional_key(value: object) -> str:
-    """As `public_key`, or an empty text for none."""
+    """A key as `public_key` accepts it, or an empty text for none."""
     return "" if value == "" else public_key(value)
 
 

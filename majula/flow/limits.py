@@ -21,9 +21,9 @@ class FlowLimits(msgspec.Struct, frozen=True):
 
     flows: flows at once. A sender replaces the longest unused flow without messages under way. A receiver forgets the longest
     silent one; if its sender retransmits after that, the message is delivered twice.
-    messages, bytes: of one flow: unacknowledged ones at the sender, those after a gap at the receiver.
-    total_bytes: of all flows. A single message is accepted whatever its size. At the sender, one message over `bytes` counts in
-    neither.
+    messages, bytes: the limits of one flow: unacknowledged messages at the sender, those after a gap at the receiver.
+    total_bytes: the limit of all flows. A single message is accepted whatever its size. At the sender, one message over `bytes`
+    counts in neither.
     unknown_s: seconds without a route after which a message is given up, if the client has never acknowledged anything in this
     flow.
     idle_s: seconds after which a receiver forgets a silent flow. It is longer than the largest TTL, so that a retransmission is

@@ -39,8 +39,8 @@ FIRST_BURST = 64
 """Messages that are retransmitted before a receipt comes."""
 
 TIMEOUT_FIRST_S = 0.5
+# Longer than the pauses of a busy loop, to avoid needless retransmissions.
 TIMEOUT_LEAST_S = 0.2
-"""Longer than the pauses of a busy loop, to avoid needless retransmissions."""
 TIMEOUT_MOST_S = 2.0
 """A receiver that is silent or overloaded for an hour costs 1,800 frames."""
 
@@ -59,13 +59,14 @@ NO_ROUTE = frozenset({"no_route", "no_such_node"})
 ABSENT = NO_ROUTE | {"unavailable", "draining"}
 
 SEVERAL = "\n"
-"""Between the names in `source_node` of a refusal, if clients of several nodes have the id; the names have no line feed."""
+"""The separator of the names in `source_node` of a refusal, if clients of several nodes have the id; the names have no line
+feed."""
 
 
 class Verdict(msgspec.Struct, frozen=True):
     """The outcome of messages. Every ticket gets exactly one.
 
-    tickets: as passed to `send`, in order.
+    tickets: the tickets that were passed to `send`, in order.
     state: `delivered`, `written`; `expired`: no receipt in time, though it may have arrived; `no_route`: no client has the id;
         `refused`: see `code`.
     nodes: for `no_route`, several other nodes that have a client of that id. The sender has to choose one.
@@ -96,8 +97,8 @@ class Outflow:
     """The state of one flow: some 1.4 KB, and for each message its bytes and 0.12 KB.
 
     Args:
-        number: of the flow.
-        target, node, source, via: as in SEND.
+        number: the flow's number.
+        target, node, source, via: the fields of its SEND frames.
     """
 
     __slots__ = (
@@ -178,7 +179,7 @@ class Outflow:
         """The next frame; None: nothing is to be transmitted now.
 
         Args:
-            room_bytes: of the body; a single message is returned whatever its size.
+            room_bytes: the largest size of the body; a single message is returned whatever its size.
             jitter: a factor of the time until the retransmission.
         """
         if self.is_halted:
@@ -337,7 +338,7 @@ class Outflow:
         return tickets
 
     def give_up(self, sequences: Iterable[int]) -> list[Hashable]:
-        """These messages are too large. Returns their tickets. The others of their runs are transmitted again."""
+        """Give up messages that are too large. Returns their tickets. The others of their runs are transmitted again."""
         tickets: list[Hashable] = []
         waiting = [self.entries[at - self.base] for at in sequences if self.base <= at < self.following]
         if any(not entry.is_over for entry in waiting):

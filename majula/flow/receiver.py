@@ -17,8 +17,8 @@ _MAX_TOLD = 64
 class Arrived(msgspec.Struct, frozen=True):
     """Messages in order.
 
-    header: of their frame, with source, encoding and headers.
-    sequence: of the first message.
+    header: their frame's header, with source, encoding and headers.
+    sequence: the first message's sequence number.
     """
 
     header: Send
@@ -55,7 +55,7 @@ class Receiver:
     """The receiving end of flows, for one session.
 
     Args:
-        state: in receipts: `delivered`, or `written` if a gateway acknowledges for the client.
+        state: the state that receipts report: `delivered`, or `written` if a gateway acknowledges for the client.
     """
 
     def __init__(self, *, limits: FlowLimits | None = None, state: str = "delivered") -> None:

@@ -17,7 +17,7 @@ PASSING = ABSENT | {"overloaded"}
 """Temporary codes of receipts, after which the sender tries again."""
 
 RETRY_AFTER_S = 0.05
-"""Sent with `overloaded`: a round trip of a busy node. After it a part of the buffer is usually free."""
+"""The pause that is sent with `overloaded`: a round trip of a busy node. After it a part of the buffer is usually free."""
 
 _Key = tuple[str, str, str]
 
@@ -31,7 +31,7 @@ class Sender:
     """The sending end of flows, for one session, or in a gateway for clients that do not run flows.
 
     Args:
-        random: for the numbers of flows and the jitter of retransmissions.
+        random: draws the numbers of flows and the jitter of retransmissions.
         via: role of the gateway that runs it; empty in a client's library.
         is_connected: False: `frames` returns nothing before `resume`.
 

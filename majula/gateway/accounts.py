@@ -44,8 +44,8 @@ class Identity(Struct, frozen=True):
 
     who: a stored token's id, `user:ISSUER.USER`, or `uid:1000` on the Unix socket; empty if the gateway needs no token.
     grants: the permissions.
-    token: None: it has none.
-    address: for the log; empty: the Unix socket of this machine.
+    token: the session's token; None: it has none.
+    address: the client's address, for the log; empty: the Unix socket of this machine.
     issuer: the entry that has accepted its signed token; None: it has no such token.
     """
 
@@ -56,7 +56,7 @@ class Identity(Struct, frozen=True):
     issuer: Issuer | None = None
 
     def check_client(self, client_id: str) -> None:
-        """Raises PermissionDenied if its sessions may not have this client id."""
+        """Raise PermissionDenied if sessions of this identity may not have this client id."""
         if self.token is not None and not self.token.admits(client_id):
             reason = f"sessions of this token may not have the client id {client_id!r}"
             raise PermissionDenied(reason, client_id=client_id, clients=list(self.token.clients))

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 
 class Chores:
-    """Shared by these parts. A part sets `are_due` when it queues work for the end of the turn, or gets an earlier deadline.
-    `Switch.chores_done` clears it."""
+    """Whether any part of the switch has work due; the parts share one instance. A part sets `are_due` when it queues work for
+    the end of the turn, or gets an earlier deadline. `Switch.chores_done` clears it."""
 
     def __init__(self) -> None:
         self.are_due = False

@@ -20,8 +20,8 @@ class ClientReports:
     """Compares the clients with what telemetry knows of them.
 
     Args:
-        incarnation: of the gateway.
-        sessions: by number, as they are.
+        incarnation: which start of the gateway this is.
+        sessions: the current sessions, by number.
         portion: clients that one report checks.
     """
 

@@ -26,11 +26,11 @@ Endpoint = Session | Peer
 
 
 class Egress:
-    """Shared by all parts of the switch.
+    """Sends frames to clients and other gateways. All parts of the switch share one instance.
 
     Args:
         limits: `slow_policy`, `queue_bytes`.
-        chores, wake: for `Overflows`.
+        chores, wake: passed on to `Overflows`.
     """
 
     def __init__(self, limits: GatewayLimits, *, chores: Chores, wake: Callable[[], None]) -> None:
@@ -41,7 +41,7 @@ class Egress:
         self.slow: list[Endpoint] = []
         """Endpoints that have lost their first message."""
         self.is_turn_new = True
-        """No frame was written past its outbox since the last flush."""
+        """Whether no frame was written past its outbox since the last flush."""
         self.dropped_messages = 0
         self.failed_calls = FailedCalls()
         self.overflows = Overflows(self, limits, chores=chores, wake=wake)
@@ -111,11 +111,11 @@ class Egress:
         self.answer(end, error_frame(error, request=request, method="" if request else method), now)
 
     def fail(self, end: Endpoint, call: int, error: MajulaError, now: float) -> None:
-        """Answer a call by a RESULT with this fault, and count it."""
+        """Answer a call by a RESULT with the fault for this error, and count it."""
         self.send_fault(end, call, fault_of(error), now)
 
     def send_fault(self, end: Endpoint, call: int, fault: Fault, now: float) -> None:
-        """The same with a fault."""
+        """Answer a call by a RESULT with this fault, and count it."""
         self.failed_calls.count_for(end, fault.code)
         self.result(end, encode_frame(Result(call, 0, fault)), call, now)
 

@@ -46,7 +46,9 @@ _Numbered = Publish | Subscribe | Unsubscribe | Register | Unregister | Request
 
 
 class Exchange:
-    """To use it, pass it to `context.attach` or `admit`, pass the session to `open`, then call `ask`.
+    """A `Connection` that hands a session's frames to callbacks.
+
+    To use it, pass it to `context.attach` or `admit`, pass the session to `open`, then call `ask`.
 
     Args:
         on_delivery: takes frames that are not answers; None: they are dropped.
@@ -97,7 +99,7 @@ class Exchange:
         self._waiting.pop(number, None)
 
     def flush(self) -> None:
-        """See `Connection`."""
+        """Pass the frames in the session's outbox to their callbacks."""
         outbox = self.session.outbox
         for frame in outbox.take(1 << 30, self._now):
             header, body = split_frame(frame)
@@ -116,7 +118,7 @@ class Exchange:
                 on_answer(header, body)
 
     def end(self, error: MajulaError | None) -> None:
-        """See `Connection`. Pending requests get an ERROR."""
+        """Deliver the last frames of a session that has ended. Pending requests get an ERROR."""
         self.flush()
         waiting, self._waiting = self._waiting, {}
         reason = error.message if error else "the session has ended"

@@ -33,7 +33,7 @@ from majula.wire.frames import encode_frame, encode_run, last_of_run, split_fram
 from majula.wire.headers import OUTDATED, RETAINED, UNKNOWN_VERSION, Publish, Subscribe
 
 QUIET_S = 0.5
-"""Changes of the table wait so long after a live value. With a `tick` in each second they are at most 1.5 s late."""
+"""How long changes of the table wait after a live value. With a `tick` in each second they are at most 1.5 s late."""
 
 # A live value that is not in the table after this time was refused, or its node has gone.
 _UNSTORED_S = 60.0
@@ -242,7 +242,7 @@ class Followers:
         self._announce(changes, now)
 
     def _lacking(self, followers: tuple[_Follower, ...], topic: str, version: str, *, is_removal: bool) -> tuple[_Follower, ...]:
-        """Those of a topic's followers that get its next record at once."""
+        """The followers of a topic that get its next record at once."""
         if version == self._stored_version(topic):
             return ()
         had_value = self._vanished.pop(topic, None) is not None or topic in self.values

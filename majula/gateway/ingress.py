@@ -263,7 +263,10 @@ class ClientIngress:
             self._dispatch(session, header, chunk[span[1] : span[2]], now)
 
     def _check_long(self, session: Session, header: Header, size: int) -> None:
-        """Only the calls of stores and their results may be over `message_bytes`, and requests whose message `sending` checks."""
+        """Refuse a payload that is too large.
+
+        Only the calls of stores and their results may be over `message_bytes`, and requests whose message `sending` checks.
+        """
         if isinstance(header, Request) and header.operation in (SEND.name, BROADCAST.name):
             return
         limit = self._limits.message_bytes

@@ -71,7 +71,7 @@ class Load:
             yield GATEWAY_OVERLOADED(f"{role} refuses new clients: its process has exceeded limits.{limit}")
 
     def check(self) -> None:
-        """Raises Overloaded if no new clients are accepted."""
+        """Raise Overloaded if no new clients are accepted."""
         if self._reason:
             self._refused += 1
             raise Overloaded("this gateway is overloaded; try again", retry_after_s=_RETRY_AFTER_S, reason=self._reason)

@@ -29,7 +29,7 @@ _ESSENTIAL = frozenset({b"host", b"content-length", b"transfer-encoding"})
 
 
 class MappedTarget(NamedTuple):
-    """socket: address of the tunnel actor's socket that leads to the service."""
+    """The target of a mapped path. socket: address of the tunnel actor's socket that leads to the service."""
 
     entry: MappedPath
     service: Service

@@ -88,7 +88,7 @@ class Outbox:
         self.backlog = 0
         """The largest number of frames that `put_later` may still add."""
         self.overflow: Overflow | None = None
-        """Set by `Overflows` while frames wait there."""
+        """The overflow beside this outbox. `Overflows` sets it while frames wait there."""
         self.result_limit_bytes = limits.queue_bytes // _RESULTS_PART
         """A result is put in only if the queue stays within this size."""
         self._backlog: deque[Iterator[bytes]] = deque()
@@ -107,7 +107,7 @@ class Outbox:
         self.taken = 0
         """Frames ever taken."""
         self.given = 0
-        """Messages in them. A frame other than a publication counts as one."""
+        """Messages in the frames ever taken. A frame other than a publication counts as one."""
         self.on_taken: Callable[[], None] | None = None
         """Called by `take` after frames were taken. It must not use the outbox."""
         self._moved_at = now

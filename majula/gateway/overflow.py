@@ -39,7 +39,7 @@ class Overflow:
 
     def __init__(self, on_removed: Callable[[int], None], now: float) -> None:
         self.lane_bytes = [0, 0, 0]
-        """Of each lane."""
+        """The bytes that wait in each lane."""
         self.moved_at = now
         """When a frame was last taken, or the first one came."""
         self._lanes: tuple[OrderedDict[int, Entry], ...] = (OrderedDict(), OrderedDict(), OrderedDict())

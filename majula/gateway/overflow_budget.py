@@ -42,7 +42,7 @@ _DROPPED = Fault(ProviderLost.code, "the function has answered, but the result w
 
 
 class Overflows:
-    """Of one gateway.
+    """The overflows of one gateway, and their common budget.
 
     Args:
         wake: called when `release` has something to do.

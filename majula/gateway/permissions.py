@@ -68,7 +68,10 @@ def check_denials(grants: Grants, resources: Iterable[Resource]) -> None:
 
 
 def _check_reserved(grants: Grants, name: str) -> None:
-    """With a name of the stores or the bridge, a client could take their messages, and confirm appends that nobody stores."""
+    """Require `admin` for a name of the stores or the bridge.
+
+    With such a name, a client could take their messages, and confirm appends that nobody stores.
+    """
     if is_reserved(name):
         grants.require("admin", name)
     if store := store_of(name):

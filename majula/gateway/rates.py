@@ -77,7 +77,7 @@ class Meter:
         return min((bucket.tokens(now) for bucket in self._messages), default=inf)
 
     def check(self, now: float) -> None:
-        """For a request that cannot be slowed.
+        """Check the rates for a request that cannot be slowed.
 
         Raises:
             LimitReached: a bucket is empty, for `retry_after_s` seconds.

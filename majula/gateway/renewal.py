@@ -31,7 +31,7 @@ class Renewals:
         self._under_way: dict[Session, Request] = {}
 
     def request(self, session: Session, header: Request, asked: SessionRenewRequest, body: bytes, now: float) -> None:
-        """Raises the error for the client, whose session then keeps its token."""
+        """Begin to renew a session's token. Raises the error for the client, whose session then keeps its token."""
         if not session.is_claimed:
             raise InvalidRequest("only a session that owns its client id at this node has a token to renew")
         if not asked.token or session.identity.token is None:  # where HELLO needs no token, it is ignored too

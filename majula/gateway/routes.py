@@ -37,7 +37,7 @@ _SHARES = 64
 class GroupRoute:
     """A queue group with a subscription to the topic.
 
-    header: of the frames for its members; it names the group.
+    header: the header of the frames for its members; it names the group.
     shares: parts of a run, at most: one for each member.
     """
 
@@ -82,7 +82,7 @@ class Routes:
         self.interests: Interests[Session] = Interests(role)
         self.policy = RemotePolicy()
         self.followers: Followers | None = None
-        """Set by `SessionChanges` before the first route is made."""
+        """The followers of retained values. `SessionChanges` sets them before the first route is made."""
         self._mesh = mesh
         self._peers: dict[Role, Peer] = {}
         self._by_header: dict[bytes, Route] = {}
@@ -97,12 +97,12 @@ class Routes:
         return self._by_header
 
     def by_peer_header(self) -> dict[bytes, Route]:
-        """The same for headers from other gateways."""
+        """Cached routes for headers from other gateways."""
         self._refresh()
         return self._by_peer_header
 
     def by_node_header(self) -> dict[bytes, Route]:
-        """The same for headers from other nodes."""
+        """Cached routes for headers from other nodes."""
         self._refresh()
         return self._by_node_header
 

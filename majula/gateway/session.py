@@ -42,20 +42,24 @@ class Askable(Protocol):
         """Bytes in the transport's buffer. They become less while the client reads."""
 
     def ping(self) -> None:
-        """Ask. `Session.answered` follows, at once if the gateway does not read the client at the moment."""
+        """Ask the client for a sign of life.
+
+        `Session.answered` follows, at once if the gateway does not read the client at the moment.
+        """
 
 
 class ConnectRequest(Struct, frozen=True):
     """What a client asks for when it connects."""
 
     surface: str
-    """`native`, `websocket`, `seed` (a WebSocket without subprotocol), `http`, `sse`, `mesh` (a client of another node)."""
+    """The transport: `native`, `websocket`, `seed` (a WebSocket without subprotocol), `http`, `sse`, `mesh` (a client of another
+    node)."""
     identity: Identity
     """On whose behalf the session acts, from `Accounts`."""
     client_id: str = ""
     """The id wanted; empty: the gateway makes one."""
     secret: str = ""
-    """Of the session that holds the id now."""
+    """The secret of the session that holds the id now."""
     agent: str = ""
     """The client's program."""
 
@@ -81,11 +85,11 @@ class Session:
     """The state of one client while its connection or HTTP session exists.
 
     Args:
-        number: of this session in this gateway's life; never used again.
-        request: with the client id that the session has, and the secret that takes this id over after a lost connection; the
+        number: the number of this session in this gateway's life; never used again.
+        request: holds the client id that the session has, and the secret that takes this id over after a lost connection; the
             secret is empty if the session claimed no id.
         connection: the transport's side.
-        name: of this session, never used before in this node; empty if it claimed no id.
+        name: the name of this session, never used before in this node; empty if it claimed no id.
         is_claimed: the id is this session's alone; False: it is a label (plain HTTP).
         meter: how much it may send.
     """
@@ -149,7 +153,7 @@ class Session:
         self.is_claimed = is_claimed
         self.set_identity(request.identity)
         self.former_who = request.identity.who
-        """Its `who` before the last renewal. HTTP requests with that token may still be under way."""
+        """The session's `who` before the last renewal. HTTP requests with that token may still be under way."""
         self.renewals: Bucket | None = None
         """Limits how often it renews its token; made by the first renewal."""
         self.meter = meter
@@ -159,7 +163,7 @@ class Session:
         # The transport sets it after the handshake.
         self.speaks_flows = False
         self.knows_hold = False
-        """It may be sent HOLD."""
+        """Whether the client may be sent HOLD."""
         self.held_until = 0.0
         """Loop time at which the last HOLD ends."""
         self.node = ""  # of its client, if that is another node
@@ -185,7 +189,7 @@ class Session:
         self.identity = identity
         self.who = identity.who
         self.grants = None if identity.grants.is_all else identity.grants
-        """Its permissions; None: everything, so that the fast path checks nothing."""
+        """The session's permissions; None: everything, so that the fast path checks nothing."""
         self.allowed: set[bytes] | None = None if identity.grants.is_all else set()
         """Bytes of PUBLISH headers that were checked and are allowed; None: all are allowed."""
         self.plans: dict[bytes, CallPlan] = {}  # by the bytes of a CALL header after the number

@@ -95,7 +95,7 @@ class SessionChanges:
     # --- topics
 
     def subscribe(self, session: Session, header: Subscribe, now: float) -> None:
-        """Raises the error for the client."""
+        """Add a subscription. Raises the error for the client."""
         check_subject(header.topic, pattern=header.pattern)
         if header.queue:
             check_name(header.queue, what="queue group")
@@ -114,7 +114,7 @@ class SessionChanges:
             self.followers.add(session, header, now)
 
     def unsubscribe(self, session: Session, header: Unsubscribe, now: float) -> None:
-        """Raises NotFound if there is no such subscription."""
+        """End a subscription. Raises NotFound if there is no such subscription."""
         key = (header.topic, header.pattern, header.queue)
         if key not in session.subscriptions:
             raise NotFound("this client has no such subscription", topic=header.topic)
@@ -160,7 +160,7 @@ class SessionChanges:
     # --- functions
 
     def register(self, session: Session, header: Register, now: float) -> None:
-        """Raises the error for the client."""
+        """Register a function that the client offers. Raises the error for the client."""
         if not session.is_claimed:
             raise InvalidRequest("only a session that owns its client id can offer functions")
         if header.function not in session.functions and len(session.functions) >= self._limits.registrations:
@@ -179,7 +179,7 @@ class SessionChanges:
         self._acknowledge(session, header.request, REGISTRATIONS, header.sync, now)
 
     def unregister(self, session: Session, header: Unregister, now: float) -> None:
-        """Raises NotFound if this client offers no such function."""
+        """Withdraw a function. Raises NotFound if this client offers no such function."""
         if header.function not in session.functions:
             raise NotFound(f"this client does not offer {header.function!r}", function=header.function)
         del session.functions[header.function]
@@ -208,7 +208,7 @@ class SessionChanges:
             self._egress.answer(found[0], encode_frame(Ack(found[1], "everywhere")), now)
 
     def unconfirmed(self, token: int, reason: str, now: float) -> None:
-        """It is not known whether every gateway uses the entries of this `token`."""
+        """Tell the waiting client that it is unknown whether every gateway uses the entries of this `token`."""
         found = self._confirmations.pop(token, None)
         if found is not None and found[0].is_open:
             error = Unavailable(
@@ -243,7 +243,7 @@ class SessionChanges:
         self.confirm(session, request, table)
 
     def _check_confirmation(self, header: Subscribe | Register) -> None:
-        """Called before the change, as a refused one must have no effect."""
+        """Raise Overloaded if too many confirmations wait. Call it before the change, as a refused one must have no effect."""
         if header.sync and header.request and len(self._confirmations) >= _CONFIRMATIONS:
             raise Overloaded("too many confirmations are under way", retry_after_s=1.0)
 

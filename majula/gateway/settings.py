@@ -19,13 +19,13 @@ class GatewayLimits(msgspec.Struct):
     message_bytes: int = 1 << 20
     """Largest payload of one message or call."""
     subscriptions: int = 10_000
-    """A client."""
+    """Most subscriptions of one client."""
     registrations: int = 1_000
-    """A client."""
+    """Most functions that one client offers."""
     pending_calls: int = 4_096
-    """A client, as caller; and again as provider."""
+    """Most open calls of one client as caller, and again as provider."""
     connections: int = 10_000
-    """This gateway."""
+    """Most connections to this gateway."""
     header_s: float = 5.0
     """Seconds for the whole HTTP header, or for HELLO. Then the connection is closed."""
     header_bytes: int = 32_768
@@ -34,7 +34,7 @@ class GatewayLimits(msgspec.Struct):
     nesting: int = 64
     """Depth of JSON and msgpack."""
     queue_bytes: int = 4 << 20
-    """The queue of one client. Likewise the next two."""
+    """Most bytes in the queue of one client. `queue_messages` and `queue_age_s` limit the same queue."""
     queue_messages: int = 65_536
     queue_age_s: float = 10.0
     slow_policy: str = "drop_newest"
@@ -42,18 +42,18 @@ class GatewayLimits(msgspec.Struct):
     silent_s: float = 60.0
     """Under either policy a client is disconnected if it has read nothing for so long although frames wait."""
     messages_per_s: float = 0.0
-    """A client, on average; 0: unlimited. Likewise below."""
+    """Most messages a second of one client, on average. For this rate and all others, 0 means unlimited."""
     bytes_per_s: float = 0.0
     controls_per_s: float = 10_000.0
     """Control frames of a client: all but messages, calls and answers. A SUBSCRIBE costs the gateway 20 us and its cached routes,
     so 10,000 are a fifth of a core. A program that reconnects sends at most 11,000; twice this rate is allowed at once."""
     gateway_messages_per_s: float = 0.0
-    """All clients of this gateway: its share of the node's rate."""
+    """Most messages a second of all clients of this gateway: its share of the node's rate."""
     gateway_bytes_per_s: float = 0.0
     loop_lag_ms: float = 1_000.0
-    """If the event loop is later than this for a second, no new clients are accepted; 0: no limit."""
+    """The lag of the event loop that, if exceeded for a second, stops new clients from being accepted; 0: no limit."""
     memory_bytes: int = 2 << 30
-    """If its process uses more memory than this, no new clients are accepted; 0: no limit."""
+    """The memory of the gateway's process above which no new clients are accepted; 0: no limit."""
 
 
 class GatewaySettings(msgspec.Struct, frozen=True):
@@ -64,9 +64,9 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     http_socket, native_socket, native_tcp_socket: names of the listening sockets that the runner holds; empty: none.
     hosts, origins: accepted Host values and cross-site origins, beside the gateway's own.
     gateways: roles of all gateways of this node, this one included.
-    version: of Majula, for `node.info`.
+    version: Majula's version, for `node.info`.
     auth: `none` or `token`.
-    cert_file, key_file: of TLS for HTTP and the native port by TCP; empty: none.
+    cert_file, key_file: the TLS certificate and key for HTTP and the native port by TCP; empty: none.
     is_metrics_port: the HTTP port serves only metrics and health.
     ip_allow: addresses and networks that may connect by TCP; empty: all.
     boot_epoch: which start of the node this is. Other nodes distinguish the lives of this gateway by it.

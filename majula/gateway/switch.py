@@ -73,14 +73,14 @@ class Switch:
     """One gateway.
 
     Args:
-        node_id: of the node.
-        role: of this gateway, `gateway:<port>`.
+        node_id: the node's id.
+        role: this gateway's role, `gateway:<port>`.
         incarnation: which start of the role this is.
         local_tables: takes this gateway's part of the tables.
         directory: where the other clients of the node are.
         wake: called by an outbox when `take_dirty` has something to return.
         wall_clock: seconds since 1970, for the node's function `time`.
-        random: for the node's function `randint`.
+        random: the source for the node's function `randint`.
         now: loop time in seconds.
     """
 
@@ -548,7 +548,10 @@ class Switch:
         return self.session_changes.followers.has_lookups() or self.local_requests.has_waiting() or self.messages.has_waiting()
 
     def _check_token(self, identity: Identity) -> None:
-        """Seconds may pass between the upgrade of a WebSocket, which shows the token, and the beginning of its session."""
+        """Refuse a token that has ended.
+
+        Seconds may pass between the upgrade of a WebSocket, which shows the token, and the beginning of its session.
+        """
         if self.accounts.has_ended(identity):
             raise _token_ended()
 
@@ -632,4 +635,4 @@ def _token_ended() -> Unauthorized:
 
 
 def _sleep_on() -> None:
-    """For an owner that calls `take_dirty` regularly."""
+    """Do nothing: the `wake` for an owner that calls `take_dirty` regularly."""

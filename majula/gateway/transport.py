@@ -44,9 +44,9 @@ class GatewayContext(Protocol):
         """A session that claims nothing: plain HTTP requests and event streams. Its client id is only a label.
 
         Raises:
-            InvalidRequest, Draining, Overloaded: as above.
+            InvalidRequest, Draining, Overloaded: as for `admit`.
             LimitReached: more was sent than is allowed.
-            PermissionDenied: as above, and for a single-use token, which only opens sessions that own their id.
+            PermissionDenied: as for `admit`, and for a single-use token, which only opens sessions that own their id.
             Conflict: a client with another identity has the id. This is not checked for a stream (`sse`), which sends nothing.
         """
 

@@ -12,7 +12,10 @@ from majula.operations import Operation
 
 
 class AnnounceRequest(msgspec.Struct, frozen=True):
-    """awaited: members to wait for, beside the reachable ones. wait_s: seconds to wait for their answers at most."""
+    """A request to tell the members the address of the public node.
+
+    awaited: members to wait for, beside the reachable ones. wait_s: seconds to wait for their answers at most.
+    """
 
     awaited: tuple[str, ...] = ()
     wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 20.0
@@ -32,7 +35,10 @@ class MemberAddress(msgspec.Struct, frozen=True):
 
 
 class AnnounceAnswer(msgspec.Struct, frozen=True):
-    """address: HOST:PORT. members: at most 1,000, those that have moved last. total: the number of all other members."""
+    """The announced address, and what the members have done about it.
+
+    address: HOST:PORT. members: at most 1,000, those that have moved last. total: the number of all other members.
+    """
 
     address: str
     members: tuple[MemberAddress, ...] = ()

@@ -43,7 +43,7 @@ class Notice(msgspec.Struct, frozen=True):
     former: Annotated[tuple[_Address, ...], msgspec.Meta(max_length=FORMER_ADDRESSES)]
     """The addresses before this one, the oldest first."""
     signature: Signature
-    """By the authority, hex."""
+    """The authority's signature, in hexadecimal."""
 
     @property
     def rank(self) -> tuple[int, str]:
@@ -142,7 +142,7 @@ class AddressExchange:
     def __init__(self, book: AddressBook) -> None:
         self._book = book
         self.progress = Progress()
-        """Of this node."""
+        """What this node has done about the announced address."""
         self._others: dict[str, Progress] = {}
         self._listing: set[str] = set()
 

@@ -22,10 +22,12 @@ _PURPOSE: Final = b"majula audience 1"
 
 
 class AudienceCipher:
-    """Of one process. The methods that open return None for whatever was not made for them.
+    """Encrypts and decrypts for audiences, with the keys of one process.
+
+    The methods that open return None for whatever was not made for them.
 
     Args:
-        random_bytes: from a cryptographic source, as `secrets.token_bytes`.
+        random_bytes: a cryptographic source, such as `secrets.token_bytes`.
     """
 
     def __init__(self, random_bytes: Callable[[int], bytes]) -> None:
@@ -59,7 +61,7 @@ class AudienceCipher:
         return {number: self._encrypt(key, own) for number, key in audiences.items()}, self._encrypt(own, value)
 
     def open_value(self, audience_key: bytes, value_key: bytes, body: bytes) -> bytes | None:
-        """The reverse of `seal_value`."""
+        """Decrypt a value that `seal_value` has encrypted."""
         try:
             return _decrypt(_decrypt(audience_key, value_key), body)
         except (InvalidTag, ValueError):  # the latter: a key or nonce of a wrong length

@@ -37,7 +37,7 @@ _FOR_EVER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 class CertificateError(Exception):
     """A certificate is invalid for its purpose.
 
-    code: `wrong_authority`, `certificate_expired`, `wrong_certificate`, `wrong_clock`. message: for people.
+    code: `wrong_authority`, `certificate_expired`, `wrong_certificate`, `wrong_clock`. message: the reason in words.
     """
 
     def __init__(self, code: str, message: str) -> None:
@@ -177,7 +177,10 @@ def check(data: bytes, authority: bytes, *, node_id: str, key: bytes, now_wall_s
 
 
 def check_issued(data: bytes, authority: bytes, *, node_id: str, key: bytes, now_wall_s: float) -> None:
-    """As `check`, for a certificate that the authority has just issued. If its dates do not hold, the code is `wrong_clock`."""
+    """Verify a certificate that the authority has just issued, as `check` does.
+
+    If its dates do not hold, the code is `wrong_clock`.
+    """
     found = read_certificate(data)
     if not found.not_before - SKEW_S <= now_wall_s < found.expires_at:
         here, there = (f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC" for at in (now_wall_s, found.not_before))

@@ -64,14 +64,14 @@ class NamedRight(msgspec.Struct, frozen=True):
     names: str
     """An id, or a pattern."""
     place: str
-    """Where, in words."""
+    """Where the right is given, in words."""
 
 
 class Decision(msgspec.Struct, Generic[A], frozen=True):
     """The result of an operation. Nothing has changed yet: call `stored` once the register is on disk."""
 
     answer: A
-    """Of the operation."""
+    """The answer of the operation."""
     register: Register | None = None
     """The authority's new register, to be stored first; None: it is unchanged."""
     forgotten: str = ""
@@ -81,15 +81,15 @@ class Decision(msgspec.Struct, Generic[A], frozen=True):
     audited: Mapping[str, str] | None = None
     """Details for the audit."""
     removals: tuple[Removal, ...] = ()
-    """To add to this node's list."""
+    """The removals to add to this node's list."""
 
 
 class IdentityDecisions:
     """Decides the operations of one node. Its methods raise MajulaError for errors that the caller is told.
 
     Args:
-        identity: of this node. authority: None: this node is not the mesh's authority.
-        random_bytes: from a cryptographic source.
+        identity: this node's identity. authority: its state as the authority; None: this node is not the mesh's authority.
+        random_bytes: a cryptographic source of random bytes.
         certificate_s, public_address: as in `IdentityRoleSettings`.
     """
 
@@ -137,7 +137,7 @@ class IdentityDecisions:
             self._authority = msgspec.structs.replace(self._authority, certificate=root)
 
     def members_warning(self, now_wall_s: float) -> str:
-        """For the status of the authority: which members will be shut out unless the operator acts; empty: none."""
+        """The warning in the authority's status: which members will be shut out unless the operator acts; empty: none."""
         if self._authority is None:
             return ""
         register = self._authority.register
@@ -184,7 +184,8 @@ class IdentityDecisions:
         """Sign the removal of all keys of a node. In the answer, no member has confirmed yet.
 
         Args:
-            linked_key: that of the reachable node with this id. A restored register lacks the nodes that joined after the backup.
+            linked_key: the key of the reachable node with this id. A restored register lacks the nodes that joined after the
+                backup.
         """
         node_id, authority = request.node_id, self._authority
         if authority is None or self._identity.mode != "authority":
@@ -212,7 +213,7 @@ class IdentityDecisions:
         return Decision(answer, register=register, removals=new, audited={"node": node_id, "keys": " ".join(fingerprints)})
 
     def invite(self, request: InviteRequest, now_wall_s: float, who: str = "") -> Decision[InviteAnswer]:
-        """who: makes it, as in `Caller`."""
+        """Make an invite. who: its maker, as in `Caller`."""
         authority = self._require_authority(invite_command(request.node_id, request.uses))
         only_name = "" if "*" in request.node_id else request.node_id
         if only_name and request.uses > 1:
@@ -242,13 +243,16 @@ class IdentityDecisions:
         return Decision(line, register=register, audited={"invite": name, "node": line.node_id})
 
     def choice_of(self, request: JoinRequest, now_wall_s: float) -> str:
-        """As `Register.choice_of`. If it is not empty, `join` needs to know the rights of the chosen name."""
+        """The result of `Register.choice_of`; empty if this node is not the authority.
+
+        If it is not empty, `join` needs to know the rights of the chosen name.
+        """
         return "" if self._authority is None else self._authority.register.choice_of(request, now_wall_s)
 
     def join(
         self, request: JoinRequest, address: str, now_wall_s: float, right: NamedRight | None = None
     ) -> Decision[JoinAnswer]:
-        """right: one that the chosen name has, and that the invite does not give."""
+        """Certify a node that presents an invite. right: a right that the chosen name has, and that the invite does not give."""
         authority = self._require_authority()
         expires_at = int(now_wall_s) + self._certificate_s
         try:
@@ -331,7 +335,7 @@ class IdentityDecisions:
             )
 
     def _refuse_removed_name(self, request: JoinRequest, register: Register) -> None:
-        """Rights go by names, so only the operator gives that of a removed node to another machine."""
+        """Refuse the name of a removed node. Rights go by names, so only the operator gives it to another machine."""
         node_id = request.node_id
         is_granted = node_id in register.members or register.invites[request.invite].node == node_id
         if not is_granted and any(removal.node == node_id for removal in self._removed.values()):
@@ -345,7 +349,10 @@ class IdentityDecisions:
     def _refuse_reserved_name(
         self, request: JoinRequest, register: Register, right: NamedRight | None, now_wall_s: float
     ) -> None:
-        """Rights go by names, so a machine that chooses its name must not choose its rights."""
+        """Refuse a chosen name that is reserved.
+
+        Rights go by names, so a machine that chooses its name must not choose its rights.
+        """
         node_id = request.node_id
         if not register.choice_of(request, now_wall_s):
             return
@@ -375,7 +382,8 @@ class IdentityDecisions:
         )
 
     def _require_authority(self, command: str = "") -> Authority:
-        """command: the one to run at the authority; empty: the request is that of another machine."""
+        """This node's state as the authority. Raises Conflict if it is not the authority. command: the one to run at the
+        authority; empty: the request is that of another machine."""
         if self._authority is not None:
             return self._authority
         if self._identity.mode != "authority":

@@ -52,7 +52,7 @@ class Invitation(msgspec.Struct, frozen=True):
     authority: str = ""
 
     def __repr__(self) -> str:
-        """Without the secret."""
+        """Describe the invitation without the secret."""
         return f"Invitation(address={self.address!r}, node_id={self.node_id!r}, authority={self.authority!r})"
 
 

@@ -19,13 +19,13 @@ from majula.messages.base import prepare_for_threads
 KNOWN: Final = "known"
 """Table for the links, node id -> key."""
 KNOWN_ROUTER: Final = "known.router"
-"""The same table for the router."""
+"""Table for the router, node id -> key."""
 
 NODES: Final = 10_000
 """Limit of kept ids, because a holder of the token can invent more. Beyond it an id is new each time it connects."""
 
 FORGOTTEN_S: Final = 120.0
-"""For so long only a link brings a forgotten key back, and no announcement. Routers keep those of a lost node for a minute."""
+"""How long only a link brings a forgotten key back, and no announcement. Routers keep those of a lost node for a minute."""
 
 ALARM_S: Final = 60.0
 _ALARMS: Final = 1_024
@@ -54,7 +54,7 @@ class KnownKeys:
     """The known keys of one node. After a change by `seen` or `forget` the caller writes `encode` to disk.
 
     Args:
-        node_id: of this node. Its id is never kept for another one.
+        node_id: this node's id. It is never kept for another node.
         data: a former result of `encode`; empty: no keys.
         pins: keys from the configuration. They are not stored and cannot be changed here.
     Raises:
@@ -81,7 +81,7 @@ class KnownKeys:
         return dict(self._forgotten)
 
     def entries(self) -> dict[str, bytes]:
-        """Node id -> key."""
+        """The kept and the pinned keys, by node id."""
         return {name: bytes.fromhex(line.key) for name, line in self._kept.items()} | self._pins
 
     def __len__(self) -> int:

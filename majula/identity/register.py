@@ -35,9 +35,9 @@ class Invite(msgspec.Struct, frozen=True):
     """An invite, as the authority keeps it."""
 
     key: str
-    """In hexadecimal."""
+    """The key derived from the invite's secret, in hexadecimal."""
     expires_at: float
-    """Seconds since 1970."""
+    """When the invite expires, in seconds since 1970."""
     node: str = ""
     """The id that may use the invite, or a pattern with `*`; empty: any."""
     used_by: str = ""
@@ -47,7 +47,7 @@ class Invite(msgspec.Struct, frozen=True):
     admitted: tuple[str, ...] = ()
     """The keys that have used it, hex."""
     made_by: str = ""
-    """As in `Caller`."""
+    """The maker of the invite, as in `Caller`."""
 
     @property
     def names(self) -> str:
@@ -63,11 +63,11 @@ class Member(msgspec.Struct, frozen=True):
     """A certified node."""
 
     key: str
-    """In hexadecimal."""
+    """The member's public key, in hexadecimal."""
     expires_at: float
-    """Of its newest certificate."""
+    """When the member's newest certificate expires."""
     is_confirmed: bool = False
-    """It may renew."""
+    """Whether the member may renew its certificate."""
 
 
 class Register(msgspec.Struct, frozen=True):
@@ -77,7 +77,7 @@ class Register(msgspec.Struct, frozen=True):
     invites: dict[str, Invite] = {}
     members: dict[str, Member] = {}
     was_restored: bool = False
-    """It may lack members that joined after its backup."""
+    """Whether the register was restored, and so may lack members that joined after its backup."""
     stamp: str = ""
     """Shows a restore, see `majula.identity.files`; empty: a former version has written the file."""
     former: dict[str, str] = {}
@@ -111,7 +111,7 @@ class Register(msgspec.Struct, frozen=True):
         return replace(self, invites=invites, revoked=dict(list(revoked.items())[-INVITES:]))
 
     def lines(self, names: Iterable[str]) -> tuple[InviteLine, ...]:
-        """These invites as lists show them."""
+        """The lines that lists show for these invites."""
         node_of = self.former | {member.key: node_id for node_id, member in self.members.items()}
         lines = []
         for name in names:
@@ -225,7 +225,7 @@ class Register(msgspec.Struct, frozen=True):
         """After a restore, note the certificates that were issued since the backup. Their holders need confirmation too.
 
         Args:
-            certified: by id, of reachable nodes.
+            certified: the reachable nodes that have a certificate, by id.
         """
         register = self
         for name, one in certified.items():
@@ -250,7 +250,7 @@ class Register(msgspec.Struct, frozen=True):
         return former | {one.key for name, one in self.members.items() if name == node_id}
 
     def without_keys(self, removed: Collection[str]) -> Register:
-        """Without the members that have these keys, and without the invites that the keys have used."""
+        """The register without the members that have these keys, and without the invites that the keys have used."""
 
         def was_used_by_removed(invite: Invite) -> bool:
             return any(key in removed for key in invite.admitted)
@@ -260,7 +260,7 @@ class Register(msgspec.Struct, frozen=True):
         return replace(self, invites=invites)._without_members(removed_members)
 
     def without_invites_for(self, node_id: str) -> Register:
-        """Without the invites that name this id: a copy may lie on the machine."""
+        """The register without the invites that name this id: a copy may lie on the machine."""
         return replace(self, invites={name: one for name, one in self.invites.items() if one.node != node_id})
 
     def _without_members(self, node_ids: Collection[str]) -> Register:

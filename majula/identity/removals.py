@@ -38,13 +38,13 @@ class Removal(msgspec.Struct, frozen=True):
     """The authority's statement that a key is removed."""
 
     key: Hex32
-    """Of the removed node."""
+    """The public key of the removed node."""
     node: NodeId
-    """The id of that node."""
+    """The id of the removed node."""
     at: int
-    """Seconds since 1970."""
+    """When the node was removed, in seconds since 1970."""
     signature: Annotated[str, msgspec.Meta(pattern=rf"^[0-9a-f]{{128}}{END}")]
-    """By the authority, hex."""
+    """The authority's signature, in hexadecimal."""
 
 
 class _RemovalsFile(msgspec.Struct, frozen=True):
@@ -65,7 +65,7 @@ def _signed(key: str, node: str, at: int) -> bytes:
 
 
 class RemovalList:
-    """The list of one node. entries: by key, hex.
+    """The list of one node. entries: the removals by key, in hexadecimal.
 
     Args:
         authority: the public key of this node's authority.
@@ -107,7 +107,7 @@ class RemovalList:
         return frozenset(removal.node for removal in self.entries.values() if removal.key not in self._replaced)
 
     def digest(self) -> bytes:
-        """Equal for lists with the same keys."""
+        """A hash that is equal for lists with the same keys."""
         return hashlib.sha256("".join(sorted(self.entries)).encode()).digest()
 
     def encode(self) -> bytes:
@@ -165,7 +165,7 @@ class RemovalExchange:
         return {node for node, its in (self._digests[ENFORCED] | {self._node_id: self.enforced}).items() if its == digest}
 
     def without_list(self, reachable: Collection[str]) -> set[str]:
-        """Those of these nodes that keep no list at all, as former versions."""
+        """The reachable nodes that keep no list at all, as former versions."""
         return set(reachable) - self._digests[LISTED].keys()
 
 

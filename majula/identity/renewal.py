@@ -38,7 +38,7 @@ class RenewalSchedule:
         self.renewed(certificate, authority)
 
     def renewed(self, certificate: bytes, authority: bytes) -> None:
-        """These certificates are in use."""
+        """Record that these certificates are in use."""
         self.certificate = certificate
         self.authority = authority
         not_before, self.expires_at = validity(certificate)

@@ -49,8 +49,8 @@ class Sealer:
     """Seals bodies for other nodes and opens theirs.
 
     Args:
-        keys: of this node.
-        random_bytes: from a cryptographic source, as `secrets.token_bytes`.
+        keys: this node's keys.
+        random_bytes: a cryptographic source, such as `secrets.token_bytes`.
     """
 
     def __init__(self, keys: NodeKeys, random_bytes: Callable[[int], bytes]) -> None:

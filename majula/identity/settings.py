@@ -25,7 +25,6 @@ class IdentitySettings(msgspec.Struct, frozen=True, kw_only=True):
     """How this node authenticates itself and others."""
 
     node_id: str
-    """Of this node."""
     data_dir: str
     """Directory of its key, its certificate and the keys of known nodes."""
     mode: Literal["auto", "token", "pinned", "authority"] = "auto"
@@ -37,7 +36,7 @@ class IdentitySettings(msgspec.Struct, frozen=True, kw_only=True):
     """Node id -> its ed25519 public key (32 bytes). In every mode, another key is refused for this id."""
 
     def __repr__(self) -> str:
-        """Without the token, because settings may end up in a traceback."""
+        """Describe the settings without the token, because they may end up in a traceback."""
         return (
             f"IdentitySettings(node_id={self.node_id!r}, data_dir={self.data_dir!r}, mode={self.mode!r}, pins={len(self.pins)})"
         )
@@ -53,6 +52,6 @@ class IdentityRoleSettings(IdentitySettings, frozen=True, kw_only=True):
     former_addresses: tuple[str, ...] = ()
     """The public addresses that it has had before, and still serves."""
     signaling_url: str = ""
-    """Of this node's signaling server, whose port may be the authority's joining port; empty: there is none."""
+    """The URL of this node's signaling server, whose port may be the authority's joining port; empty: there is none."""
     unstored: bytes = b""
     """The removals that the former identity actor could not store; from the supervisor."""

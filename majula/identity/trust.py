@@ -87,7 +87,7 @@ class Trust:
     """Authenticates one node and verifies others.
 
     Args:
-        node_id, keys: of this node.
+        node_id, keys: this node's id and keys.
         mode: how nodes authenticate; both sides of a link must use the same.
         token: the shared secret, for mode `token`.
         pins: node id -> key, from the configuration.

@@ -17,7 +17,7 @@ class Accepted(Struct, frozen=True):
     """The proof is valid."""
 
     is_new: bool
-    """No key was known for the id; tell the identity actor (`Seen`)."""
+    """Whether no key was known for the id; tell the identity actor (`Seen`)."""
     expires_at: float = 0.0
     """End of the certificate, seconds since 1970; 0: there is none. An open link may outlive it by ten minutes."""
     issued_at: float = 0.0
@@ -42,6 +42,6 @@ class Introduction(Struct, frozen=True):
     sealing_key: bytes
     boot_epoch: int
     is_new: bool
-    """As in `Accepted`, like the two fields that follow."""
+    """Whether no key was known for the id. `Accepted` explains this field, `expires_at` and `issued_at`."""
     expires_at: float = 0.0
     issued_at: float = 0.0

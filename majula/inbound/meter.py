@@ -22,14 +22,14 @@ from majula.rates import Bucket
 from majula.system.sockets import discard_input, writer_of
 
 REFILL_BYTES_PER_S: Final = 4_096
-"""Of a stranger's budget, so that a health check can keep its connection."""
+"""The rate at which a stranger's budget refills, so that a health check can keep its connection."""
 READ_COST_BYTES: Final = 64
 REQUEST_COST_BYTES: Final = 1_024
 VERIFICATION_COST_BYTES: Final = 4_096
 """What a read, an HTTP request and a signed token cost a stranger beside their length."""
 
 STRANGERS_TURN_S: Final = 0.01
-"""Then strangers rest for as long."""
+"""How long strangers are served in one turn. Then they rest for as long."""
 TRUSTED_TURN_S: Final = 0.05
 
 # The smallest frames and chunks cost about 1 us for each byte.
@@ -202,7 +202,10 @@ class Meter(Layer, asyncio.BufferedProtocol):
             self._below.resume_reading()
 
     def close(self) -> None:
-        """Unread input would make the kernel reset the connection, and the peer would lose our last words. So some is dropped."""
+        """Close the connection.
+
+        Unread input would make the kernel reset the connection, and the peer would lose our last words. So some is dropped.
+        """
         if not self._below.is_closing():
             with contextlib.suppress(OSError):  # there is none
                 discard_input(self._below.get_extra_info("socket"), self._turns.trusted.buffer)

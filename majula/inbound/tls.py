@@ -112,7 +112,10 @@ class TlsServer(Layer, asyncio.Protocol):
         return self._shutdown is not None or self._below.is_closing()
 
     def close(self) -> None:
-        """Input is dropped until the peer closes too. Unread input would cause a reset, which destroys our last bytes."""
+        """Begin the TLS shutdown.
+
+        Input is dropped until the peer closes too. Unread input would cause a reset, which destroys our last bytes.
+        """
         if self.is_closing():
             return
         self._shutdown = self._loop.call_later(self._shutdown_s, self.abort)

@@ -23,7 +23,7 @@ class Conversation:
     """Both directions of one connection.
 
     Args:
-        number: of the conversation, the same at both ends.
+        number: the conversation's number, the same at both ends.
         first: number of the first segment of both ends.
 
     Attributes:

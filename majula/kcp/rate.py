@@ -37,8 +37,8 @@ _ROUNDS: Final = 10
 _SHORTEST_FOR_S: Final = 10.0
 _MEASURE_S: Final = 0.2
 
+# Both ends are processes, which wait for a processor now and then. Window and bursts allow for so much at least.
 SCHEDULING_S: Final = 0.008
-"""Both ends are processes, which wait for a processor now and then. Window and bursts allow for so much at least."""
 _MOST_SLACK_S: Final = 0.25
 _BUFFER_SHARE: Final = 0.75  # the rest is for acknowledgements, and for the window's other part on a short path
 _RECENT_S: Final = 0.1
@@ -105,7 +105,7 @@ class Rate:
         """A segment was acknowledged.
 
         Args:
-            before, total: delivered bytes when it was sent, and now. seconds: in which the difference was delivered.
+            before, total: delivered bytes when it was sent, and now. seconds: the time in which the difference was delivered.
             was_idle: there was not enough to send, so the path may carry more.
         """
         is_measuring = self._measure_until > -inf

@@ -13,7 +13,7 @@ _REPEATS: Final = 2
 
 
 class Receiver:
-    """expected: number of the first segment that is missing."""
+    """The receiving direction of a conversation. expected: number of the first segment that is missing."""
 
     __slots__ = ("_early", "_newest", "_owed", "_ready", "_received_bytes", "_repeated", "expected", "window")
 
@@ -60,7 +60,7 @@ class Receiver:
         return data
 
     def take_acknowledgements(self) -> list[tuple[int, int]]:
-        """Numbers with their time stamps.
+        """The segment numbers to acknowledge, with their time stamps.
 
         `expected` covers the segments that came in order, so only the newest of them is named, for its round trip. All others
         are named: by the time stamp of one that fills a gap, the sender tells loss from reordering.

@@ -6,7 +6,8 @@ import struct
 from typing import Final
 
 HEADER: Final = struct.Struct("<IBBHIIII")
-"""conversation, command, fragment, window, time stamp in ms, sequence number, next expected number, length.
+"""The header of a segment: conversation, command, fragment, window, time stamp in ms, sequence number, next expected number,
+length.
 
 Stream mode has no fragments. In an ACK that byte is the size of the receive buffer, which other implementations ignore."""
 
@@ -18,8 +19,8 @@ WINDOW: Final = 8_192
 """Segments under way at most, 10 MB: 400 Mbit/s at a round trip of 100 ms, with time to repair a loss."""
 FIRST_WINDOW: Final = 128
 
+# Numbers have 32 bits on the wire and wrap around; in the code they only grow.
 MASK: Final = 0xFFFF_FFFF
-"""Numbers have 32 bits on the wire and wrap around; in the code they only grow."""
 _HALF: Final = 1 << 31
 
 # KCP's commands.

@@ -39,7 +39,7 @@ class _Burst(Struct, gc=False):
 class Segment(Struct, gc=False):
     """A segment without acknowledgement.
 
-    first, burst: of its first and its last transmission. order: of its last transmission among all.
+    first, burst: the bursts of its first and its last transmission. order: the position of its last transmission among all.
     """
 
     number: int
@@ -56,7 +56,10 @@ def stamp_of(now: float) -> int:
 
 
 class Sender:
-    """For each datagram, call `acknowledge` and `acknowledge_before`. `take` draws the conclusions."""
+    """The sending direction of a conversation.
+
+    For each datagram, call `acknowledge` and `acknowledge_before`. `take` draws the conclusions.
+    """
 
     def __init__(self, first: int, now: float) -> None:
         self.rate = Rate()

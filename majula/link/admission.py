@@ -114,7 +114,10 @@ class ConnectionAdmission:
         return self._calm_at.get(network, now) - now > (_BURST - 1.0) * self._rarely_s
 
     def _note_attempt(self, network: str, now: float) -> None:
-        """Refused attempts count too. The debt is bounded: after some seconds of silence an address is treated like any other."""
+        """Count an attempt of this network.
+
+        Refused attempts count too. The debt is bounded: after some seconds of silence an address is treated like any other.
+        """
         calm_at = max(self._calm_at.pop(network, now), now) + self._rarely_s
         self._calm_at[network] = min(calm_at, now + 2 * _BURST * self._rarely_s)
         if len(self._calm_at) > ADDRESSES:

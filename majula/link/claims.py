@@ -19,7 +19,7 @@ REDIAL_PATIENCE_S: Final = 0.3
 
 
 class Holder:
-    """The open connection whose place is claimed. Creating it probes the peer. host: of the peer; empty: not known."""
+    """The open connection whose place is claimed. Creating it probes the peer. host: the peer's host; empty: not known."""
 
     def __init__(self, protocol: LinkProtocol, host: str, now: float, *, is_redial: bool) -> None:
         self.protocol, self.host = protocol, host
@@ -45,7 +45,8 @@ class Holder:
 
 
 class PendingKeyClaim:
-    """The claim of one held connection. message: for the router. holder: None: this link has no connection to it.
+    """The claim of one held connection. message: the claim as the router gets it. holder: the connection whose place is claimed;
+    None: this link has no connection to it.
 
     Attributes:
         kept: the host of a holder that has answered, as far as it is known; None: none has answered.

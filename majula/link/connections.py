@@ -79,7 +79,7 @@ class Connection:
 
     Args:
         protocol: handshake and frames.
-        address: of the remote end, `host:port`.
+        address: the remote address, `host:port`.
         dialer, slot: which dialer opened it, and for which of its slots; None: it was accepted.
         is_encrypted: whether it uses TLS.
     """
@@ -95,7 +95,7 @@ class Connection:
         self.slot = slot
         self.is_encrypted = is_encrypted
         self.is_half_open = dialer is None
-        """It was admitted, and its handshake has not ended yet."""
+        """Whether the connection was admitted, and its handshake has not ended yet."""
         self.loss: float | None = None
         """The share of lost packets, if the transport tells it."""
         self.peer: Peer | None = None

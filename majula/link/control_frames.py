@@ -45,7 +45,7 @@ RETURN: Final = "return.1"
 
 
 class ControlFrames:
-    """Of one link. `forwarder`: knows the paths, and carries the frames."""
+    """Handles the TRACE and RETURNED frames of one link. `forwarder`: knows the paths, and carries the frames."""
 
     def __init__(self, forwarder: Forwarder) -> None:
         self._forwarder = forwarder

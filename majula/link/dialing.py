@@ -18,17 +18,17 @@ UNSTABLE_FAILURES: Final = 3
 
 QUICK_ATTEMPTS: Final = 30
 QUICK_S: Final = 1.0
-"""After a sleep the network takes a while to return. So many attempts follow each other after this pause at most."""
+"""The longest pause between the first `QUICK_ATTEMPTS` attempts after a sleep, when the network takes a while to return."""
 UNANSWERED_S: Final = 2.0
 """An attempt that has waited so long in vain is repeated after this pause at most: the peer may be a laptop about to wake."""
 REBOOT_S: Final = 120.0
-"""For so long after a stable connection, a peer that cannot be reached is dialed after `QUICK_S` at most."""
+"""How long after a stable connection a peer that cannot be reached is dialed after `QUICK_S` at most."""
 
 SLOW: Final = frozenset(("duplicate", DUPLICATE_KEY, "same_id", "wrong_peer", "version"))
 """Reasons for which an attempt soon after would fail likewise."""
 
 ROUTER_START_S: Final = 2.0
-"""Within this time a router that starts has heard of every link."""
+"""The time within which a router that starts has heard of every link."""
 
 DialState = Literal["dialing", "waiting", "connected", "covered", "refused"]
 
@@ -38,7 +38,7 @@ class Backoff:
     nodes that have lost the same peer do not return at once.
 
     Args:
-        random: for the jitter.
+        random: draws the jitter.
     """
 
     __slots__ = ("_failures", "_most_s", "_quick_attempts", "_random")
@@ -90,7 +90,7 @@ class Dialer:
 
     Args:
         connections: how many to keep open.
-        random: for the jitter of the pauses.
+        random: draws the jitter of the pauses.
         stale_s: how long the peer may take a dead connection for alive, and so refuse the next one as a duplicate. It cannot
             tell a restarted dialer from a second one.
     """

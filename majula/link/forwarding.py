@@ -107,7 +107,7 @@ class _Route:
         self.may_be_unsealed = True
         """Whether unsealed unicast frames are accepted."""
         self.line = self.spread = 0
-        """See `Peer.try_put`."""
+        """The sender's `first_line`, and the hash by which `Peer.try_put` chooses a bulk connection."""
         self.partner = ""
         """The only destination of frames from this node's programs; empty for all other frames."""
 
@@ -142,7 +142,7 @@ class Forwarder:
     """Forwards the frames of one link.
 
     Args:
-        node_id: of this node. role: of this link.
+        node_id: this node's id. role: this link's role.
         sealer: encrypts and decrypts bodies. seal_error: the exception that it raises.
         limit_bytes: the longest frame that is sent.
         has_role: whether a role of this node runs.
@@ -169,7 +169,7 @@ class Forwarder:
         self.deliveries: dict[Role, list[bytes]] = {}
         """Frames for roles of this node, in order. The caller removes and sends them."""
         self.to_links: dict[Role, list[bytes]] = {}
-        """Frames for other links of this node, likewise."""
+        """Frames for other links of this node, in order. The caller removes and sends them."""
         self.to_flush: set[Peer] = set()
         """Peers for which frames were queued. The caller removes them and writes."""
         self.dropped: dict[str, int] = {}

@@ -154,7 +154,7 @@ class Handshake:
         self._proved_at = now
         self._is_peer_ready = False
         self.must_hold: Callable[[HelloLink], bool] = lambda _: False
-        """Is asked when the peer has proven its HELLO."""
+        """Returns whether to hold the handshake. It is called when the peer has proven its HELLO."""
         self.to_send: list[bytes] = [self._hello]
 
     @property

@@ -39,7 +39,7 @@ _MOST_MS = 86_400_000.0
 # The largest values that the configuration allows. A peer cannot make this side wait longer.
 _MOST_INTERVAL_S, _MOST_DEAD_AFTER_S = 60.0, 600.0
 MOST_SILENCE_S: Final = _MOST_DEAD_AFTER_S + _MOST_INTERVAL_S
-"""No settings allow a longer silence."""
+"""The longest silence that any settings allow."""
 _SILENT_ROUND_TRIPS, _MOST_STRETCHED_S = 4, 10.0
 
 IDLE_AFTER_S: Final = 3.0
@@ -51,8 +51,9 @@ _QUIET_FACTOR, _MOST_QUIET_INTERVAL_S = 15, 5.0
 class HeartbeatStatistics(Struct, frozen=True):
     """What the heartbeats have measured.
 
-    rtt_ms, variation_ms: smoothed; 0: not measured yet, or below the resolution of the clock.
-    least_rtt_ms: of the recent beats; None: not measured yet. A stall can only lengthen a round trip, so this is the path's own.
+    rtt_ms, variation_ms: the smoothed round trip and its variation; 0: not measured yet, or below the resolution of the clock.
+    least_rtt_ms: the shortest recent round trip; None: not measured yet. A stall can only lengthen a round trip, so this is the
+    path's own.
     loss: share of beats that were lost, 0 to 1.
     clock_offset_ms: the peer's wall clock minus ours. heard_at: when the last byte came.
     interval_s, dead_after_s: the times that apply now; both are longer while the connection is quiet.
@@ -73,7 +74,7 @@ class Heartbeat:
 
     Args:
         interval_s: seconds between two beats, as configured on this side.
-        dead_after_s: seconds of silence after which the peer is considered dead, likewise.
+        dead_after_s: seconds of silence after which the peer is considered dead, as configured on this side.
         now: monotonic seconds; silence counts from here.
 
     Attributes:

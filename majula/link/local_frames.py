@@ -26,7 +26,7 @@ class LocalFrames:
     """Takes the batches of this node's actors for one link.
 
     Args:
-        role: of this link.
+        role: this link's role.
         forwarder: takes the frames.
     """
 

@@ -7,7 +7,7 @@ from majula.wire.frames import PREFIX_BYTES, TYPE_AT, Span, find_frames
 from majula.wire.mesh import PIECE_TYPE, decode_piece
 
 _HELD_FRAMES = 16
-"""As many as the peer may have lines."""
+"""The most frames that may come in pieces at once: as many as the peer may have lines."""
 _LONGEST_FRAMES = 4
 """All held frames together have the size of so many of the longest. Only the three lines of gateways carry long ones."""
 
@@ -24,7 +24,7 @@ class Pieces:
         self._held: dict[int, bytearray] = {}
 
     def join(self, chunk: bytes, spans: list[Span]) -> tuple[bytes, list[Span]]:
-        """The same frames without PIECE: each frame that was cut stands in the place of its last piece.
+        """Join the PIECE frames of a chunk: each frame that was cut stands in the place of its last piece.
 
         Raises:
             ProtocolError, TooLarge: the pieces make no frame, or one beyond the limit.

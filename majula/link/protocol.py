@@ -103,7 +103,7 @@ class LinkProtocol:
         self.events: list[ProtocolEvent] = []
         """New events; the caller removes them."""
         self.addresses: deque[Addresses] = deque(maxlen=4)
-        """The peer's newest; a link through a signaling server removes them."""
+        """The peer's newest addresses; a link through a signaling server removes them."""
         self.received_bytes = self.received_frames = 0
         self.is_open = False
         self.ended: Ended | None = None

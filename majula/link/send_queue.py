@@ -24,12 +24,15 @@ from majula.wire.mesh import BULK, CONTROL, INTERACTIVE, LANE_MASK, TOPIC, Hello
 TAKE_BYTES = 1 << 20
 """The most that is handed over at once, on the fastest paths."""
 TOPIC_MARKS, OTHER_MARKS = 3, 4
-"""With the default mark of 4 MiB, these leave room for the 8 MiB that an actor's outbox to the link may hold."""
+"""The multiples of the mark at which the queue drops publications, and other frames.
+
+With the default mark of 4 MiB, these leave room for the 8 MiB that an actor's outbox to the link may hold.
+"""
 CONTROL_BYTES = 8 << 20
 """Limit of the control lane: the whole state of a large mesh, in pieces."""
 
 LINES: Final = (*((senders, lane) for senders in roles.WITH_TRAFFIC for lane in (INTERACTIVE, BULK)), (roles.GATEWAYS, TOPIC))
-"""Of each line: the role or prefix of its senders, and their lane or TOPIC."""
+"""The lines of a queue, each as the role or prefix of its senders, and their lane or TOPIC."""
 _PUBLICATIONS: Final = len(LINES) - 1
 # In the control lane, these send only the greetings of their streams.
 _GREETERS: Final = frozenset(number for number, (senders, _) in enumerate(LINES) if senders in roles.WITH_STREAMS)
@@ -41,8 +44,8 @@ def first_line(sender: str) -> int:
 
 
 class _Line:
-    """cut: bytes of the first frame that have left as pieces. bytes: what has not left. ahead: the line that goes first.
-    large: bytes of one frame over the mark, which does not count against the frames behind it."""
+    """One line of waiting frames. cut: bytes of the first frame that have left as pieces. bytes: what has not left. ahead: the
+    line that goes first. large: bytes of one frame over the mark, which does not count against the frames behind it."""
 
     __slots__ = ("ahead", "bytes", "cut", "frames", "large", "number")
 
@@ -162,7 +165,7 @@ class SendQueue:
         return taken
 
     def _line(self, number: int) -> _Line:
-        """Lines are made when they are needed: a node may have thousands of peers."""
+        """The line with this number, made when it is first needed: a node may have thousands of peers."""
         if number not in self._lines:
             self._lines[number] = _Line(number, self._line(number - 1) if LINES[number][1] == BULK else None)
         return self._lines[number]
@@ -235,7 +238,10 @@ class Peer:
         """Queues of the further connections, by their number within the link."""
 
     def try_put(self, frame: bytes, flags: int, first: int, spread: int) -> bool:
-        """As `SendQueue.try_put`. spread: equal for all frames that must stay in order."""
+        """Queue a FORWARD frame on one of the peer's connections, by `SendQueue.try_put`.
+
+        spread: equal for all frames that must stay in order.
+        """
         if flags & LANE_MASK == BULK and self.bulk:
             queues = tuple(self.bulk.values())
             return queues[spread % len(queues)].try_put(frame, flags, first)

@@ -44,7 +44,7 @@ class SignalingClientSettings(msgspec.Struct, frozen=True, kw_only=True):
 class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     """One channel.
 
-    name: of the channel; the role is `link:<name>`.
+    name: the channel's name; the role is `link:<name>`.
     type: `server` accepts links, `client` dials one peer, `auto` dials those that the router names. `signaling` does
         the first and the last, through the server in `signaling`.
     protocol: `kcp` is over UDP.
@@ -57,11 +57,11 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     inactive_seconds: an upper limit of `dead_after_s`; 0: no limit.
     frame_size: the pieces into which long frames are cut on a slow path. A fast path gets longer ones.
     send_queue_size: frames that may wait for one peer before it counts as congested.
-    queue_bytes: likewise, bytes. `send_queue` says how much is accepted beyond.
+    queue_bytes: bytes that may wait before the peer counts as congested. `send_queue` says how much is accepted beyond.
     max_connections_per_sec: connections that a server channel accepts per second, before TLS.
     ip_whitelist: addresses and networks that may connect; empty: all.
     tls: `off` only where both ends are on loopback.
-    cert_file, key_file: of a server channel; empty: made from the node's key.
+    cert_file, key_file: the TLS certificate and key of a server channel; empty: made from the node's key.
     advertise: addresses `host:port` at which this node accepts links, sent to peers.
     identity: keys and trust of this node.
     boot_epoch: number of this start of the node.

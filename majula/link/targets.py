@@ -38,7 +38,7 @@ class Targets:
     Args:
         channel: its name.
         connections: how many to keep open to each peer.
-        random: for the jitter of the pauses between attempts.
+        random: draws the jitter of the pauses between attempts.
         stale_s: see `Dialer`.
     """
 

@@ -45,7 +45,7 @@ class Request(NamedTuple):
     target: Endpoint
     datagram: bytes
     is_opener: bool
-    """With `OPENER_TTL`."""
+    """Whether the datagram is sent with `OPENER_TTL`."""
 
 
 class _Sought:
@@ -58,10 +58,10 @@ class _Sought:
 
 
 class Locator:
-    """After each event, and at `next_deadline`, send what `take_requests` returns.
+    """Finds peers at their remembered addresses. After each event, and at `next_deadline`, send what `take_requests` returns.
 
     Args:
-        random_bytes: from a cryptographic source, as `secrets.token_bytes`.
+        random_bytes: a cryptographic source, such as `secrets.token_bytes`.
     """
 
     def __init__(self, random_bytes: Callable[[int], bytes]) -> None:
@@ -134,7 +134,7 @@ def answer(request: bytes, own_key: bytes) -> bytes | None:
 
 
 def with_hash(datagram: bytes, key: bytes) -> bytes:
-    """key: the public key of the node that is looked for, or dialed."""
+    """The datagram, followed by its keyed hash. key: the public key of the node that is looked for, or dialed."""
     return datagram + blake2s(datagram, key=key, digest_size=_HASH_BYTES, person=b"locate 1").digest()
 
 

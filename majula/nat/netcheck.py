@@ -90,7 +90,7 @@ class Reachability(Struct, frozen=True):
 class ServerAddresses(Struct, frozen=True):
     """Where a signaling server may answer by UDP.
 
-    host: at which the WebSocket has reached it, or a proxy before it. ipv4_hosts: its others, if `host` is of IPv6.
+    host: the address at which the WebSocket has reached it, or a proxy before it. ipv4_hosts: its others, if `host` is of IPv6.
     has_ipv6: whether it answers by IPv6; None: it does not say.
     """
 
@@ -127,7 +127,7 @@ class Netcheck:
         self.rtt_s = 0.0
 
     def requests(self, nonce: bytes, now: float) -> list[tuple[Endpoint, bytes]]:
-        """One for each port that has not answered."""
+        """The requests to send: one for each port that has not answered."""
         silent = [server for servers in self._ports.values() for server in servers if server not in self._seen]
         self._sent_at |= {(server, nonce): now for server in silent}
         return [(server, _DATAGRAM.pack(ASK_ADDRESS, nonce, _WANTS_OBSCURED)) for server in silent]
@@ -181,6 +181,6 @@ def _kind(seen: Sequence[Endpoint], local: Collection[Endpoint]) -> NatKind:
 
 
 def _masked(endpoint: bytes, nonce: bytes) -> bytes:
-    """Its own inverse. The mask is no secret."""
+    """Mask an endpoint, or unmask a masked one. The mask is no secret."""
     mask = blake2s(nonce, digest_size=len(endpoint)).digest()
     return (int.from_bytes(endpoint) ^ int.from_bytes(mask)).to_bytes(len(endpoint))

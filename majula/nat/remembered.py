@@ -15,7 +15,7 @@ from majula.nat.ways import usable
 
 PEERS: Final = 64
 ADDRESSES: Final = 4
-"""Of one peer: a laptop moves between a few networks."""
+"""The most addresses remembered for one peer: a laptop moves between a few networks."""
 KEPT_S: Final = 30 * 86_400.0
 _RENEWED_S: Final = 86_400.0  # the time of an address in use is this exact, to spare flash memory
 
@@ -37,13 +37,13 @@ class RememberedPeer(Struct, frozen=True):
     """What a node keeps of a peer to which it had a direct way."""
 
     key: Annotated[bytes, Meta(min_length=32, max_length=32)]
-    """Its ed25519 public key."""
+    """The peer's ed25519 public key."""
     addresses: Annotated[tuple[UsedAddress, ...], Meta(min_length=1)]
     """The one that was used last comes first."""
 
 
 Remembered = dict[str, RememberedPeer]
-"""By node id. The peer that was noted last comes last."""
+"""The remembered peers by node id. The peer that was noted last comes last."""
 
 
 def with_ways(peers: Remembered, ways: Mapping[str, tuple[bytes, Endpoint]], now_wall_s: float) -> Remembered:
@@ -68,7 +68,7 @@ def with_ways(peers: Remembered, ways: Mapping[str, tuple[bytes, Endpoint]], now
 def still_valid(
     peers: Remembered, now_wall_s: float, *, is_refused: Callable[[str, bytes], object], allows_loopback: bool
 ) -> Remembered:
-    """Without refused nodes, old addresses, and what a file has beyond the bounds.
+    """The peers without refused nodes, old addresses, and what a file has beyond the bounds.
 
     An address from the future stays: a machine without a battery starts in the past, and may find no time server either.
     """

@@ -44,7 +44,7 @@ PROBE: Final = 100
 PROBE_ANSWER: Final = 101
 KEY_BYTES: Final = 32
 CANDIDATES: Final = 16
-"""Of one node. As many more may be learned from its probes."""
+"""The most candidates of one node. As many more may be learned from its probes."""
 
 _PROBE: Final = struct.Struct("<IBQ")  # conversation, command, number; then the hash, with the receiver's key
 _HASH_BYTES: Final = 16
@@ -130,7 +130,10 @@ class Ways:
         return True
 
     def peer_used_relay(self, now: float) -> None:
-        """After a rest, the peer has waited for the way in vain. The link may not outlast a second wait at this end."""
+        """Record that the peer has used the relay.
+
+        After a rest, the peer has waited for the way in vain. The link may not outlast a second wait at this end.
+        """
         if self._is_resting:
             self._rested_until = now
         if now < self._rested_until + self.silence_s:
@@ -272,7 +275,7 @@ class Ways:
         return [candidate for candidate in self._named if candidate[0] != self._named[0][0]]
 
     def _within_budget(self, candidates: Iterable[Endpoint], now: float, *, reserve: int) -> list[Endpoint]:
-        """Those that may be probed. The one in use has its own schedule."""
+        """The candidates that may be probed. The one in use has its own schedule."""
         most = max(0, int(self._budget.tokens(now)) - reserve)
         allowed = [candidate for candidate in candidates if candidate != self.direct][:most]
         self._budget.take(len(allowed), now)
@@ -296,7 +299,7 @@ class Ways:
         return self._is_quiet and not self.needs_relay and self._probed_at <= self._answered_at
 
     def _silent_at(self) -> float:
-        """Only answers count: they show that both directions work."""
+        """When the way in use counts as silent. Only answers count: they show that both directions work."""
         if self._is_resting or self._theirs is None:
             return inf
         since = max(self._answered_at, self._rested_until + self._rtt_s / 2)

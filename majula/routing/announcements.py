@@ -34,10 +34,10 @@ ANNOUNCEMENT_BYTES: Final = 320 * 1024
 NAME_CHARACTERS: Final = 128
 
 Position = tuple[int, int]
-"""(epoch, sequence)."""
+"""A position in a stream of announcements: (epoch, sequence)."""
 NOWHERE: Final[Position] = (0, 0)
 Key = tuple[str, int]
-"""(origin, stream)."""
+"""The key of a stream of announcements: (origin, stream)."""
 
 # msgpack carries smaller numbers exactly in any language, and no node ever counts so far.
 _NUMBER_MAX: Final = 1 << 63

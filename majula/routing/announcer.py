@@ -154,7 +154,7 @@ class Announcer:
         self._links_at = min(self._links_at, now + wait_s)
 
     def costs_changed(self, now: float, *, nodes: int) -> None:
-        """Only the costs of links have changed. nodes: number of other nodes in the mesh."""
+        """Schedule LINKS after a change of only the costs of links. nodes: number of other nodes in the mesh."""
         self._links_at = min(self._links_at, max(now, self._links_told_at + report_pause_s(self._load_told, nodes=nodes)))
 
     def load_changed(self, load: Load, now: float, *, nodes: int) -> None:

@@ -60,7 +60,7 @@ ROWS_MAX: Final = 4_096
 HAS_MAX: Final = 3 * 16_384
 
 Row = tuple[str, int, int, int]
-"""origin, stream, epoch, sequence."""
+"""A stream and a position in it: origin, stream, epoch, sequence."""
 
 
 class Greet(Struct, frozen=True, array_like=True, tag=1):
@@ -73,14 +73,14 @@ class Greet(Struct, frozen=True, array_like=True, tag=1):
 
 
 class Batch(Struct, frozen=True, array_like=True, tag=2):
-    """Every other message."""
+    """Any message of a session other than the one that begins it."""
 
     of: int
     """The sender's number of the session."""
     to: int
     """The receiver's number of the session."""
     number: int
-    """Of this batch, to be acknowledged; 0: no acknowledgement needed."""
+    """The number of this batch, to be acknowledged; 0: no acknowledgement needed."""
     acks: tuple[int, ...] = ()
     """Numbers of received batches."""
     offers: tuple[Row, ...] = ()
@@ -88,7 +88,7 @@ class Batch(Struct, frozen=True, array_like=True, tag=2):
     wants: tuple[Row, ...] = ()
     """Positions after which the receiver is to send the rest."""
     starts: dict[str, int] = {}
-    """By node, the first sequence of its STATE that the sender holds, if it lacks earlier ones."""
+    """The first sequence of each node's STATE that the sender holds, if it lacks earlier ones."""
     blobs: tuple[bytes, ...] = ()
     """Encoded announcements."""
 
@@ -189,7 +189,7 @@ class Session:
     # --- what is to go
 
     def push(self, key: Key, now: float, *, is_urgent: bool, neighbours: int) -> None:
-        """There is a new announcement in this stream. Send it if the neighbour lacks it. neighbours: of this node."""
+        """There is a new announcement in this stream. Send it if the neighbour lacks it. neighbours: how many this node has."""
         if not self.is_begun:
             return
         theirs = self.peer_has.get(key, NOWHERE)

@@ -29,7 +29,7 @@ class Backlog:
         return len(self._waiting)
 
     def add(self, link: Role, message: Message) -> list[tuple[Role, Message]]:
-        """Returns the messages to handle now. Usually that is this one."""
+        """Queue a link's message, and return the messages to handle now. Usually that is this one."""
         size = len(encode(message))
         self._waiting.append((link, message, size))
         self._waiting_bytes += size

@@ -25,8 +25,8 @@ from majula.messages.base import Role
 from majula.routing.forwarding import Hop
 from majula.routing.neighbours import Neighbours
 
+# Longer than a link may be silent by default, and short enough that a restarted node has its place within 2 s.
 PATIENCE_S: Final = 1.5
-"""Longer than a link may be silent by default, and short enough that a restarted node has its place within 2 s."""
 CLAIMS: Final = 1_024
 """Open claims at one router. The handshake of a further one times out, and is repeated."""
 

@@ -16,10 +16,10 @@ from majula.messages.link import Duplicated
 from majula.routing.settings import RouterSettings
 from majula.system.files import command_for
 
+# Two of the longest pauses between attempts, so that the findings last while a copy runs.
 REMEMBERED_S: Final = 20.0
-"""Two of the longest pauses between attempts, so that the findings last while a copy runs."""
+# Two machines that are both admitted hear of each other only when they announce something.
 OVERTAKEN_S: Final = 60.0
-"""Two machines that are both admitted hear of each other only when they announce something."""
 REFUSALS: Final = 256
 """Different refusals that are remembered. The least recent one is forgotten first."""
 _SHOWN: Final = 3
@@ -63,7 +63,10 @@ class Duplicates:
         self._forget_own(node, is_refused_here=True)
 
     def findings(self, now: float, *, overtaken_at: float = -inf) -> Iterator[Finding]:
-        """overtaken_at: when announcements have last shown that another machine has this node's key."""
+        """The findings about duplicate keys.
+
+        overtaken_at: when announcements have last shown that another machine has this node's key.
+        """
         recent = [one for one, at in self._noted_at.items() if now < at + REMEMBERED_S]
         own = [one for one in recent if one.node == self._node_id]
         if refused := [one for one in own if one.is_refused_here]:
@@ -99,7 +102,10 @@ class Duplicates:
         self._noted_at = {one: at for one, at in self._noted_at.items() if (one.node, one.by, one.is_refused_here) != stale}
 
     def _cure(self, data_dir: str = "") -> str:
-        """data_dir: of this machine; empty: the copy may be another one, of any system."""
+        """The advice on what to do with a copy.
+
+        data_dir: this machine's data directory; empty: the copy may be another one, of any system.
+        """
         move = f"run `{command_for('move', data_dir, data_dir + '.copy')}`" if data_dir else "rename its data_dir"
         if self._is_mere_server:
             return f"stop the node, {move}, and add it to the mesh as a new node with another `node_id`"
@@ -115,6 +121,6 @@ def _at(hosts: Iterable[str]) -> str:
 
 
 def _listed(names: Iterable[str]) -> str:
-    """They are the words of other nodes."""
+    """List a few of these names, shortened and only if printable, because they come from other nodes."""
     found = sorted({name[:_HOST_CHARACTERS] for name in names if name and name.isprintable()})
     return ", ".join(found[:_SHOWN]) + (f" and {len(found) - _SHOWN} more" if len(found) > _SHOWN else "")

@@ -10,7 +10,7 @@ FORWARDING = "forwarding"
 """Table from the router to `gateway:`."""
 
 FORWARDING_LINKS = "forwarding.links"
-"""The same content, from the router to `link:` and the roles with streams."""
+"""Table with the content of `FORWARDING`, from the router to `link:` and the roles with streams."""
 
 
 class Hop(msgspec.Struct, frozen=True, array_like=True):
@@ -19,13 +19,13 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
     Args:
         peer: node id of the next hop; for a neighbour, the node itself.
         link: role of the link to this peer.
-        cost: of the whole path, from round trips and weights; smaller is nearer.
+        cost: the cost of the whole path, from round trips and weights; smaller is nearer.
         hops: links on the path.
         key, sealing_key: the node's ed25519 and X25519 public keys.
         boot_epoch: which start of the node.
         gateways: its running gateways, and which start of each.
         losses: grows each time that the path loses one of its links. Messages that were under way then may be lost.
-        load: of the node, 0 (idle) to 1 and more.
+        load: the node's load, 0 (idle) to 1 and more.
         streams: its running roles with streams, and which start of each.
         expires_at: end of its certificate, seconds since 1970; 0: it has none.
     """

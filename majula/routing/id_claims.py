@@ -61,7 +61,7 @@ class IdClaims:
     """The client ids at one gateway.
 
     Args:
-        role: of this gateway.
+        role: this gateway's role.
     """
 
     def __init__(self, role: Role) -> None:

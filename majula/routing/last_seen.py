@@ -32,5 +32,5 @@ def encode_sightings(nodes: dict[str, Sighting]) -> bytes:
 
 
 def decode_sightings(data: bytes) -> dict[str, Sighting]:
-    """Raises ValueError if the file is damaged."""
+    """Decode the file of sightings. Raises ValueError if it is damaged."""
     return decode_stored(data, _File).nodes

@@ -68,7 +68,7 @@ class LinkState(Struct, frozen=True, array_like=True):
     adjacencies: neighbour -> the link to it.
     gateways: role -> which start of it; the running ones.
     addresses: where the node takes links.
-    version: of its program.
+    version: the version of its program.
     tunnel, transfer: which start of these actors runs; 0: none.
     groups: role -> which start of it; the running members of Raft groups.
     """
@@ -100,8 +100,8 @@ class LinkState(Struct, frozen=True, array_like=True):
 class Load(Struct, frozen=True, array_like=True):
     """Payload of LOAD.
 
-    load: 0 (idle) to 1 (busy) and more; what calls are weighed with. cpu: share of the machine's processors, 0 to 1. lag_ms: of
-    the slowest event loop. queued_bytes: waiting for clients. calls: in flight. clients: attached.
+    load: 0 (idle) to 1 (busy) and more; what calls are weighed with. cpu: share of the machine's processors, 0 to 1. lag_ms: the
+    lag of the slowest event loop. queued_bytes: bytes waiting for clients. calls: calls in flight. clients: attached clients.
     problem: why the node is degraded; empty: it is healthy; None: its version does not say.
     is_overdue: the node's measurements have stopped.
     """

@@ -179,7 +179,7 @@ def _way(core: RouterCore, line: NodeLine) -> str:
 
 
 def _neighbours(core: RouterCore, line: NodeLine) -> tuple[str, ...]:
-    """Nodes that are cut off may have lost the links that they announced last."""
+    """The neighbours to list for a node. Nodes that are cut off may have lost the links that they announced last."""
     if not line.is_reachable or len(core.reach.topology.paths) > MOST_WITH_NEIGHBOURS:
         return ()
     return tuple(sorted(core.reach.topology.edges(line.node)))

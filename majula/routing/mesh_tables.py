@@ -120,7 +120,7 @@ class MeshTables:
         return None if found.missing else (found.node, found.word)
 
     def unacknowledged(self, token: int) -> None:
-        """They have not in time. The node will ask again."""
+        """Stop waiting for holders that have not acknowledged a table in time. The node will ask again."""
         self._awaited.pop(token, None)
 
     def entries(self, node: str) -> int:

@@ -93,7 +93,7 @@ class Neighbours:
     """The connections to all neighbours.
 
     Args:
-        node_id: of this node.
+        node_id: this node's id.
         auto_connect, max_links: which nodes to dial, and how many.
         listed: nodes that the configuration names, with their addresses.
         draw: returns a random number from 0 to 1.
@@ -126,9 +126,12 @@ class Neighbours:
         self._met_at_server: dict[str, None] = {}  # the newest last
         self._sent_at: dict[str, float] = {}
         self.has_signaling = False
-        """False: `link:signaling`, if there is one, is an ordinary channel of that name."""
+        """Whether this node uses a signaling server.
+
+        False: `link:signaling`, if there is one, is an ordinary channel of that name.
+        """
         self.public_node = ""
-        """See `RouterSettings`."""
+        """The signaling server, if the channel `public` leads to it too; empty: there is none."""
         self.at_server: set[str] = set()
         """Nodes that the signaling server lists."""
         self._located: set[str] = set()
@@ -291,7 +294,7 @@ class Neighbours:
             self._sent_at[node] = now
 
     def located(self, nodes: Iterable[str], now: float) -> None:
-        """These nodes can be reached without the signaling server, which is away."""
+        """Record which nodes can be reached without the signaling server, which is away."""
         before, self._located = self._located, set(nodes)
         for node in before - self._located:
             if node in self._chosen and self._dialed.get(node) == BY_SERVER:
@@ -311,7 +314,10 @@ class Neighbours:
         return link_cost(rtt_ms=rtt_ms, loss=0.0 if measured is None else measured.loss, weight=up.weight)
 
     def _covers(self, role: Role, used: Connection) -> bool:
-        """`link:signaling` accepts and dials, so a connection that it has accepted covers its own dialer."""
+        """Whether the connection in use spares this link from dialing.
+
+        `link:signaling` accepts and dials, so a connection that it has accepted covers its own dialer.
+        """
         if self._is_fallback(used):
             return False
         return role != used.role or (role == roles.SIGNALING_LINK and self.has_signaling and not used.up.is_dialed)

@@ -71,11 +71,11 @@ class RouterCore:
 
     Args:
         settings: the node's identity and limits.
-        epoch: of this start of the router; higher than that of any earlier one.
+        epoch: the epoch of this start of the router; higher than that of any earlier one.
         introduction: the node's proof of identity, made by `majula.identity`.
         key: this node's ed25519 public key.
         sign, verify, recognise: as in `majula.identity.trust`.
-        random: seeded.
+        random: a seeded random generator.
         is_restarted: only the router has restarted, not the node. It announces nothing until it knows what its predecessor
             knew.
         now: monotonic seconds.

@@ -139,7 +139,7 @@ class Origins:
     """The announcements of all nodes.
 
     Args:
-        node_id: of this node. Announcements with this id are not accepted from others.
+        node_id: this node's id. Announcements with this id are not accepted from others.
         recognise: checks an introduction and returns the keys in it, or says what is wrong.
         verify: (key, data, signature) -> whether the signature is right.
         max_nodes, origin_bytes, total_bytes: limits of what is held: nodes, bytes of one log, bytes of the logs of all

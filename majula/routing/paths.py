@@ -44,7 +44,7 @@ class Path(Struct, frozen=True, array_like=True):
     """How one node is reached."""
 
     cost: int
-    """Microseconds."""
+    """The cost of the path, in microseconds."""
     hops: int
     before: str
     """The last node before the destination."""
@@ -124,7 +124,7 @@ class Topology:
         return _route(self._paths, target)
 
     def route_between(self, source: str, target: str) -> tuple[str, ...]:
-        """The same from any node, computed from what this node knows."""
+        """All nodes on the path from `source` to `target`, computed from what this node knows."""
         return _route(shortest(self._edges, source), target)
 
     def __len__(self) -> int:

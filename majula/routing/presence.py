@@ -33,7 +33,7 @@ class ClientDisconnected(msgspec.Struct, frozen=True):
 
     reason: `closed` (by the client, or its connection broke), `taken_over`, `replaced`, `conflict`, `disconnected` (by an
     operator), `gateway_lost`, `router_away`, or the code of the error that ended the session.
-    agent: of its session; empty: unknown.
+    agent: the program of its session; empty: unknown.
     """
 
     client_id: str
@@ -83,7 +83,7 @@ class Presence:
         return moves, self.told(moves)
 
     def told(self, moves: Iterable[PresenceChange]) -> Changes:
-        """These changes were reported. Returns the changes of the table."""
+        """Record that these changes were reported. Returns the changes of the table."""
         changes: Changes = {}
         for move in moves:
             match move:

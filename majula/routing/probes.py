@@ -49,7 +49,7 @@ class Probes:
         return refusal if refusal is not None else Ping(self._begin(self._pings, asker, target, wait_s, now))
 
     def trace(self, asker: object, target: str, hop: Hop | None, wait_s: float, now: float) -> Trace | Answer:
-        """Begin a TRACE, likewise."""
+        """Begin a TRACE. Returns the message to send, or the answer if it is known already."""
         if target == self._node_id:
             return Answer(asker, TraceAnswer(target, 0.0, (TraceHop(target, 0.0),)))
         refusal = _refusal(asker, target, hop, self._traces)

@@ -42,7 +42,7 @@ class Reach:
     """The reachable nodes.
 
     Args:
-        node_id: of this node.
+        node_id: this node's id.
         origins: the announcements of all nodes.
         neighbours: the connections of this node.
     """

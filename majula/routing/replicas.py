@@ -48,7 +48,10 @@ REPLICATED: Final[Mapping[str, str]] = {
 
 PART_BYTES: Final = 256 * 1024
 ENTRY_BYTES: Final = 272 * 1024
-"""Longer values are cut into pieces, up to `SHARED_BYTES` of them in all. Further ones are not replicated, but counted."""
+"""The longest value of one entry.
+
+Longer values are cut into pieces, up to `SHARED_BYTES` of them in all. Further ones are not replicated, but counted.
+"""
 _PIECES: Final = "pieces"
 _KEY_CHARACTERS: Final = 1_024  # of a long value; each piece repeats it
 _DIGEST_BYTES: Final = 15
@@ -57,14 +60,14 @@ SLACK_BYTES: Final = 64 * 1024
 # Counted for each part in addition to its entries, so that empty ones, which only ask for acknowledgements, do not pile up.
 PART_OVERHEAD: Final = 128
 UNANNOUNCED: Final[Position] = (1 << 61, 0)
-"""Not in the log yet."""
+"""The position of a change that is not in the log yet."""
 # Versions of one table that wait for acknowledgements. One more replaces the last.
 WAITING: Final = 1_024
 # If some nodes do not acknowledge, they are asked again after this time.
 ASK_AGAIN_S: Final = 0.4
 
 Entry = tuple[str, str, bytes | None]
-"""table, key, value."""
+"""An entry of the log: table, key, value."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[Entry]).decode

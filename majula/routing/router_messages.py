@@ -44,7 +44,10 @@ _Text = Annotated[str, msgspec.Meta(max_length=128)]
 
 
 class CopyRefused(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """To the machine that keeps its place, and to the authority. The fields are those of `majula.messages.link.Duplicated`."""
+    """The notice of a refused copy, sent to the machine that keeps its place, and to the authority.
+
+    The fields are those of `majula.messages.link.Duplicated`.
+    """
 
     node: _Text
     by: _Text
@@ -64,7 +67,7 @@ def encode_message(word: RouterMessage) -> bytes:
 
 
 def decode_message(header: bytes) -> RouterMessage | None:
-    """None: it is malformed."""
+    """Decode a message of another router; None: it is malformed."""
     try:
         return _decoder.decode(header)
     except DECODE_ERRORS:

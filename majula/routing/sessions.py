@@ -40,7 +40,7 @@ class SessionRecord(msgspec.Struct, frozen=True, array_like=True):
         surface: its transport: `native`, `websocket`, `http`.
         agent: what the program calls itself.
         who: on whose behalf it acts, as `gateway.accounts.Identity.who`.
-        address: of its client; empty: this machine.
+        address: its client's address; empty: this machine.
         owns: its token is for exactly this id.
         over: name of an older session that did not answer when it was asked for a sign of life.
     """

@@ -23,14 +23,16 @@ class KnownPeer(msgspec.Struct, frozen=True):
 
 
 class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything has a default. A node without channels has no mesh, and its router handles clients only."""
+    """The settings of the router; each has a default.
+
+    A node without channels has no mesh, and its router handles clients only.
+    """
 
     node_id: str = ""
-    """Of this node."""
     boot_epoch: int = 0
     """Which start of this node."""
     version: str = ""
-    """Of this node's program."""
+    """The version of this node's program."""
     identity: IdentitySettings | None = None
     """The node's identity and whom it trusts; None: no channels, no mesh."""
     auto_connect: AutoConnect = "none"
@@ -47,7 +49,9 @@ class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_nodes: int = 10_000
     """Nodes of the mesh that are kept. A larger number costs memory only."""
     origin_bytes: int = 64 << 20
-    """Kept of the tables of one other node."""
+    """Most bytes kept of the tables of one other node."""
     total_bytes: int = 512 << 20
-    """Kept of the tables of all other nodes. 10,000 nodes with 100 subscriptions and 20 functions each need 240 MB, in logs up to
-    twice as long."""
+    """Most bytes kept of the tables of all other nodes.
+
+    10,000 nodes with 100 subscriptions and 20 functions each need 240 MB, in logs up to twice as long.
+    """

@@ -16,7 +16,7 @@ from majula.rpc.services import Service
 from majula.wire.calls import AWAY_S
 
 DOUBT_S = 0.3
-"""For so long after a function has left, the news of its gateway's loss may still come."""
+"""How long after a function has left the news of its gateway's loss may still come."""
 
 # Beyond these numbers the oldest entry is forgotten.
 _ENTRIES = 16_384

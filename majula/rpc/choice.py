@@ -49,8 +49,8 @@ class Choice:
     """Counts outstanding calls by provider, and remembers whose turn it is for 4,096 functions.
 
     Args:
-        role: of this gateway.
-        node_id: of this node, so that callers can name it.
+        role: this gateway's role.
+        node_id: this node's id, so that callers can name it.
         distance: returns the distance of another node; None: it is unreachable.
     """
 
@@ -74,7 +74,7 @@ class Choice:
         """The provider for a call; None: there is none. Call `started` when the call was sent.
 
         Args:
-            providers: of the function (`Services.providers`).
+            providers: the function's providers (`Services.providers`).
             provider: the wanted one; empty: any. If several nodes have a provider of this name, one of them is chosen.
             node: where the provider has to be; empty: anywhere.
             is_usable: returns whether a provider may be chosen; None: all can.

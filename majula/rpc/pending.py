@@ -41,7 +41,7 @@ class PendingCall(Struct, Generic[O, T], eq=False):
     target: T
     """The provider. Its end ends the call."""
     deadline: float
-    """A monotonic second."""
+    """When the call expires, as a monotonic second."""
     context: Any
     """What the owner of the call needs when it ends."""
     is_in_heap: bool = False
@@ -57,7 +57,7 @@ class PendingCalls(Generic[O, T]):
 
     def __init__(self, *, limit: int = CALLS_LIMIT, first: int = 1) -> None:
         self.limit = limit
-        """Can be changed. Calls that are open already continue."""
+        """The most open calls of one caller, and to one provider. It can be changed. Calls that are open already continue."""
         self._next = first
         self._calls: dict[int, PendingCall[O, T]] = {}
         self._origins: dict[O, dict[int, int]] = {}  # origin -> its own number -> ours

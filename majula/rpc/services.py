@@ -40,7 +40,7 @@ class Service(msgspec.Struct, frozen=True, array_like=True):
     """One function of one provider. It is the value of all four tables."""
 
     function: str
-    """Its name: any UTF-8 text of 1 to 128 bytes without control characters."""
+    """The function's name: any UTF-8 text of 1 to 128 bytes without control characters."""
     provider: str
     """A client id, or `init` for the functions of the node itself."""
     gateway: Role
@@ -48,13 +48,13 @@ class Service(msgspec.Struct, frozen=True, array_like=True):
     order: int
     """Counts the registrations of one gateway. Lists are in this order."""
     parameters: tuple[Parameter, ...] = ()
-    """For people and code generators, as are `results` and `note`."""
+    """The function's parameters. They are for people and code generators, as are `results` and `note`."""
     results: tuple[Parameter, ...] = ()
     note: str = ""
     idempotent: bool = False
-    """If the provider is lost, the call may be repeated at another one."""
+    """Whether a call may be repeated at another provider if this one is lost."""
     node: str = ""
-    """Of the provider; empty: this one."""
+    """The provider's node; empty: this one."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -75,7 +75,7 @@ class Providers(dict[str, Service]):
     """The providers of one function, by `provider_key`.
 
     Args:
-        role: of the gateway that chooses among them.
+        role: the role of the gateway that chooses among them.
     """
 
     __slots__ = ("_role", "_split", "far")
@@ -179,7 +179,7 @@ class Services:
     """This gateway's own registrations, and the services of the other gateways and nodes.
 
     Args:
-        role: of this gateway. Its own entries in `services` are ignored, because they are older than its registrations.
+        role: this gateway's role. Its own entries in `services` are ignored, because they are older than its registrations.
     """
 
     def __init__(self, role: Role) -> None:

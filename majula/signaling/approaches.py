@@ -20,10 +20,13 @@ PREFIX: Final = "/majula/signaling"
 WEB_PORT: Final = 443
 
 WEB_SOCKET: Final = "signaling.sock"
-"""In the run directory of a public node. Its nginx connects there, and names the visitor in `VISITOR_HEADER`."""
+"""The signaling socket in the run directory of a public node.
+
+Its nginx connects there, and names the visitor in `VISITOR_HEADER`.
+"""
 VISITOR_HEADER: Final = "X-Real-IP"
 OWN_PATH: Final = "/own"
-"""At that socket, for the public node's own `link:signaling`."""
+"""The URL path at `WEB_SOCKET` for the public node's own `link:signaling`."""
 
 
 class Approach(Struct, frozen=True):
@@ -32,18 +35,20 @@ class Approach(Struct, frozen=True):
     url: str
     """The one that the node requests."""
     host: str
-    """Of the server, with `port`."""
+    """The server's host; `port` is its port."""
     port: int
     is_envelope: bool = False
     proxy: ForwardProxy | None = None
-    """None: the server is dialed directly."""
+    """The proxy to dial through; None: the server is dialed directly."""
 
     def __str__(self) -> str:
         return self.url if self.proxy is None else f"{self.url} through the proxy {self.proxy.address}"
 
 
 def approaches(url: str, variables: ProxyVariables, *, tries_443: bool) -> list[Approach]:
-    """In the order in which they are tried. The direct ones follow those through the proxy: a laptop leaves the office.
+    """The ways to reach the server, in the order in which they are tried.
+
+    The direct ones follow those through the proxy: a laptop leaves the office.
 
     Args:
         url: `ws`, `wss`, `http` or `https`. One with TLS is the operator's own choice, and never gets an envelope.

@@ -24,9 +24,9 @@ class ForwardProxy(Struct, frozen=True):
     host: str
     port: int
     has_tls: bool = False
-    """To the proxy itself."""
+    """Whether the connection to the proxy itself uses TLS."""
     credentials: bytes = b""
-    """`USER:PASSWORD`; empty: it gets none."""
+    """The login at the proxy, `USER:PASSWORD`; empty: it gets none."""
 
     @property
     def address(self) -> str:
@@ -34,7 +34,7 @@ class ForwardProxy(Struct, frozen=True):
 
     @property
     def url(self) -> str:
-        """With the password, in the spelling that every library reads."""
+        """The proxy's URL with the password, in the spelling that every library reads."""
         login = f"{quote(self.credentials, safe=':')}@" if self.credentials else ""
         return f"{'https' if self.has_tls else 'http'}://{login}{self.address}"
 
@@ -52,7 +52,7 @@ class ProxyVariables(Struct, frozen=True, forbid_unknown_fields=True):
         return "ProxyVariables(...)"
 
     def proxy_for(self, host: str, port: int) -> ForwardProxy | None:
-        """None: this destination is dialed directly. Raises as `read_proxy`."""
+        """The proxy for this destination; None: it is dialed directly. Raises as `read_proxy`."""
         return read_proxy(self.https_proxy) if self.https_proxy and not self.exempts(host, port) else None
 
     def exempts(self, host: str, port: int) -> bool:
@@ -81,14 +81,14 @@ class RefusedPassword:
         self._proxy = None
 
     def why_withheld(self, proxy: ForwardProxy | None, now: float) -> str:
-        """Empty: this proxy may be asked now. With another password it is another proxy."""
+        """Why this proxy must not be asked now; empty: it may. With another password it is another proxy."""
         if proxy is None or proxy != self._proxy or now >= self._retry_at:
             return ""
         return f"{self._reason}; so that no account is locked, the same password is tried rarely, or at `majula restart`"
 
 
 def variables_of(environment: Mapping[str, str]) -> ProxyVariables | None:
-    """None: the environment says nothing about a proxy. Capitals count first, as in Go."""
+    """The proxy variables of an environment; None: it says nothing about a proxy. Capitals count first, as in Go."""
     if "HTTPS_PROXY" not in environment and "https_proxy" not in environment:
         return None
 
@@ -137,7 +137,10 @@ def is_this_machine(host: str) -> bool:
 
 
 def _matches(entry: str, host: str, port: int) -> bool:
-    """As in curl, a name also stands for those below it, with or without a leading dot. Names are not resolved."""
+    """Whether an entry of `NO_PROXY` matches this destination.
+
+    As in curl, a name also stands for those below it, with or without a leading dot. Names are not resolved.
+    """
     if found := _ENTRY.fullmatch(entry):
         if int(found["port"]) != port:
             return False

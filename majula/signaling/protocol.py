@@ -42,9 +42,9 @@ class Welcome(Struct, frozen=True, array_like=True, tag=1):
     """The node is registered."""
 
     message_bytes: int
-    """Of the datagrams in one `Packets`."""
+    """The size limit of the datagrams in one `Packets`."""
     second_port: Annotated[int, msgspec.Meta(ge=1, le=65_535)]
-    """UDP, beside the configured one."""
+    """The server's second UDP port, beside the configured one."""
     ipv4_hosts: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=16)] = ()
     """Where the server answers UDP, for a node that has come by IPv6. Older servers do not send it."""
     has_ipv6: bool | None = None
@@ -56,9 +56,9 @@ class Refusal(Struct, frozen=True, array_like=True, tag=2):
 
     message: Annotated[str, msgspec.Meta(max_length=512)]
     code: _Text = ""
-    """`duplicate_key`, or empty."""
+    """The code of the refusal: `duplicate_key`, or empty."""
     kept: _Text = ""
-    """With `duplicate_key`, the host of the other machine."""
+    """The host of the other machine, if the code is `duplicate_key`."""
 
 
 class Packets(Struct, frozen=True, array_like=True, tag=3):
@@ -77,19 +77,19 @@ class Report(Struct, frozen=True, array_like=True, tag=4):
     public: _Text = ""
     nat: NatKind = "unknown"
     loss: Annotated[float, msgspec.Meta(ge=0, le=1)] = 0.0
-    """Of its UDP requests to the server."""
+    """The share of the node's UDP requests to the server that were lost."""
     wants_all: bool = False
-    """It asks for all `Nodes`."""
+    """Whether the node asks for all `Nodes`."""
 
 
 class Lookup(Struct, frozen=True, array_like=True, tag=5):
-    """If this node is offline, the server says so, and later that it is online."""
+    """A question about one node. If that node is offline, the server says so, and later that it is online."""
 
     node: _Name
 
 
 class Nodes(Struct, frozen=True, array_like=True, tag=6):
-    """These nodes are connected to the server now, or are not."""
+    """The server's notice that these nodes are connected to the server now, or are not."""
 
     nodes: _Names
     are_online: bool
@@ -111,7 +111,7 @@ _decoder: msgspec.msgpack.Decoder[AnyMessage] = msgspec.msgpack.Decoder(AnyMessa
 
 
 def decode(data: bytes) -> AnyMessage:
-    """Raises ProtocolError if it is malformed."""
+    """Decode a signaling message. Raises ProtocolError if it is malformed."""
     try:
         return _decoder.decode(data)
     except DECODE_ERRORS as error:

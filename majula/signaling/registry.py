@@ -23,7 +23,7 @@ class Registration:
 
     Args:
         send: queues a message; False: it was dropped.
-        issued_at: of its certificate; 0: it has none.
+        issued_at: when its certificate was issued; 0: it has none.
     """
 
     def __init__(
@@ -31,11 +31,11 @@ class Registration:
     ) -> None:
         self.node, self.key, self.address = node, key, address
         self.send: Callable[[bytes], bool] | None = send
-        """None: it is offline."""
+        """Queues a message for the node; None: it is offline."""
         self.since = now
         self.issued_at = issued_at
         self.budget: Bucket | None = None
-        """Of bytes, from its first message on."""
+        """The node's budget of bytes, from its first message on."""
         self.report = Report()
         self.rtt_s = 0.0
         self.relayed_bytes = 0
@@ -45,8 +45,8 @@ class Registration:
 
 
 class Registry:
-    """All nodes. online, offline: by their ids. own: the public node that runs this server. It is in no list, as a relayed
-    link to it is only for members whose channel fails."""
+    """All nodes. online, offline: the registrations by node id. own: the public node that runs this server. It is in no list, as
+    a relayed link to it is only for members whose channel fails."""
 
     def __init__(self, settings: SignalingSettings) -> None:
         self._settings = settings
@@ -81,7 +81,7 @@ class Registry:
         return holder if holder is not None and holder.key == key else None
 
     def register(self, new: Registration) -> Registration | None:
-        """Returns the connection that it replaces.
+        """Register a connection, and return the one that it replaces.
 
         Raises:
             Conflict: the id has another key, unless that was certified earlier. LimitReached: the server is full.

@@ -26,14 +26,14 @@ class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
     offline_timeout_s: float = 600.0
     max_nodes: int = 1_000
     attempts_per_minute: int = 100
-    """Of one address; 0: any number."""
+    """Most attempts to register in a minute from one address; 0: any number."""
     has_joining_port: bool = False
     former: tuple[tuple[str, int], ...] = ()
     """Host and joining port of further listeners, for the former addresses of a public node."""
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        """`::` stands for both families, which have sockets of their own."""
+        """The addresses to listen on. `::` stands for both families, which have sockets of their own."""
         address = ip_address(self.host)
         return (self.host, "0.0.0.0") if address.version == 6 and address.is_unspecified else (self.host,)  # noqa: S104
 

@@ -50,7 +50,7 @@ class Child:
         return len(self.failed_at) == _REPEATED_FAILURES and now - self.failed_at[0] < _REPEATED_WITHIN_S
 
     def start(self, incarnation: int, now: float) -> None:
-        """Its process is being created."""
+        """Record that the child's process is being created."""
         if self.incarnation:
             self.restarts += 1
         self.incarnation = incarnation
@@ -61,7 +61,7 @@ class Child:
         self.asked = False
 
     def set_ready(self, pid: int, now: float) -> None:
-        """Its `on_start` has returned."""
+        """Record that the child's `on_start` has returned."""
         self.state = "running"
         self.timer_at = inf
         self.settled = True
@@ -71,7 +71,7 @@ class Child:
         self.asked = False
 
     def set_ended(self) -> None:
-        """Its process is gone; the supervisor sets the next state."""
+        """Record that the child's process is gone; the supervisor sets the next state."""
         self.address = ""
         self.pid = 0
         self.verdict = ""
@@ -81,7 +81,7 @@ class Child:
         self.timer_at = inf
 
     def status(self, now: float) -> ChildStatus:
-        """Its entry in `majula status`."""
+        """The child's entry in `majula status`."""
         is_running = self.state == "running"
         is_timed = self.state in ("waiting", "quarantined") and self.timer_at < inf
         return ChildStatus(

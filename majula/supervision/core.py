@@ -73,8 +73,8 @@ class SupervisorCore:
     """One supervisor. Its actor passes each event with the time, and carries out the effects in order.
 
     Args:
-        role: of the supervisor.
-        entry: of the root supervisor, for the registry; None for others.
+        role: the supervisor's role.
+        entry: the root supervisor's own entry, for the registry; None for others.
     Raises:
         SpecError: invalid settings.
     """
@@ -157,7 +157,7 @@ class SupervisorCore:
         return self._registry.as_subtree()
 
     def status(self, number: int, pid: int, now: float) -> Status:
-        """The children in start order, for `majula status`. pid: of the supervisor."""
+        """The children in start order, for `majula status`. pid: the supervisor's process id."""
         self._excuse_standstill(now)
         return Status(
             number=number,
@@ -367,7 +367,10 @@ class SupervisorCore:
     # --- decisions
 
     def _excuse_standstill(self, now: float) -> None:
-        """If this supervisor has not run, its children have probably not either, so that time does not count against them."""
+        """Renew the children's deadlines after a standstill.
+
+        If this supervisor has not run, its children have probably not either, so that time does not count against them.
+        """
         if now <= self.next_deadline() + _STOOD_STILL_S:
             return
         for child in self._children.values():

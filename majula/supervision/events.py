@@ -37,7 +37,7 @@ class ChildExited(Struct, frozen=True):
     incarnation: int
     reason: str
     normal: bool = False
-    """It stopped with status 0."""
+    """Whether the child stopped with status 0."""
     is_bystander: bool = False
     """The crash of a sibling has ended the host of both."""
 
@@ -122,7 +122,7 @@ class Create(Struct, frozen=True):
     spec: ChildSpec
     incarnation: int
     incarnations: dict[Role, int]
-    """For a child supervisor, the highest known incarnation of each role."""
+    """The highest known incarnation of each role, if the child is a supervisor."""
 
 
 class Kill(Struct, frozen=True):

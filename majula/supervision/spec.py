@@ -49,7 +49,7 @@ class SupervisorSettings(msgspec.Struct, frozen=True):
     """The typed configuration of a supervisor."""
 
     children: tuple[ChildSpec, ...]
-    """In start order; they stop in reverse order."""
+    """The children in start order; they stop in reverse order."""
     strategy: Strategy = "one_for_one"
     """Which children restart when one dies."""
     is_root: bool = False
@@ -67,7 +67,7 @@ class SupervisorSettings(msgspec.Struct, frozen=True):
     pings: PingSettings = PingSettings()
     budget: BudgetLimits = BudgetLimits()
     unstored: dict[Role, bytes] = msgspec.field(default_factory=dict)
-    """See `Unstored`; by role, from earlier starts of this supervisor."""
+    """What each role enforces but could not store (`Unstored`), from earlier starts of this supervisor."""
 
 
 def with_settings(children: tuple[ChildSpec, ...], role: Role, config: bytes) -> tuple[ChildSpec, ...]:

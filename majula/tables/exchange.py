@@ -70,12 +70,12 @@ class TableExchange:
     """The tables of one actor.
 
     Args:
-        role: of the actor.
+        role: the actor's role.
         incarnation: which start of the role this is.
         random32: 32 random bits. They tell two starts with the same incarnation apart, which happens when the main process of
             a node restarts.
         now: monotonic seconds.
-        limits: of every published table.
+        limits: the limits of every published table.
     """
 
     def __init__(self, *, role: Role, incarnation: int, random32: int, now: float, limits: Limits = LIMITS) -> None:
@@ -135,8 +135,9 @@ class TableExchange:
         to: Role | None = None,
         gather_s: float = GATHER_S,
     ) -> TablePublisher:
-        """Like `gather`, but shared with other nodes: the local parts also form `node.<mesh>` for the router, and its
-        `mesh.<mesh>` is merged into the table `into`. `to`: the roles that get this table; None: those that match `of`."""
+        """Gather a table as `gather` does, and share it with other nodes: the local parts also form `node.<mesh>` for the router,
+        and its `mesh.<mesh>` is merged into the table `into`. `to`: the roles that get this table; None: those that match
+        `of`."""
         publisher = TablePublisher(into, epoch=self.epoch, is_open=False, limits=self._limits)
         # It needs a holder: without the router, nobody can tell what other nodes have acknowledged.
         node = TablePublisher(f"node.{mesh}", epoch=self.epoch, needs_holder=True, is_open=False, limits=self._limits)

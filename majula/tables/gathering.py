@@ -95,7 +95,7 @@ class RemotePart:
     """Connects a gathered table with those of other nodes, through the router.
 
     Args:
-        publisher: of `node.X`; closed until all owners were heard.
+        publisher: publishes `node.X`; closed until all owners were heard.
         table: `mesh.X`.
         merge: the same as that of the gathered table.
         is_awaited: wait for `mesh.X` before the merged table opens. Not after the first start of the publisher: then nobody
@@ -115,7 +115,10 @@ class RemotePart:
 
 
 class _Owner:
-    """`relayed`: versions that belong together: of its local part, of the merged table, and of `node.X`."""
+    """The owner of one local part.
+
+    `relayed`: versions that belong together: of its local part, of the merged table, and of `node.X`.
+    """
 
     __slots__ = ("address", "complete_version", "holder", "relayed")
 
@@ -131,7 +134,7 @@ class GatheredTable:
 
     Args:
         table: name of the local parts.
-        publisher: of the merged table; closed until all owners were heard.
+        publisher: publishes the merged table; closed until all owners were heard.
         merge: makes the merged table.
         gather_s: seconds after `begin` at which the table opens without the owners that are still silent.
         remote: connects it with other nodes.

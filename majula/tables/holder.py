@@ -30,7 +30,7 @@ class Difference:
         self.is_snapshot = is_snapshot
 
     def reported(self, table: str, owner: Role) -> Changed:
-        """The same for the actor."""
+        """This difference as the `Changed` effect for the actor."""
         return Changed(table=table, owner=owner, entries=self.entries, removed=tuple(self.removed), is_snapshot=self.is_snapshot)
 
 
@@ -85,7 +85,7 @@ class TableHolder:
         return self._delta(message, now)
 
     def set_acknowledged(self, version: int) -> list[Message]:
-        """For a relay: all holders of what was made from this copy at `version` have acknowledged it."""
+        """Record, at a relay, that all holders of what was made from this copy at `version` have acknowledged it."""
         if version <= self._acknowledged:
             return []
         self._acknowledged = version

@@ -38,8 +38,8 @@ class Limits(Struct, frozen=True):
     """Limits of one published table.
 
     Args:
-        part_bytes: of one message. 256 KiB delay other messages by no more than about 0.2 ms on a Unix socket.
-        part_entries: of one message.
+        part_bytes: the size of one message. 256 KiB delay other messages by no more than about 0.2 ms on a Unix socket.
+        part_entries: the most entries in one message.
         window_bytes: unacknowledged data of one holder. 1 MiB keeps the socket busy and is far below the limit of an outbox.
         tombstones: removed keys that are remembered, at most 1 MiB. For a holder that lacks more, a snapshot is cheaper.
         tokens: calls of `confirm` that wait at the same time.
@@ -106,7 +106,7 @@ class TablePublisher:
         needs_holder: without a holder, `confirm` waits for one. Set it for a local part, which is of no use until a control
             actor has it. Do not set it for a merged table, which may have no holders.
         is_open: False: holders may ask, but they are sent nothing until `open`, because the table is not complete yet.
-        limits: of what is kept and sent.
+        limits: the limits of what is kept and sent.
     """
 
     def __init__(

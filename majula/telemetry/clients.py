@@ -16,8 +16,8 @@ from majula.telemetry.operations import SlowClient
 
 _LISTED: Final = 1_024
 _SLOW_LISTED: Final = 64
+# More than a gateway accepts, so the limit is reached only through a fault.
 _CLIENTS_A_GATEWAY: Final = 100_000
-"""More than a gateway accepts, so the limit is reached only through a fault."""
 _PASS_S: Final = 1.0
 _PORTION: Final = 1_024
 """A gateway reports so many clients a second at most. With 10,000 clients each is reported every ten seconds."""

@@ -23,11 +23,11 @@ class EventType(Struct, frozen=True):
     """One kind of event."""
 
     level: Level
-    """Of its line in the log."""
+    """The level of the event's line in the log."""
     description: str
-    """One sentence."""
+    """What the event means, in one sentence."""
     fields: Mapping[str, str] = {}
-    """Name and meaning of each."""
+    """The name and meaning of each field of the event."""
     dumps: bool = False
     """The event makes the flight recorder write a file."""
 
@@ -533,7 +533,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {**_TEMPORARY, "reason": "the reason, as text"},
     ),
 }
-"""By name, in alphabetical order."""
+"""All kinds of events by name, in alphabetical order."""
 
 
 def level_of(name: str) -> Level:

@@ -132,7 +132,7 @@ class StatisticsHistory:
         return self._samples[0][0] if self._samples else None
 
     def to_builtins(self) -> dict[str, Any]:
-        """`base`: statistics before the first sample. `samples`: the changes, by second."""
+        """The recording as plain values. `base`: statistics before the first sample. `samples`: the changes, by second."""
         samples = [{"at": wall_time(at), "changed": _unpack(sample)} for at, sample in self._samples if sample]
         return {"base": self._base, "samples": samples}
 

@@ -17,8 +17,8 @@ class LogLevels:
     """The log levels of one node.
 
     Args:
-        default: for roles without another level.
-        configured: by role.
+        default: the level of roles without one of their own.
+        configured: the configured levels, by role.
     """
 
     def __init__(self, default: Level, configured: Mapping[Role, Level]) -> None:

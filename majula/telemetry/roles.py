@@ -32,10 +32,10 @@ def insecure_paths(lines: Iterable[RoleLine]) -> tuple[str, ...]:
 
 
 def role_line(child: ChildStatus, *, supervisor: Role, names: Mapping[Address, Role], is_fresh: bool) -> RoleLine:
-    """One role.
+    """The status line of one role.
 
     Args:
-        supervisor: of the role.
+        supervisor: the role's supervisor.
         names: the role at each address, to name the queues.
         is_fresh: False: the supervisor does not respond, and this is its last report.
     """
@@ -60,7 +60,7 @@ def role_line(child: ChildStatus, *, supervisor: Role, names: Mapping[Address, R
 
 
 def _as_figures(found: Sequence[Finding]) -> dict[str, str]:
-    """Programs and consoles of version 0.2 read the findings of a role here."""
+    """The texts of a role's findings by level, as programs and consoles of version 0.2 read them."""
     return {level: joined([one.text for one in found if one.level == level]) for level in get_args(Level)}
 
 
@@ -124,7 +124,7 @@ class LoadMeter:
     """Measures the load of this node, by which other nodes distribute calls.
 
     Args:
-        processors: of this machine.
+        processors: how many processors this machine has.
     """
 
     def __init__(self, processors: int) -> None:

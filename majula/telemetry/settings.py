@@ -9,10 +9,11 @@ from majula.telemetry.events import Level
 
 
 class TelemetrySettings(msgspec.Struct, frozen=True):
-    """
+    """The settings of the telemetry actor.
+
     Args:
-        version: of Majula.
-        data_dir: of the node; the flight recorder writes to its folder `flight`. Empty: it writes no files.
+        version: Majula's version.
+        data_dir: the node's data directory; the flight recorder writes to its folder `flight`. Empty: it writes no files.
         level: log level of every role.
         levels: log levels of single roles (`gateway:18080`) or kinds of roles (`gateway`).
     """

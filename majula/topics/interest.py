@@ -208,9 +208,9 @@ class Group(Generic[S]):
     """A queue group that subscribes to a topic.
 
     Attributes:
-        members: at this gateway.
+        members: its members at this gateway.
         remote: other gateways of this node, with their numbers of members.
-        far: gateways of other nodes (`NODE/gateway:PORT`), likewise.
+        far: gateways of other nodes (`NODE/gateway:PORT`), with their numbers of members.
     """
 
     __slots__ = ("far", "members", "name", "remote")
@@ -233,7 +233,7 @@ class Subscribers(Generic[S]):
     it to all other nodes.
 
     Attributes:
-        sessions: of this gateway, each once.
+        sessions: the subscribed sessions of this gateway, each once.
         gateways: other gateways of this node with plain subscribers, each once.
         groups: queue groups. One member of each gets the message (`queue_groups`). Groups with the same name are one group,
             whatever the subjects and nodes of their members.
@@ -315,7 +315,7 @@ class Interests(Generic[S]):
     """This gateway's own subscriptions, and those of the other gateways and nodes.
 
     Args:
-        role: of this gateway. Its own entries in `interest` are ignored, because they are older than its subscriptions.
+        role: this gateway's role. Its own entries in `interest` are ignored, because they are older than its subscriptions.
     """
 
     def __init__(self, role: Role) -> None:

@@ -19,10 +19,10 @@ LISTED = 1_024
 """Lines in one answer."""
 
 OFFSET_LIMIT = 100_000
-"""Nobody reads further than this. A pattern narrows the list."""
+"""The largest offset into the list: nobody reads further. A pattern narrows the list."""
 
 _PORTION = 10_000
-"""Takes 10 ms to search."""
+"""The entries that are searched in one step, which takes 10 ms."""
 
 
 class TopicListing:

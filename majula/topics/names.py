@@ -105,7 +105,7 @@ def matches(pattern: str, topic: str) -> bool:
 
 
 def levels_match(pattern: Sequence[str], topic: Sequence[str]) -> bool:
-    """As `matches`, for a pattern and a topic that are split into their levels already."""
+    """Whether a pattern matches a topic, both split into their levels already."""
     if topic[0] == SYSTEM_LEVEL and pattern[0] in ("*", ">"):
         return False
     if len(topic) != len(pattern) and (pattern[-1] != ">" or len(topic) < len(pattern)):

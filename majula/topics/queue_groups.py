@@ -37,7 +37,7 @@ class QueueGroups(Generic[S]):
     """Whose turn it is, for the queue groups of one gateway.
 
     Args:
-        role: of this gateway.
+        role: this gateway's role.
         cost: returns the cost of the path to another node in milliseconds; None: it is unreachable.
     """
 
@@ -52,7 +52,7 @@ class QueueGroups(Generic[S]):
         """The gateway whose turn it is. This gateway takes part if the group has members here. None: no gateway is usable.
 
         Args:
-            group: from `Route.groups`.
+            group: the queue group, from `Route.groups`.
             is_usable: returns whether another gateway, of this node or another, is running and accepts messages.
         """
         if not group.remote:
@@ -105,7 +105,7 @@ class QueueGroups(Generic[S]):
         """The member whose turn it is. None: there are none.
 
         Args:
-            name: of the group.
+            name: the group's name.
             members: `Group.members`.
             load: returns what waits for a member, in any unit. The least loaded of the next eight is picked, the first one
                 among equals. None: strict turns.

@@ -35,7 +35,7 @@ class RetainedSettings(msgspec.Struct, frozen=True):
     """Settings of the topic manager."""
 
     limit_bytes: int = RETAINED_BYTES
-    """Of all retained values of all nodes together."""
+    """The size limit of all retained values of all nodes together."""
     remote_policy: tuple[tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]], ...] = ()
     """Nodes, allow and deny of each rule."""
 
@@ -44,7 +44,7 @@ class RetainedValue(msgspec.Struct, frozen=True, array_like=True):
     """Value of the table `retained`, whose key is the topic."""
 
     sequence: int
-    """With `node`, its place in the order of all retained values."""
+    """The sequence number that, with `node`, gives the value's place in the order of all retained values."""
     node: str
     """Where it was published."""
     frame: bytes
@@ -177,7 +177,7 @@ class Retaining:
 
     Args:
         limit: how many there can be.
-        limit_bytes: of their frames together. Beyond either limit the publisher gets `overloaded`.
+        limit_bytes: the size limit of their frames together. Beyond either limit the publisher gets `overloaded`.
         window, window_bytes: how many, and how much, is sent before the first is settled. This keeps the outbox to the
             topic manager far below its limit of 16 MiB.
     """

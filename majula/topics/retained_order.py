@@ -98,7 +98,7 @@ class Unopened(msgspec.Struct, frozen=True):
     sequence: int
     node: str
     is_refused: bool
-    """This node may not read it; else its key is under way."""
+    """Whether this node is not allowed to read the value; else its key is under way."""
 
 
 class Proposal(msgspec.Struct, frozen=True):
@@ -116,9 +116,9 @@ class RetainedChanges(msgspec.Struct, frozen=True):
     """Changes of two tables."""
 
     here: Changes
-    """Of `retained`."""
+    """The changes of the table `retained`."""
     node: Changes
-    """Of `node.retained`."""
+    """The changes of the table `node.retained`."""
 
 
 class _Record:
@@ -136,12 +136,12 @@ class RetainedOrder:
 
     Args:
         node: its id.
-        limit_bytes: of all values together. Removals have as much apart from it, but at least `REMOVAL_BYTES`.
+        limit_bytes: the size limit of all values together. Removals have as much apart from it, but at least `REMOVAL_BYTES`.
     """
 
     def __init__(self, node: str, *, limit_bytes: int = RETAINED_BYTES) -> None:
         self.limit_bytes = limit_bytes
-        """Can be changed. Existing values stay."""
+        """The size limit of all values together. It can be changed; existing values stay."""
         self.may_publish: Callable[[str, str], bool] = lambda node, topic: True
         """Whether another node may publish to a topic here. After a change, `review` all topics."""
         self.unreadable = 0
@@ -522,7 +522,7 @@ def _is_old(order: _Order, wall_us: int) -> bool:
 
 
 def _checked(topic: str, value: bytes | Unopened, *, is_removal: bool, limit: int) -> _Order | None:
-    """Check a record from another node; None: it is malformed or impossible. limit: of its sequence."""
+    """Check a record from another node; None: it is malformed or impossible. limit: the upper bound of its sequence."""
     try:
         check_publish(topic)
         if isinstance(value, Unopened):

@@ -150,7 +150,10 @@ def allowed(rules: tuple[RemoteRule, ...], request: AllowRequest) -> tuple[Remot
 
 
 def denied(rules: tuple[RemoteRule, ...], request: DenyRequest) -> tuple[RemoteRule, ...]:
-    """The same for denials. What a rule allows stays in it, so it applies again when the denial is lifted."""
+    """All rules after a denial is added or lifted.
+
+    What a rule allows stays in it, so it applies again when the denial is lifted.
+    """
     scopes = [replace(scope, denies=False) for scope in parse_scopes(request.scopes)]
     for scope in scopes:
         if not request.remove and (slip := likely_slip(scope)):
@@ -186,7 +189,10 @@ def _still_offered(rules: tuple[RemoteRule, ...], node: str) -> str:
 
 
 def _changed(rules: tuple[RemoteRule, ...], node: str, change: Callable[[RemoteRule], RemoteRule]) -> tuple[RemoteRule, ...]:
-    """Only the first matching rule applies. So a node that shares its rule with others gets a changed copy before that rule."""
+    """The rules with this change for one node.
+
+    Only the first matching rule applies. So a node that shares its rule with others gets a changed copy before that rule.
+    """
     found: list[RemoteRule] = []
     for at, rule in enumerate(rules):
         if not any(_may_overlap(node, name) for name in rule.nodes):
@@ -221,7 +227,7 @@ def _lifted(rule: RemoteRule, scope: Scope) -> RemoteRule:
 
 
 def _granted(rule: RemoteRule, scope: Scope) -> RemoteRule:
-    """Narrower denials stay: they are exceptions that the operator has made."""
+    """The rule with this scope allowed. Narrower denials stay: they are exceptions that the operator has made."""
     deny = tuple(text for text in rule.deny if text.removeprefix("-") != str(scope))
     for text in (*deny, *(text for text in rule.allow if text.startswith("-"))):
         if _covers(parse_scope(text), scope):

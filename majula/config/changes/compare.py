@@ -28,7 +28,8 @@ Place = tuple[Any, ...]
 class Difference(Struct, frozen=True):
     """One key with another value. old, new: None if there is none. Secrets are hidden.
 
-    path: for people, `majula_servers[0].limits.connections`. place: the same with the entry's name for its position.
+    path: the key as people read it, `majula_servers[0].limits.connections`. place: the path with the entry's name for its
+    position.
     """
 
     path: str

@@ -22,7 +22,10 @@ def named_entries(config: NodeConfig, tunnel: Tunnel) -> dict[str, object]:
 
 
 def changed_entries(before: dict[str, object], after: dict[str, object]) -> dict[str, list[str]]:
-    """The details `stored` and `removed` of an audit entry, where they are not empty. Arguments: of `named_entries`."""
+    """The details `stored` and `removed` of an audit entry, where they are not empty.
+
+    The arguments are results of `named_entries`.
+    """
     stored = [name for name, entry in after.items() if before.get(name) != entry]
     removed = [name for name in before if name not in after]
     return {detail: names for detail, names in (("stored", stored), ("removed", removed)) if names}

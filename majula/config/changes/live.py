@@ -97,21 +97,21 @@ class UnstoredRevision(Struct, frozen=True):
     file_text: bytes
     """What the operator's file has meanwhile."""
     reason: str
-    """For people."""
+    """Why the revision is not stored, in words."""
 
 
 class LiveConfiguration:
     """The revisions and the active settings of one node. Call `begin` first.
 
     Args:
-        file: the operator's; None: the node runs the built-in configuration.
+        file: the operator's file; None: the node runs the built-in configuration.
         started: the configuration at the start of the node.
-        read: see `Read`.
-        store: of revisions.
-        derive: see `Derive`.
-        certificate: see `check.Certificate`.
-        prepare: see `Prepare`. Called before a change, and again with the old sockets if the change fails.
-        count: see `engines.Count`.
+        read: reads and checks the text of the file.
+        store: keeps the revisions.
+        derive: returns the settings of each role.
+        certificate: returns why a certificate and its key cannot be used.
+        prepare: binds the listening sockets. Called before a change, and again with the old sockets if the change fails.
+        count: asks running stores how many messages wait.
         is_managed_node: the file is that of `majula up`, so the next start needs a note if it is refused: see `fallback`.
     """
 
@@ -144,7 +144,7 @@ class LiveConfiguration:
         """Why the next start of a node of `majula up` cannot take the active revision for a refused file; empty: it can."""
         self.unstored: UnstoredRevision | None = None
         self.stall: MajulaError | None = None
-        """Set it before a change if the disk does not answer. Then the change writes nothing."""
+        """The error of a disk that does not answer; set it before a change. Then the change writes nothing."""
         self.voters: dict[str, Voters] = {}
         """The last report of the member of each Raft group."""
         self.closed_roles: tuple[Role, ...] = ()
@@ -174,7 +174,7 @@ class LiveConfiguration:
         return {role: found for role, found in self._settings.items() if found != self._initial.get(role)}
 
     def condition(self) -> Condition:
-        """For `status`."""
+        """The state of the configuration, for `status`."""
         return Condition(self.revision, tuple(found.path for found in self._waiting), self._refused, self._newest.warnings)
 
     # --- begin
@@ -188,7 +188,7 @@ class LiveConfiguration:
         Args:
             is_first: the node starts, not only this actor.
             at: seconds since 1970. now: monotonic seconds.
-            unstored: that of the former config actor.
+            unstored: the revision that the former config actor could not store.
         Returns:
             why the revision could not be stored. It is active nevertheless.
         """

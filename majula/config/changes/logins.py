@@ -24,17 +24,17 @@ from majula.tunnel.settings import Exposed, TunnelSettings
 Document = dict[str, Any]
 
 _SECTIONS = ("channels", "mesh", "proxy", "public", "signaling_server", "tunnel")
-"""Of the configuration. No other one can end a login."""
+"""The only sections of the configuration whose change can end a login."""
 
 _LINK_KEYS = ("type", "protocol", "listen_addr", "remote_addr", "peer_id")
-"""If one of these changes, a channel ends its links."""
+"""The keys whose change makes a channel end its links."""
 
 
 class Login(msgspec.Struct, frozen=True, kw_only=True):
     """A login, as far as it depends on the node that is changed.
 
-    node: that has dialled the SSH server. origin: for whom it did so.
-    links: those of the changed node over which the login runs.
+    node: the node that has dialled the SSH server. origin: for whom it did so.
+    links: the links of the changed node over which the login runs.
     uses_https: the changed node relays the login for a member that reaches it by its HTTPS port.
     """
 
@@ -45,12 +45,12 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def risky_changes(items: Iterable[ConfigItem]) -> list[ConfigItem]:
-    """Those that may end some login at once."""
+    """The changes that may end some login at once."""
     return [item for item in items if item.effect == "applied" and item.path.startswith(_SECTIONS)]
 
 
 def losses(login: Login, before: Document, changes: Sequence[ConfigItem]) -> Iterator[str]:
-    """What the login needs and would lose, for people. changes: of `risky_changes`."""
+    """What the login needs and would lose, for people. changes: the result of `risky_changes`."""
     after = with_changes(before, changes)
     changed, origin = before["node_id"], login.origin
     if changed == login.node and not _is_exposed(origin, after):

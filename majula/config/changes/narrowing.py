@@ -68,7 +68,7 @@ def _names_fewer(old: Sequence[str], new: Sequence[str]) -> bool:
 
 
 def _allows_less(old: Sequence[RemoteRule], new: Sequence[RemoteRule]) -> bool:
-    """Each pattern of nodes stands for the nodes that it matches."""
+    """Whether the new rules allow no node more than the old ones. Each pattern of nodes stands for the nodes that it matches."""
     patterns = {pattern for rule in (*old, *new) for pattern in rule.nodes}
     for pattern in patterns:
         was_allowed, was_denied = _scopes(old, pattern)

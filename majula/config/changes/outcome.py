@@ -21,7 +21,7 @@ class Outcome(Struct, frozen=True):
     """The result of a change.
 
     Args:
-        answer: of the operation.
+        answer: the operation's answer.
         is_new: there is a new revision.
         settings: the new settings of each role whose settings differ.
     """

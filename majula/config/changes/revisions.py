@@ -31,7 +31,7 @@ class Entry(msgspec.Struct, frozen=True):
 
     revision: Annotated[int, msgspec.Meta(ge=0, lt=99_999_999)]
     at: Annotated[float, msgspec.Meta(ge=0, le=2e11)]  # dates end with the year 9999
-    """Seconds since 1970."""
+    """When the revision was made, in seconds since 1970."""
     who: str
     """The caller; empty: somebody edited the file."""
     source: Source

@@ -34,7 +34,7 @@ _TRIED = 64
 """Ports that are tried until a free one is found."""
 
 Sample = Callable[[Sequence[int], int], Sequence[int]]
-"""As `random.sample`."""
+"""A function that picks some of these numbers at random, as `random.sample` does."""
 
 
 class TemporaryTunnel(Struct, frozen=True):
@@ -44,11 +44,11 @@ class TemporaryTunnel(Struct, frozen=True):
     who: str
     """The caller that has opened it."""
     client_id: str
-    """Of that caller. Empty for a tunnel that does not end, because it outlives its client."""
+    """The client id of the caller that owns the tunnel. Empty for a tunnel that does not end, because it outlives its client."""
     ends_at: float
-    """inf: when it is removed or the node stops."""
+    """When the tunnel ends; inf: when it is removed or the node stops."""
     is_open: bool = True
-    """False: it is only registered."""
+    """Whether the tunnel's port is open. False: it is only registered."""
     started_by: str = ""
     """The caller that has opened the port of a registered tunnel."""
     session: str = ""
@@ -62,7 +62,7 @@ class TemporaryTunnels(Struct, frozen=True):
 
     @classmethod
     def restored(cls, data: bytes, now: float) -> TemporaryTunnels:
-        """Those of `stored`. The clients of those that end have 30 s to repeat their requests."""
+        """Read the tunnels from the result of `stored`. The clients of those that end have 30 s to repeat their requests."""
         try:
             held = msgpack.decode(data, type=dict[str, TemporaryTunnel]) if data else {}
         except DecodeError:
@@ -71,7 +71,7 @@ class TemporaryTunnels(Struct, frozen=True):
         return cls({name: replace(tunnel, ends_at=tunnel.ends_at + shift_s) for name, tunnel in held.items()})
 
     def stored(self) -> bytes:
-        """For the file in the run directory. It stays the same while clients repeat their requests."""
+        """The content of the file in the run directory. It stays the same while clients repeat their requests."""
         timeless = {}
         for name, held in self.held.items():
             timeless[name] = held if held.ends_at == inf else replace(held, ends_at=0.0)
@@ -79,7 +79,7 @@ class TemporaryTunnels(Struct, frozen=True):
 
     @property
     def rules(self) -> tuple[TunnelRule, ...]:
-        """Of those whose ports are open."""
+        """The rules of the tunnels whose ports are open."""
         return tuple(held.rule for held in self.held.values() if held.is_open)
 
     def next_end(self) -> float:
@@ -87,15 +87,15 @@ class TemporaryTunnels(Struct, frozen=True):
         return min((held.ends_at for held in self.held.values()), default=inf)
 
     def at(self, now: float) -> TemporaryTunnels:
-        """Those that are still held open."""
+        """The tunnels that are still held open."""
         return TemporaryTunnels({name: held for name, held in self.held.items() if held.ends_at > now})
 
     def without(self, name: str) -> TemporaryTunnels:
-        """All but this one."""
+        """All tunnels but the one with this name."""
         return TemporaryTunnels({other: held for other, held in self.held.items() if other != name})
 
     def permitted(self, withdrawals: Withdrawals) -> TemporaryTunnels:
-        """Without those whose owner has lost its right. If only the caller that started one has, it is registered again."""
+        """The tunnels whose owner still has its right. If only the caller that started one has, it is registered again."""
         kept = {}
         for name, held in self.held.items():
             needed = [(OPEN.scope, held.rule.node)]
@@ -138,7 +138,8 @@ class TemporaryTunnels(Struct, frozen=True):
         return tuple(held for held in self.held.values() if held.is_open and held.rule not in tunnels.rules)
 
     def beside(self, tunnel: Tunnel) -> TemporaryTunnels:
-        """Those that this section of the file leaves: it allows their address, and has no rule with their name or address."""
+        """The tunnels that this section of the file leaves: it allows their address, and has no rule with their name or
+        address."""
         taken = {rule.name for rule in tunnel.rules} | {rule.place for rule in tunnel.rules if not rule.at}
         return TemporaryTunnels(
             {
@@ -187,7 +188,7 @@ class TemporaryTunnels(Struct, frozen=True):
         return {port for its_host, port in addresses if its_host == host}
 
     def changed(self, request: TunnelOpenRequest, listen: str, tunnel: Tunnel, *, caller: Caller, now: float) -> TemporaryTunnels:
-        """With the tunnel of this request, for its time. listen: one of `addresses`.
+        """These tunnels and the one of this request, for its time. listen: one of `addresses`.
 
         Raises:
             InvalidRequest: the target is malformed.
@@ -243,7 +244,10 @@ def temporary_name(request: TunnelOpenRequest, listen: str) -> str:
 
 
 def _requested_rule(request: TunnelOpenRequest, listen: str) -> TunnelRule:
-    """Raises InvalidRequest: the target or the name of its node is malformed, or the options contradict each other."""
+    """The rule that a request asks for.
+
+    Raises InvalidRequest: the target or the name of its node is malformed, or the options contradict each other.
+    """
     target, protocol = split_protocol(request.target, request.protocol)
     target = local_address(target.removeprefix(":"))
     try:

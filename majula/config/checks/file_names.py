@@ -16,7 +16,10 @@ from majula.system.folders import name_problem
 
 
 def check_file_names(config: NodeConfig, places: Places, problems: Problems) -> None:
-    """Needs the defaults filled in. Two groups in one directory are the subject of `rules.check_raft`."""
+    """Report names that a system refuses as file names, or takes for the same.
+
+    Needs the defaults filled in. Two groups in one directory are the subject of `rules.check_raft`.
+    """
     for place, problem in (*_of_node(config, places), *_of_groups(config, places), *_of_stores(config)):
         problems.add(places.mark(*place), problem)
 

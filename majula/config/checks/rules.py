@@ -113,7 +113,7 @@ def _check_system(config: NodeConfig, places: Places, problems: Problems) -> Non
 
 
 def check_raft(config: NodeConfig, places: Places, problems: Problems) -> None:
-    """Groups and their directories are unique, and this node is a member of each. Needs the defaults filled in."""
+    """Check that groups and their directories are unique, and this node is a member of each. Needs the defaults filled in."""
     groups: set[str] = set()
     paths: dict[str, str] = {}
     for at, raft in enumerate(config.raft):
@@ -142,7 +142,7 @@ def check_raft(config: NodeConfig, places: Places, problems: Problems) -> None:
 
 
 def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places, problems: Problems) -> None:
-    """Names and addresses are unique, and a peer is lost only after two heartbeats."""
+    """Check that the channels' names and addresses are unique, and a peer is lost only after two heartbeats."""
     names: dict[str, int] = {}
     for at, channel in enumerate(config.channels):
         name, mark = channel_name(channel), places.mark("channels", at, "name")
@@ -169,7 +169,8 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
 
 
 def _check_proxy(config: NodeConfig, listeners: dict[tuple[str, int], str], places: Places, problems: Problems) -> None:
-    """Addresses are unique, and no names: nginx recognises the sockets that it inherits by their IP address."""
+    """Check that the proxy's addresses are unique, and not host names: nginx recognises the sockets that it inherits by their IP
+    address."""
     for key, given in config.proxy.addresses.items():
         mark, (host, port) = places.mark("proxy", key), split_address(given)
         try:
@@ -198,7 +199,7 @@ def _check_acme(config: NodeConfig, places: Places, problems: Problems) -> None:
 
 
 def _check_nginx_paths(config: NodeConfig, places: Places, problems: Problems) -> None:
-    """These paths stand in nginx's file, where no quoting protects `$`."""
+    """Report paths with characters that are unsafe in nginx's file, where no quoting protects `$`."""
     paths: dict[tuple[str, ...], str] = {
         ("run_dir",): config.run_dir if config.proxy.addresses else "",
         ("proxy", "challenge_dir"): config.proxy.challenge_dir,
@@ -211,8 +212,10 @@ def _check_nginx_paths(config: NodeConfig, places: Places, problems: Problems) -
 
 
 def _check_tunnel(config: NodeConfig, listeners_of: _Listeners, places: Places, problems: Problems) -> None:
-    """Names of rules are unique, and so are their addresses for each protocol. Another node listens only for services of this
-    one."""
+    """Check that names of rules are unique, and so are their addresses for each protocol.
+
+    Another node listens only for services of this one.
+    """
     names: dict[str, int] = {}
     elsewhere: dict[tuple[str, str], str] = {}
     for at, rule in enumerate(config.tunnel.rules):
@@ -237,7 +240,7 @@ def _check_tunnel(config: NodeConfig, listeners_of: _Listeners, places: Places, 
 
 
 def _check_public(config: NodeConfig, listeners_of: _Listeners, places: Places, problems: Problems) -> None:
-    """Nothing else listens on the three ports of a public node, and its former addresses fit beside them."""
+    """Check that nothing else listens on the three ports of a public node, and its former addresses fit beside them."""
     if (public := config.public) is None:
         return
     if len(public.former) > FORMER_ADDRESSES:
@@ -261,7 +264,7 @@ def _overlap(host: str, other: str) -> bool:
 
 
 def _check_mesh(config: NodeConfig, places: Places, problems: Problems) -> None:
-    """Peers are other nodes, each listed once, and have keys if `mesh.auth` is `pinned`."""
+    """Check that peers are other nodes, each listed once, and have keys if `mesh.auth` is `pinned`."""
     mesh, seen = config.mesh, set[str]()
     for at, peer in enumerate(mesh.peers):
         mark = places.mark("mesh", "peers", at, "id")
@@ -330,7 +333,9 @@ def refuse_start(config: NodeConfig, places: Places, problems: Problems) -> None
 
 
 def _refuse_channels(config: NodeConfig, places: Places, problems: Problems) -> bool:
-    """Links to other machines require authentication and TLS. Returns whether other machines can link to this node by the token.
+    """Refuse links to other machines without authentication or TLS.
+
+    Returns whether other machines can link to this node by the token.
 
     This includes client channels: an attacker who knows the token could impersonate the other node.
     """
@@ -354,7 +359,10 @@ def _refuse_channels(config: NodeConfig, places: Places, problems: Problems) -> 
 
 
 def _refuse_signaling(config: NodeConfig, places: Places, problems: Problems) -> bool:
-    """As `_refuse_channels`, for a signaling server and for a node that uses one."""
+    """Refuse signaling with other machines without authentication, at a server and at a node that uses one.
+
+    Returns whether other machines can link to this node by the token.
+    """
     configured = _signaling_host_and_key(config)
     if configured is None:
         return False

@@ -51,5 +51,5 @@ class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     ] = 0
 
     def __repr__(self) -> str:
-        """Without the key: a traceback or a log may show this text."""
+        """Describe the issuer without the key: a traceback or a log may show this text."""
         return f"TokenIssuer(name={self.name!r}, algorithm={self.algorithm!r})"

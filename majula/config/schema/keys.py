@@ -16,7 +16,8 @@ from majula.config.values import Applies
 
 
 class Key(NamedTuple):
-    """name: in the file. field: of the struct. section: the struct of its mapping, or of the entries of its list."""
+    """One key of a schema. name: its name in the file. field: its name in the struct. section: the struct of its mapping, or of
+    the entries of its list."""
 
     name: str
     field: str
@@ -26,7 +27,7 @@ class Key(NamedTuple):
 
 @cache
 def keys_of(section: type, inherited: Applies) -> tuple[Key, ...]:
-    """The keys of one struct. inherited: from the key above them."""
+    """The keys of one struct. inherited: when a change of the key above them applies."""
     struct = inspect.type_info(section)
     assert isinstance(struct, inspect.StructType)
     found = []
@@ -46,7 +47,7 @@ def all_keys(section: type, above: str = "", inherited: Applies = "restart") -> 
 
 
 def without_positions(path: str) -> str:
-    """`channels.weight` for `channels[2].weight`."""
+    """The path without list positions: `channels.weight` for `channels[2].weight`."""
     return re.sub(r"\[[0-9]+\]", "", path)
 
 

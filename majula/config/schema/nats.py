@@ -43,5 +43,5 @@ class Nats(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename
     key_file: Annotated[str, meta("Its key, PEM.", "optional_path", shown="none")] = ""
 
     def __repr__(self) -> str:
-        """Without the password: a traceback or a log may show this text."""
+        """Describe the section without the password: a traceback or a log may show this text."""
         return f"Nats(servers={self.servers!r}, site={self.site!r})"

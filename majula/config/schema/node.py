@@ -453,7 +453,7 @@ class Log(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """All keys are optional."""
+    """The configuration of a node. All keys are optional."""
 
     node_id: Annotated[
         str,
@@ -531,5 +531,5 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     public: Annotated[Public | None, meta("Makes this node a signaling server with a joining port.", shown="none")] = None
 
     def __repr__(self) -> str:
-        """Without the token: a traceback or a log may show this text."""
+        """Describe the configuration without the token: a traceback or a log may show this text."""
         return f"NodeConfig(node_id={self.node_id!r}, data_dir={self.data_dir!r}, run_dir={self.run_dir!r})"

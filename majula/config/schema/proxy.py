@@ -57,7 +57,7 @@ class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def addresses(self) -> dict[str, str]:
-        """Those on which nginx listens, by scheme."""
+        """The addresses on which nginx listens, by scheme."""
         if not self.enabled:
             return {}
         return {scheme: address for scheme, address in (("http", self.http), ("https", self.https)) if address}

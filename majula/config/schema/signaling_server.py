@@ -119,7 +119,7 @@ class Monitoring(
 
 
 class Advanced(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Without effect."""
+    """Debugging and profiling keys, which are accepted but have no effect."""
 
     enable_debug: Annotated[bool, meta(_NO_EFFECT)] = False
     enable_profiling: Annotated[bool, meta(_NO_EFFECT)] = False
@@ -158,7 +158,7 @@ class ServerNode(NodeConfig, frozen=True, kw_only=True):
 
 
 def node_of(server: SignalingServerConfig) -> ServerNode:
-    """Its gateway is on loopback."""
+    """The configuration of the node that runs this signaling server. Its gateway is on loopback."""
     return ServerNode(
         node_id=server.node_id,
         data_dir=server.data_dir,

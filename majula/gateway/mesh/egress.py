@@ -70,7 +70,7 @@ class MeshEgress:
     """This gateway's connection to other nodes.
 
     Args:
-        node_id, role, incarnation, boot_epoch: of this gateway.
+        node_id, role, incarnation, boot_epoch: the identity of this gateway.
         limits: `queue_bytes`, `queue_messages`.
         peers: all other gateways by role; `MeshEgress` adds and removes those of other nodes.
     """
@@ -98,7 +98,7 @@ class MeshEgress:
         self._node_id = node_id
         self._role = role
         self.life = life(boot_epoch, incarnation)
-        """Of this gateway, as its FORWARDs name it."""
+        """The life of this gateway, as its FORWARDs name it."""
         self._limits = limits
         self._peers = peers
         self._remotes: dict[str, dict[Role, RemoteGateway]] = {}
@@ -167,7 +167,7 @@ class MeshEgress:
         return self._ingresses.get(node)
 
     def require_ingress(self, node: str) -> RemoteGateway:
-        """The same.
+        """The ingress gateway of a node that must be reachable.
 
         Raises:
             NoSuchNode: it cannot be reached.

@@ -118,7 +118,7 @@ class _Sender:
         self.newest = 0
         """The number of its newest FORWARD."""
         self.seen = 0
-        """Which numbers up to that one have come, as bits."""
+        """Which numbers up to `newest` have come, as bits."""
 
     def begin_topics(self, life: int) -> None:
         self.topic_life = life
@@ -126,7 +126,7 @@ class _Sender:
         self.topics = 0
         """The number of its last FORWARD."""
         self.topics_at = 0.0
-        """When that came."""
+        """When the last FORWARD with publications came."""
         self.received = -1
         """Messages since the first MARK; negative: no MARK has come."""
         self.allowed: set[bytes] = set()

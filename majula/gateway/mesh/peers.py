@@ -48,7 +48,7 @@ class Peer:
         self.role = role
         self.incarnation = incarnation
         self.node = ""
-        """Its node; empty: this one."""
+        """The gateway's node; empty: this one."""
         self.outbox = Outbox(peer_limits(limits), now)
         self.is_open = True
         self.is_dirty = False
@@ -74,16 +74,16 @@ class RemoteOutbox(Outbox):
     def __init__(self, limits: GatewayLimits, now: float) -> None:
         super().__init__(limits, now)
         self.windows = (Window(), Window())
-        """Of the interactive and of the bulk lane."""
+        """The windows of the interactive and of the bulk lane."""
         self.unchecked_bytes = BULK_BYTES  # the first frame is followed by a check
-        """Sent since the windows were last checked."""
+        """Bytes sent since the windows were last checked."""
         self.is_paused = False
         """A result has come back, so the overflow waits for a moment."""
         self._is_congested = self._is_bulk_congested = False
         self.result_limit_bytes = self._open_limit_bytes = min(self.result_limit_bytes, BULK_BYTES)
 
     def congest(self, lanes: Collection[int]) -> None:
-        """These lanes to the next hop are congested now."""
+        """Record which lanes to the next hop are congested now."""
         self._is_congested = self.is_full = INTERACTIVE in lanes
         self._is_bulk_congested = BULK in lanes
         self.admit_results()
@@ -114,7 +114,7 @@ class RemoteGateway(Peer):
 
     Args:
         node, gateway: its node and its role there; an empty role stands for the node's ingress gateway.
-        life: of the gateway, as its FORWARDs name it.
+        life: the gateway's life, as its FORWARDs name it.
         rest: the constant part of the header of FORWARDs to it.
     """
 
@@ -165,8 +165,8 @@ class NeighbourQueue:
 
 
 class MeshRoute:
-    """Through a neighbour queue to some nodes. `uncounted`: messages that no MARK has counted. `is_new`: a MARK goes first.
-    `queue`: None if the nodes cannot be reached; then their messages are only counted."""
+    """A route through a neighbour queue to some nodes. `uncounted`: messages that no MARK has counted. `is_new`: a MARK goes
+    first. `queue`: None if the nodes cannot be reached; then their messages are only counted."""
 
     __slots__ = ("destinations", "is_new", "queue", "rest", "uncounted")
 

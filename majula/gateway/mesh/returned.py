@@ -33,7 +33,7 @@ _COUNTED = 4_096
 
 
 class ReturnedForwards:
-    """Of one gateway."""
+    """Handles the FORWARDs of one gateway that a link has returned."""
 
     def __init__(self, switch: Switch) -> None:
         self._role = switch.role

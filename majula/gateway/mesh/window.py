@@ -20,7 +20,7 @@ _ANSWER_S = 1.0
 
 
 class Window:
-    """Of one lane to one gateway."""
+    """The window of one lane to one gateway."""
 
     __slots__ = ("_confirmed", "_has_answered", "_is_used", "_pinged", "_pinged_at", "sent")
 

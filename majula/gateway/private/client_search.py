@@ -90,17 +90,17 @@ class _Search:
         self.former = former
         """The only node that the last search found; it counts until this one is over."""
         self.nodes: list[str] = []
-        """Those that have the client."""
+        """The nodes that have the client."""
         self.last_node = ""
         """Where this or an earlier search last found the client."""
         self.missing = 0
         """Answers that have not come."""
         self.is_over = False
-        """Later answers do not count."""
+        """Whether the search has ended, so that later answers do not count."""
 
 
 class ClientSearch:
-    """Of one gateway.
+    """Finds the clients of other nodes for one gateway.
 
     Args:
         mesh: the nodes that can be reached.
@@ -134,7 +134,7 @@ class ClientSearch:
         return tuple(node for node in nodes[:_NAMED] if node in self._mesh.hops)
 
     def left_here(self, clients: Iterable[str], now: float) -> None:
-        """These clients have left this node."""
+        """Record that these clients have left this node."""
         for client in clients:
             self._left.pop(client, None)
             self._left[client] = now

@@ -24,7 +24,10 @@ from majula.wire.headers import Receipt, Send
 _FLOWS = 1_024
 _HELD_MESSAGES = 256
 _HELD_BYTES = 256 << 10
-"""Of one flow, after a gap. When the gap is closed they go into the reserve of the outbox, which has room for two flows."""
+"""The most that one flow holds after a gap.
+
+When the gap is closed the messages go into the reserve of the outbox, which has room for two flows.
+"""
 
 
 _Owed = dict[tuple[str, str, str, int], Receipt]

@@ -66,7 +66,7 @@ class PrivateMessages:
         clients: the sessions here that own their client id.
         directory: where the other clients of this node are. search: finds those of other nodes.
         local_tables: takes the ids whose messages event streams read here.
-        random: for the numbers of flows.
+        random: draws the numbers of flows.
         wake: called when `turn` has something to do.
     """
 
@@ -153,7 +153,10 @@ class PrivateMessages:
         self.acknowledge(session, header, now, frame=chunk[start:end] if body == end else b"")
 
     def acknowledge(self, session: Session, header: Receipt, now: float, *, frame: bytes = b"") -> None:
-        """The same with a decoded header. frame: as received; it is forwarded unchanged if its header is right."""
+        """Forward a client's RECEIPT whose header is decoded.
+
+        frame: the frame as received; it is forwarded unchanged if its header is right.
+        """
         if header.flow <= 0 or header.up_to < 0 or header.state not in ("", "delivered", "written"):
             raise InvalidRequest("this RECEIPT has an invalid flow, sequence or state")
         if len(header.received) > _RECEIVED:
@@ -343,10 +346,10 @@ class PrivateMessages:
             self.route(header, frame, now)
 
     def receipt_from_node(self, node: str, header: Receipt, frame: bytes, now: float) -> None:
-        """A client of `node` has received.
+        """A client of `node` acknowledges messages.
 
         Raises:
-            ProtocolError: as above.
+            ProtocolError: the header names another sending or receiving node.
         """
         at, _ = split_far_role(header.via)
         if (at or header.node) != self._node_id or header.source_node != node:
@@ -476,7 +479,7 @@ class PrivateMessages:
 
 
 def check_send(header: Send) -> None:
-    """Raises InvalidRequest if this header of a client is invalid."""
+    """Raise InvalidRequest if a client's SEND header is invalid."""
     if not 0 < header.flow <= FLOW_LIMIT or header.sequence <= 0 or not 0 < header.oldest <= FLOW_LIMIT:
         raise InvalidRequest("flow, sequence and oldest of a SEND are 1 or more")
     if not 0 < header.ttl_ms <= TTL_LIMIT_MS:

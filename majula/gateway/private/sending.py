@@ -148,7 +148,7 @@ class Sending:
     """Sends the private messages of clients without flows.
 
     Args:
-        random: for the numbers of flows.
+        random: draws the numbers of flows.
     """
 
     ask_node: AskNode
@@ -456,7 +456,7 @@ class Sending:
         return [named]
 
     def _denied_here(self, node: str, scope: str) -> PermissionDenied:
-        """scope: as from `Grants.denial`."""
+        """The error for a scope that this node denies to another one. scope: the result of `Grants.denial`."""
         text = f"mesh.remote_policy of node {self._node_id!r} denies {scope.removeprefix('-')} to node {node!r}"
         return PermissionDenied(f"{text}: {how_to_allow(node, scope, where=f'at {self._node_id}')}")
 

@@ -34,7 +34,7 @@ from majula.wire.mesh import Ask
 from majula.wire.outcomes import NOT_APPLIED
 
 INCOMING_NUMBERS: Final = 2 * NUMBERS
-"""Added to the id of a request for its number at the member. Those of this gateway's own clients are lower."""
+"""The offset added to the id of a request for its number at the member. Those of this gateway's own clients are lower."""
 
 # Requests of one other gateway: those of all its clients.
 _OF_ONE_GATEWAY: Final = 1 << 20
@@ -44,9 +44,9 @@ class _Asked(msgspec.Struct, frozen=True):
     """A request that a member here has."""
 
     node: str
-    """Whose client asks."""
+    """The node whose client asks."""
     number: int
-    """Of the `Ask`."""
+    """The number of the `Ask`."""
     operation: Operation
     within_s: float
 

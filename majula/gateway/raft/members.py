@@ -33,7 +33,7 @@ class Address(msgspec.Struct):
     group: raft.GroupName
     local: bool = False
     id: str | None = None
-    """None: the operation has none, or it is missing."""
+    """The `id` parameter of the request; None: the operation has none, or it is missing."""
     wait_s: raft.WaitSeconds = 0.0
     ttl_s: float | None = None
     member: str = ""
@@ -43,7 +43,10 @@ _decode_address = msgspec.msgpack.Decoder(Address, strict=False).decode
 
 
 def read_address(operation: str, body: bytes) -> Address:
-    """Raises InvalidRequest if the parameters are not msgpack, or lack the group."""
+    """Decode the parameters that address a request.
+
+    Raises InvalidRequest if the parameters are not msgpack, or lack the group.
+    """
     try:
         return _decode_address(body)
     except DECODE_ERRORS as error:
@@ -51,7 +54,7 @@ def read_address(operation: str, body: bytes) -> Address:
 
 
 def require_rights(grants: Grants, operation: Operation, group: str) -> None:
-    """Raises PermissionDenied."""
+    """Raise PermissionDenied unless these grants allow the operation on this group."""
     if operation.scope == "admin":
         grants.require("admin", "raft")
     grants.require("raft", group)

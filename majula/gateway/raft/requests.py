@@ -104,14 +104,14 @@ class _Asked(msgspec.Struct):
     operation: str
     encoding: Encoding
     is_call: bool = False
-    """`number` is that of a CALL."""
+    """Whether `number` is that of a CALL."""
     parameters: bytes = b""
     began_at: float = 0.0
     within_s: float = 0.0
-    """`ANSWER_S`, and the time for which it asks to wait."""
+    """The time limit for the answer: `ANSWER_S` plus the time for which the request asks to wait."""
     is_write: bool = False
     is_any: bool = False
-    """Any member can answer it."""
+    """Whether any member can answer the request."""
     only: str = ""
     """The member that shall answer; empty: the leader, or with `is_any` another one."""
     node: str = ""
@@ -127,7 +127,7 @@ class _Asked(msgspec.Struct):
     attempts: int = 0
     """How often it was sent and not refused."""
     switches: int = 0
-    """Those of the `GroupView` when it was sent last."""
+    """The value of `GroupView.switches` when the request was last sent."""
     unchanged_until: int = 0
     """A former leader had no changes for it up to this revision."""
 
@@ -166,7 +166,7 @@ class GroupRequests:
         self._last = 0
         self._waiting: dict[int, _Pending] = {}  # those that wait for a leader
         self._wait_until = inf
-        """Not later than the first `wait_until` of those that wait."""
+        """A lower bound for the `wait_until` of all waiting requests."""
         self._repeat_at = inf
         self._kept_bytes = 0
         self._settled_at = now + SETTLING_S

@@ -45,9 +45,9 @@ class Builtins:
     """The functions of provider `init`.
 
     Args:
-        view: of the node.
+        view: what the functions know of the node.
         wall_clock: seconds since 1970.
-        random: for `randint`.
+        random: the source for `randint`.
     """
 
     def __init__(self, view: NodeView, *, wall_clock: Callable[[], float], random: Random) -> None:
@@ -86,7 +86,7 @@ class Builtins:
         return found(arguments)
 
     def call(self, function: str, encoding: Encoding, body: bytes) -> tuple[Encoding, bytes]:
-        """`run` with encoded arguments; the result is encoded likewise."""
+        """Run a function with encoded arguments, and encode its result: as JSON if they are JSON, else as MessagePack."""
         if encoding == RAW and body:
             raise InvalidRequest("the node's own functions take MessagePack or JSON, not raw bytes")
         value = self.run(function, decode_value(encoding, body) if body else None)

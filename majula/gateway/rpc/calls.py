@@ -98,7 +98,7 @@ class Calls:
 
     Args:
         session_of: returns the session here that has a client id.
-        wall_clock, random: for the functions of the node.
+        wall_clock, random: the clock and the random source for the functions of the node.
         node_info: returns what this gateway adds to the function `node_info`.
         groups: answers calls to the provider `raft`.
     """
@@ -205,7 +205,10 @@ class Calls:
         return True
 
     def try_peer_call_plan(self, peer: Peer, chunk: bytes, span: Span, now: float) -> bool:
-        """The same for a CALL of another gateway. False: nothing was done; see `call_from_peer`."""
+        """Forward another gateway's CALL whose header is known except for its number.
+
+        False: nothing was done; see `call_from_peer`.
+        """
         number, known = read_call(chunk, span)
         passed = self._peer_plans.get((peer, known))
         if passed is None or passed.version != self.services.version or self.is_draining:

@@ -38,7 +38,7 @@ _USUAL: Final = (
 
 
 class FailedCalls:
-    """Of one gateway."""
+    """Counts the failed calls of one gateway by error code."""
 
     def __init__(self) -> None:
         self._by_code = {error.code: 0 for error in _USUAL}

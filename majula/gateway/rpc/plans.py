@@ -25,7 +25,7 @@ class History(Struct, frozen=True):
     tried: frozenset[str] = frozenset()
     """The `provider_key` of each provider that has had its turn."""
     fault: Fault | None = None
-    """For the caller, if no other provider takes the call."""
+    """The fault for the caller, if no other provider takes the call."""
     may_have_run: bool = False
     """One of those providers was lost with the call."""
     busy: frozenset[str] = frozenset()
@@ -36,17 +36,17 @@ class Attempt(Struct, frozen=True):
     """What a gateway needs to end a call, or to try it at another provider. The calls of one plan to one provider share it."""
 
     header: Call
-    """As the caller wrote it; its `call` may be that of an earlier call."""
+    """The header as the caller wrote it; its `call` may be that of an earlier call."""
     provider: str
     """The client that has the call."""
     key: str
-    """Its `provider_key`."""
+    """The `provider_key` of the chosen provider."""
     may_repeat: bool
-    """The handler may run twice."""
+    """Whether the handler may run twice."""
     tail: bytes = b""
-    """In a plan, the header's bytes after the number in the frame to the provider."""
+    """The header's bytes after the number in the frame to the provider, if the attempt is part of a plan."""
     history: History = History()
-    """Of a call that other providers had before."""
+    """The history of a call that other providers had before."""
 
 
 class CallPlan:
@@ -56,9 +56,9 @@ class CallPlan:
 
     def __init__(self, header: Call, providers: Providers, version: int) -> None:
         self.header = header
-        """Decoded; its `call` is that of the first call."""
+        """The decoded header; its `call` is that of the first call."""
         self.providers = providers
-        """Of its function, as long as `version` is the services' version."""
+        """The providers of the function, valid as long as `version` is the services' version."""
         self.version = version
         self.only: Service | None = None
         """The provider, if there is no choice."""
@@ -69,7 +69,7 @@ class CallPlan:
             (self.only,) = providers.values()
         self.timeout_s = header.timeout_ms / 1000.0
         self.attempts: dict[str, Attempt] = {}
-        """By `provider_key`."""
+        """The prepared attempts, by `provider_key`."""
 
     def add_attempt(self, service: Service, source: str) -> Attempt:
         """Prepare calls to this provider. source: the caller, which is the same for all calls of a plan."""
@@ -89,4 +89,4 @@ class PeerCallPlan(Struct, frozen=True):
     attempt: Attempt
     timeout_s: float
     version: int
-    """Of the services for which this is true."""
+    """The version of the services for which this plan is valid."""
