@@ -94,7 +94,7 @@ if PathFinder.find_spec("majula.api", __path__) is None:
 
 
 def __getattr__(name: str) -> Any:
-    """Loaded at first use: every process of a node imports this package, few of them are clients."""
+    """Import a public name at its first use: every process of a node imports this package, few of them are clients."""
     if name in ("otel", "sync"):
         return import_module(f"majula.{name}")
     home = _HOMES.get(name)

@@ -341,7 +341,7 @@ class CallRefused(Exception):
 
     Args:
         message: why the call is refused.
-        data: for the caller's program: any value with a JSON form of at most 64 KiB.
+        data: details for the caller's program: any value with a JSON form of at most 64 KiB.
     """
 
     def __init__(self, message: str, data: object = None) -> None:

@@ -23,7 +23,7 @@ except ModuleNotFoundError as missing:
 __all__ = ["Telemetry"]
 
 MAX_NAMES = 256
-"""Of functions, subscriptions and stores in each histogram. Further ones are counted as `_OTHER`."""
+"""The most names of functions, subscriptions and stores in each histogram. Further ones are counted as `_OTHER`."""
 
 _OTHER = "_OTHER"
 _SYSTEM = "majula"
@@ -59,7 +59,7 @@ class Telemetry:
     """A middleware that makes a span of each step, carries the trace in headers, and records durations.
 
     Args:
-        tracer_provider, meter_provider: None: the global ones, also if they are set later.
+        tracer_provider, meter_provider: the providers of OpenTelemetry; None: the global ones, also if they are set later.
     """
 
     def __init__(

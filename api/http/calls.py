@@ -38,7 +38,7 @@ _RESULT_BYTES = 64 << 20
 
 
 def fault_error(fault: Fault, encoding: Encoding = JSON, body: bytes = b"") -> MajulaError:
-    """The error of a failed call. encoding, body: of its RESULT, which may have the data of a refusal."""
+    """The error of a failed call. encoding, body: those of its RESULT, which may have the data of a refusal."""
     field = "outcome" if fault.type in ENDINGS else "type"
     detail: dict[str, object] = {field: fault.type} if fault.type else {}
     if fault.retry_after_s:
@@ -58,7 +58,7 @@ class StartedCall:
         self.bytes = 0
         self.forget_at = 0.0
         self.ended = asyncio.Event()
-        """Also set when the gateway stops."""
+        """The event of the call's end. It is also set when the gateway stops."""
 
 
 class StartedCalls:
@@ -178,7 +178,7 @@ STARTED_CALLS: web.AppKey[StartedCalls] = web.AppKey("started_calls", StartedCal
 
 
 async def fetch(context: GatewayContext, http: web.Request, request: FetchRequest) -> web.StreamResponse:
-    """`GET /majula/v1/calls/{call}`."""
+    """Serve `GET /majula/v1/calls/{call}`."""
     call = await http.app[STARTED_CALLS].find(http, request.call)
     if request.wait_s > 0:
         try:
@@ -190,7 +190,7 @@ async def fetch(context: GatewayContext, http: web.Request, request: FetchReques
 
 
 async def cancel(context: GatewayContext, http: web.Request, request: GiveUpRequest) -> web.StreamResponse:
-    """`DELETE /majula/v1/calls/{call}`."""
+    """Serve `DELETE /majula/v1/calls/{call}`."""
     calls = http.app[STARTED_CALLS]
     call = await calls.find(http, request.call)
     calls.cancel(call)

@@ -19,7 +19,7 @@ from majula.wire.headers import JSON, Request
 
 
 async def join(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """The node stays a candidate after this request."""
+    """Serve `/majula/elect/join`. The node stays a candidate after this request."""
     group = as_text(parameters, "group")
     try:
         arguments = msgspec.convert(parameters | {"group": group}, Arguments, strict=False)
@@ -31,21 +31,21 @@ async def join(context: GatewayContext, http: web.Request, parameters: dict[str,
 
 
 async def give_up(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/elect/giveup`."""
+    """Serve `/majula/elect/giveup`."""
     group = as_text(parameters, "group")
     await _ask(context, http, election.GIVE_UP, Arguments(group))
     return json_answer({"status": "ok", "group": group, "action": "giveup"})
 
 
 async def leave(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/elect/leave`."""
+    """Serve `/majula/elect/leave`."""
     group = as_text(parameters, "group")
     await _ask(context, http, election.LEAVE, Arguments(group))
     return json_answer({"status": "ok", "group": group, "action": "leave"})
 
 
 async def status(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """Of one group, or of all that the node has joined."""
+    """Answer with the status of one group, or of all that the node has joined."""
     group = as_text(parameters, "group") if "group" in parameters else ""
     answer = await _ask(context, http, election.STATUS, Arguments(group))
     return json_answer({"status": "ok", "group": group, "stats": stats_of(answer, context.node_id)})

@@ -80,7 +80,6 @@ class EventStream:
             raise error
 
     def finish(self) -> None:
-        """See `OpenStream`."""
         self.is_over = True
         self.news.set()
 
@@ -91,11 +90,9 @@ class EventStream:
             self._context.wake()
 
     def flush(self) -> None:
-        """See `Connection`."""
         self.news.set()
 
     def end(self, error: MajulaError | None) -> None:
-        """See `Connection`."""
         self.is_over = True
         self.news.set()
         if not self._acknowledged.done():
@@ -103,7 +100,6 @@ class EventStream:
             self._acknowledged.exception()  # marks it as retrieved, if `open` has been cancelled
 
     def take(self) -> bytes:
-        """See `OpenStream`."""
         backlog, self._backlog = self._backlog, b""
         return backlog or self._read_outbox()
 
@@ -162,7 +158,7 @@ class OpenStream(Protocol):
 
     is_over: bool
     news: asyncio.Event
-    """Set when `take` has something to return, or `is_over` has changed."""
+    """An event that is set when `take` has something to return, or `is_over` has changed."""
 
     def take(self) -> bytes:
         """The next events; empty: none wait."""

@@ -21,7 +21,7 @@ log = logging.getLogger("majula.http")
 
 
 async def frp(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """The port stays open after this request."""
+    """Serve `/majula/frp`: open a tunnel. The port stays open after this request."""
     local_addr, remote_node, remote_addr = (as_text(parameters, name) for name in ("local_addr", "remote_node", "remote_addr"))
     if not (local_addr and remote_node and remote_addr):
         raise InvalidRequest("local_addr, remote_node and remote_addr cannot be empty")

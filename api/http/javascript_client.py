@@ -40,7 +40,7 @@ def join_modules(folder: Path = SOURCES) -> str:
 
 
 def _without_imports(name: str, text: str) -> str:
-    """Only the entry keeps its exports."""
+    """The text of a module without its imports. Only the entry keeps its exports."""
     inner = _EXPORT.sub("\n", _IMPORT.sub("", text))
     if unknown := _ANY_FORM.search(inner):
         raise ValueError(f"{name} of the JavaScript client has a statement that cannot be joined: {unknown[1]}")

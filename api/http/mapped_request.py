@@ -33,7 +33,10 @@ _verifying = lru_cache(maxsize=1)(verifying_context)
 
 
 def mapped_target(context: GatewayContext, head: Head) -> MappedTarget | None:
-    """A mapped page has the origin of the API, so a gateway with tokens serves none."""
+    """The service that a request is mapped to, or None.
+
+    A mapped page has the origin of the API, so a gateway with tokens serves none.
+    """
     return context.mapped_paths.find(head) if context.settings.auth == "none" else None
 
 

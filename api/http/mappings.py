@@ -22,7 +22,7 @@ ACTIONS = {"list": MAPPINGS, "start": MAP, "add": MAP, "stop": UNMAP, "remove": 
 
 
 async def map_action(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """Programs of the Go API expect a mistake as 400 with a bare JSON string."""
+    """Serve `/majula/map/{action}`. Programs of the Go API expect a mistake as 400 with a bare JSON string."""
     try:
         return json_answer(await _answer(context, http, parameters))
     except (InvalidRequest, NotFound, Conflict) as error:

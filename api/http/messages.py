@@ -31,24 +31,24 @@ _decode_broadcast = msgspec.json.Decoder(BroadcastAnswer).decode
 
 
 async def send(context: GatewayContext, http: web.Request, request: SendRequest) -> web.StreamResponse:
-    """`POST /majula/v1/messages`."""
+    """Serve `POST /majula/v1/messages`."""
     async with attached(context, http) as asker:
         return json_answer(await _send(asker, request))
 
 
 async def broadcast(context: GatewayContext, http: web.Request, request: BroadcastRequest) -> web.StreamResponse:
-    """`POST /majula/v1/broadcast`."""
+    """Serve `POST /majula/v1/broadcast`."""
     async with attached(context, http) as asker:
         return json_answer(await _broadcast(asker, request))
 
 
 async def receive(context: GatewayContext, http: web.Request, request: ReceiveRequest) -> web.StreamResponse:
-    """`GET /majula/v1/clients/{client}/messages`, an event stream."""
+    """Serve `GET /majula/v1/clients/{client}/messages`, an event stream."""
     return await events.stream(context, http, _reader(request.client), None, only_objects=False)
 
 
 async def send_inner(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/send`: an empty `target_client` stands for every client of the node."""
+    """Serve `/majula/send`: an empty `target_client` stands for every client of the node."""
     node = check_name(as_text(parameters, "target_node"), what="node", may_be_empty=True)
     client = check_name(as_text(parameters, "target_client"), what="client", may_be_empty=True)
     message = parameters.get("msg", "")
@@ -66,7 +66,7 @@ async def send_inner(context: GatewayContext, http: web.Request, parameters: dic
 
 
 async def receive_inner(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/h/{client}`, an event stream."""
+    """Serve `/majula/h/{client}`, an event stream."""
     return await events.stream(context, http, _reader(label_of(http)), None, only_objects=True)
 
 
@@ -99,7 +99,7 @@ def _seconds(parameters: dict[str, Any], name: str, usual: float) -> float:
 
 
 async def publish(context: GatewayContext, http: web.Request, request: PublishRequest) -> web.StreamResponse:
-    """`POST /majula/v1/topics/{topic}/messages`."""
+    """Serve `POST /majula/v1/topics/{topic}/messages`."""
     head = Publish(request.topic, JSON, RETAIN if request.retain else 0, 0, "", request.headers)
     async with attached(context, http) as asker:
         await asker.ask(head, encode_run([_encode(request.message)]))
@@ -107,13 +107,13 @@ async def publish(context: GatewayContext, http: web.Request, request: PublishRe
 
 
 async def subscribe(context: GatewayContext, http: web.Request, request: SubscribeRequest) -> web.StreamResponse:
-    """`GET /majula/v1/topics/{topic}/messages`, an event stream."""
+    """Serve `GET /majula/v1/topics/{topic}/messages`, an event stream."""
     head = Subscribe(1, request.topic, request.pattern, request.queue, request.retained, request.sync)
     return await events.stream(context, http, "", head, only_objects=False)
 
 
 async def pub(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/pub`: `msg` is text or any JSON. The text of a JSON object is delivered as that object."""
+    """Serve `/majula/pub`: `msg` is text or any JSON. The text of a JSON object is delivered as that object."""
     topic = as_text(parameters, "topic")
     message = parameters["args"] if "args" in parameters and "msg" not in parameters else parameters.get("msg", "")
     payload = json_object(message, nesting=context.settings.limits.nesting)
@@ -124,6 +124,6 @@ async def pub(context: GatewayContext, http: web.Request, parameters: dict[str, 
 
 
 async def sub(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/sub`, an event stream."""
+    """Serve `/majula/sub`, an event stream."""
     head = Subscribe(1, as_text(parameters, "topic"))
     return await events.stream(context, http, label_of(http), head, only_objects=True)

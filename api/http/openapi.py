@@ -100,11 +100,11 @@ _SECRETS = (
 
 
 def build(*, version: str, auth: str, placed: Iterable[str], short_paths: Mapping[str, str]) -> dict[str, Any]:
-    """The document.
+    """Build the OpenAPI document.
 
     Args:
-        version: of Majula.
-        auth: `none` or `token`, of the gateway.
+        version: the version of Majula.
+        auth: the gateway's authentication, `none` or `token`.
         placed: names of the operations that another node can answer, by the parameter `node`.
         short_paths: paths outside `/majula/v1` that serve an operation.
     """

@@ -58,6 +58,7 @@ def _read() -> Iterator[tuple[str, PageFile]]:
 
 
 PAGE_FILES: Mapping[str, PageFile] = dict(_read())
-"""By the path at which they are served. `transport.py` lets GET and HEAD of exactly these paths pass without a token."""
+"""The files of the pages, by the path at which they are served. `transport.py` lets GET and HEAD of exactly these paths pass
+without a token."""
 
 HTML_PATHS = frozenset(path for path, file in PAGE_FILES.items() if file.content_type == "text/html")

@@ -32,7 +32,7 @@ from majula.tunnel.operations import AddressText
 PRINTABLE = f"^{NO_CONTROL}*$"
 
 Text = str | int | float | bool
-"""Numbers and truth values are accepted as their text."""
+"""A text parameter. Numbers and truth values are accepted as their text."""
 
 # A larger number is refused as JSON.
 _SHORT = {"minimum": -(1 << 63), "maximum": (1 << 64) - 1}
@@ -61,7 +61,7 @@ Lifetime = Annotated[
         }
     ),
 ]
-"""The same, up to an hour."""
+"""Seconds, more than 0 and up to an hour, as a number or its text."""
 
 Overtime = Annotated[
     int | str,
@@ -77,7 +77,11 @@ Overtime = Annotated[
 
 
 class PubParameters(msgspec.Struct, frozen=True):
-    """topic: literal. msg: text or any JSON; text that is a JSON object is delivered as that object. args: JSON in its place."""
+    """The parameters of `/majula/pub`.
+
+    topic: a literal topic. msg: text or any JSON; text that is a JSON object is delivered as that object. args: JSON in its
+    place.
+    """
 
     topic: Topic
     msg: Any = ""
@@ -85,7 +89,7 @@ class PubParameters(msgspec.Struct, frozen=True):
 
 
 class PubAnswer(msgspec.Struct, frozen=True):
-    """status is `published`. client: the label in the path."""
+    """The response of `/majula/pub`. status is `published`. client: the label in the path."""
 
     status: str
     topic: str
@@ -94,13 +98,14 @@ class PubAnswer(msgspec.Struct, frozen=True):
 
 
 class SubParameters(msgspec.Struct, frozen=True):
-    """topic: literal."""
+    """The parameters of `/majula/sub`. topic: a literal topic."""
 
     topic: Topic
 
 
 class RpcParameters(msgspec.Struct, frozen=True):
-    """fun: the function. target_node, provider: the answering node and client; empty: the gateway chooses.
+    """The parameters of `/majula/rpc`. fun: the function. target_node, provider: the answering node and client; empty: the
+    gateway chooses.
 
     All other parameters are the arguments. In place of them `args` may hold them, as an object or its JSON text.
     """
@@ -111,7 +116,10 @@ class RpcParameters(msgspec.Struct, frozen=True):
 
 
 class RpcAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """success: false if the call failed, or if `result` is an object with a text `error`. `error` has the reason."""
+    """The response of `/majula/rpc`.
+
+    success: false if the call failed, or if `result` is an object with a text `error`. `error` has the reason.
+    """
 
     fun: str
     args: dict[str, Any]
@@ -125,7 +133,7 @@ class RpcAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ListRpcParameters(msgspec.Struct, frozen=True):
-    """target_node, provider: the node and client with the functions; empty: all."""
+    """The parameters of `/majula/list_rpc`. target_node, provider: the node and client with the functions; empty: all."""
 
     target_node: Name
     provider: Name
@@ -149,7 +157,8 @@ class ListRpcAnswer(msgspec.Struct, frozen=True):
 
 
 class SendParameters(msgspec.Struct, frozen=True):
-    """target_client: empty: every client of that node. target_node: empty: this one. msg: text or any JSON.
+    """The parameters of `/majula/send`. target_client: the receiver; empty: every client of that node. target_node: its node;
+    empty: this one. msg: text or any JSON.
 
     wait_s: how long the answer may wait for a verdict. ttl_s: seconds in which it may be delivered.
     """
@@ -162,7 +171,11 @@ class SendParameters(msgspec.Struct, frozen=True):
 
 
 class GoSendAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """state: `delivered`, `written`, `expired`, `no_route`, `pending`. For several clients so many of them have it."""
+    """The response of `/majula/send`.
+
+    state: `delivered`, `written`, `expired`, `no_route`, `pending`. For several clients, `delivered` and `written` count those
+    that have the message.
+    """
 
     status: str
     source_client: str
@@ -177,7 +190,10 @@ class GoSendAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class FrpParameters(msgspec.Struct, frozen=True):
-    """local_addr: where this node listens. remote_node: the node that connects to the service. remote_addr: its address there."""
+    """The parameters of `/majula/frp`.
+
+    local_addr: where this node listens. remote_node: the node that connects to the service. remote_addr: its address there.
+    """
 
     local_addr: AddressText
     remote_node: FunctionName
@@ -185,7 +201,7 @@ class FrpParameters(msgspec.Struct, frozen=True):
 
 
 class FrpAnswer(msgspec.Struct, frozen=True):
-    """status is `ok`. The port stays open until the node stops, or until the tunnel is removed."""
+    """The response of `/majula/frp`. status is `ok`. The port stays open until the node stops, or until the tunnel is removed."""
 
     status: str
     message: str
@@ -195,7 +211,10 @@ class FrpAnswer(msgspec.Struct, frozen=True):
 
 
 class PutParameters(msgspec.Struct, frozen=True):
-    """group: name of the group. key: 1 to 1,024 bytes. value: text in a query, any JSON in a body."""
+    """The parameters of `/majula/raft/put`.
+
+    group: name of the group. key: 1 to 1,024 bytes. value: text in a query, any JSON in a body.
+    """
 
     group: FunctionName
     key: KeyText
@@ -203,14 +222,17 @@ class PutParameters(msgspec.Struct, frozen=True):
 
 
 class KeyParameters(msgspec.Struct, frozen=True):
-    """group: name of the group. key: 1 to 1,024 bytes."""
+    """The parameters of `/majula/raft/get` and `/majula/raft/delete`. group: name of the group. key: 1 to 1,024 bytes."""
 
     group: FunctionName
     key: KeyText
 
 
 class GroupAnswer(msgspec.Struct, frozen=True):
-    """status is `ok`. result: `success` with `message`; of `get` with `value`, and `success` is false if there is no such key."""
+    """The response to a get, put or delete in a Raft group.
+
+    status is `ok`. result: `success` with `message`; of `get` with `value`, and `success` is false if there is no such key.
+    """
 
     status: str
     result: dict[str, Any]
@@ -219,14 +241,17 @@ class GroupAnswer(msgspec.Struct, frozen=True):
 
 
 class LearnerParameters(msgspec.Struct, frozen=True):
-    """group: name of the group. dbpath: directory for the copy, below the node's `data_dir`."""
+    """The parameters of `/majula/join_raft_learner`.
+
+    group: name of the group. dbpath: directory for the copy, below the node's `data_dir`.
+    """
 
     group: FunctionName
     dbpath: Annotated[str, msgspec.Meta(min_length=1, max_length=1_024)]
 
 
 class LearnerAnswer(msgspec.Struct, frozen=True):
-    """status is `ok`. method: `fast_sync` at the path that ends so."""
+    """The response of `/majula/join_raft_learner`. status is `ok`. method: `fast_sync` at the path that ends so."""
 
     status: str
     group: str
@@ -235,27 +260,33 @@ class LearnerAnswer(msgspec.Struct, frozen=True):
 
 
 class LeaveParameters(msgspec.Struct, frozen=True):
-    """group: name of the group."""
+    """The parameters for leaving a Raft or election group, or for giving up a duty. group: name of the group."""
 
     group: FunctionName
 
 
 class LeaveAnswer(msgspec.Struct, frozen=True):
-    """status is `ok`."""
+    """The response of `/majula/leave_raft_learner`. status is `ok`."""
 
     status: str
     group: str
 
 
 class ElectJoinParameters(msgspec.Struct, frozen=True):
-    """group: name of the election group. base_overtime_t: milliseconds after which an unreachable holder is replaced."""
+    """The parameters of `/majula/elect/join`.
+
+    group: name of the election group. base_overtime_t: milliseconds after which an unreachable holder is replaced.
+    """
 
     group: FunctionName
     base_overtime_t: Overtime = OVERTIME_MS
 
 
 class ElectJoinAnswer(msgspec.Struct, frozen=True):
-    """status is `ok`. config: `BaseOvertimeT` and `GroupName`. The node is a candidate until it leaves or stops."""
+    """The response of `/majula/elect/join`.
+
+    status is `ok`. config: `BaseOvertimeT` and `GroupName`. The node is a candidate until it leaves or stops.
+    """
 
     status: str
     group: str
@@ -263,7 +294,7 @@ class ElectJoinAnswer(msgspec.Struct, frozen=True):
 
 
 class ElectEndAnswer(msgspec.Struct, frozen=True):
-    """status is `ok`. action: `giveup` or `leave`."""
+    """The response of `/majula/elect/giveup` and `/majula/elect/leave`. status is `ok`. action: `giveup` or `leave`."""
 
     status: str
     group: str
@@ -271,14 +302,17 @@ class ElectEndAnswer(msgspec.Struct, frozen=True):
 
 
 class ElectStatusParameters(msgspec.Struct, frozen=True):
-    """group: name of the election group; empty: all that the node has joined, which needs the scope `observe:elections`."""
+    """The parameters of `/majula/elect/status`.
+
+    group: name of the election group; empty: all that the node has joined, which needs the scope `observe:elections`.
+    """
 
     group: Name = ""
 
 
 class ElectStatusAnswer(msgspec.Struct, frozen=True):
-    """status is `ok`. stats: `id`, `group`, `state` (0 busy, 1 standby, 2 on duty), `is_duty`, `token`, `heartbeat_count` and
-    `state_changes`. For all groups, the first five of each under its name."""
+    """The response of `/majula/elect/status`. status is `ok`. stats: `id`, `group`, `state` (0 busy, 1 standby, 2 on duty),
+    `is_duty`, `token`, `heartbeat_count` and `state_changes`. For all groups, the first five of each under its name."""
 
     status: str
     group: str
@@ -290,7 +324,7 @@ class ReceiveParameters(msgspec.Struct, frozen=True):
 
 
 class CallResult(msgspec.Struct, frozen=True):
-    """result: what the function returned; a failure has the status of its code."""
+    """The response to a call that has succeeded. result: what the function returned; a failure has the status of its code."""
 
     result: Any
 
@@ -300,7 +334,7 @@ ANSWERS: dict[str, type[msgspec.Struct]] = {"rpc.call": CallResult}
 
 
 class GoPath(msgspec.Struct, frozen=True):
-    """One path of the Go API. answer: None: an event stream."""
+    """One path of the Go API. answer: the type of the response; None: an event stream."""
 
     parameters: type[msgspec.Struct]
     answer: type[msgspec.Struct] | None
@@ -327,7 +361,7 @@ GO_PATHS: dict[str, GoPath] = {
     "elections.leave": GoPath(LeaveParameters, ElectEndAnswer, (NotFound,)),
     "elections.status": GoPath(ElectStatusParameters, ElectStatusAnswer, (NotFound, LimitReached)),
 }
-"""By operation."""
+"""The paths of the Go API, by the name of their operation."""
 
 GO_ALIASES = {"/join_raft_learner_with_fast_sync": "/join_raft_learner", "/download": "/upload"}
 """Further paths of the Go API, and the path whose operation and handler each one shares."""

@@ -23,24 +23,24 @@ _encode = msgspec.json.Encoder().encode
 
 
 async def put(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/raft/put`. A value in the query is text; in a JSON body it can be any JSON."""
+    """Serve `/majula/raft/put`. A value in the query is text; in a JSON body it can be any JSON."""
     if "value" not in parameters:
         raise InvalidRequest("the parameter value is missing", parameter="value")
     return await _called(context, http, parameters, raft.PUT, {"value": parameters["value"]})
 
 
 async def get(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/raft/get`. `success` says whether the key exists."""
+    """Serve `/majula/raft/get`. `success` says whether the key exists."""
     return await _called(context, http, parameters, raft.GET, {})
 
 
 async def delete(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/raft/delete`."""
+    """Serve `/majula/raft/delete`."""
     return await _called(context, http, parameters, raft.DELETE, {})
 
 
 async def join(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/join_raft_learner`, with or without `_with_fast_sync`. A copy is always sent first."""
+    """Serve `/majula/join_raft_learner`, with or without `_with_fast_sync`. A copy is always sent first."""
     group, dbpath = _given(parameters, "group"), _given(parameters, "dbpath")
     await _changed(context, http, raft.JOIN, raft.JoinRequest(group, dbpath))
     more = {"method": "fast_sync"} if "_with_fast_sync" in http.path else {}
@@ -48,7 +48,7 @@ async def join(context: GatewayContext, http: web.Request, parameters: dict[str,
 
 
 async def leave(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/leave_raft_learner`."""
+    """Serve `/majula/leave_raft_learner`."""
     group = _given(parameters, "group")
     await _changed(context, http, raft.LEAVE, raft.LeaveRequest(group))
     return json_answer({"status": "ok", "group": group})

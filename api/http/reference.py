@@ -34,7 +34,7 @@ An internal error contains only a trace id. The log of the node has the details 
 
 
 def errors() -> str:
-    """`docs/reference/errors.md`."""
+    """The text of `docs/reference/errors.md`."""
     parts = [_ERRORS]
     for branch in MajulaError.__subclasses__():
         parts.append(f"\n## {_sentence(branch)}\n\n")
@@ -73,7 +73,7 @@ _METHODS = ("get", "post", "put", "patch", "delete")
 
 
 def paths() -> str:
-    """`docs/reference/http.md`."""
+    """The text of `docs/reference/http.md`."""
     placed = [operation.name for operation in all_operations() if is_remote(operation)]
     found = build(version="", auth="token", placed=placed, short_paths=SHORT_PATHS)
     document: dict[str, Any] = json.loads(msgspec.json.encode(found))

@@ -32,11 +32,12 @@ def label_of(request: web.Request) -> str:
 
 
 IDENTITY: web.RequestKey[Identity] = web.RequestKey("identity", Identity)
-"""Set by the middleware for every request that was authenticated."""
+"""The identity of a request. The middleware sets it for every request that was authenticated."""
 
 
 CALL_SUBMITTED: web.RequestKey[bool] = web.RequestKey("call_submitted", bool)
-"""Set when the switch has the request's call, and counts how it ends. The middleware counts calls that fail before that."""
+"""A flag that is set when the switch has the request's call, and counts how it ends. The middleware counts calls that fail before
+that."""
 
 
 LONG_POLLS: web.AppKey[set[RequestSession]] = web.AppKey("long_polls")
@@ -44,12 +45,12 @@ LONG_POLLS: web.AppKey[set[RequestSession]] = web.AppKey("long_polls")
 
 
 def identity_of(http: web.BaseRequest) -> Identity | None:
-    """On whose behalf a request is served; None: it was not authenticated."""
+    """The identity on whose behalf a request is served; None: it was not authenticated."""
     return http.get(IDENTITY)
 
 
 def asker_of(context: GatewayContext, http: web.BaseRequest) -> Identity:
-    """The same for a request that needs an identity.
+    """The identity on whose behalf a request is served, for a request that needs one.
 
     Raises:
         Unauthorized: it was not authenticated, and this gateway needs a token.
@@ -146,7 +147,7 @@ async def attached(
 
     Args:
         label: used as client id; empty: the gateway makes one.
-        is_long_poll: see `LONG_POLLS`.
+        is_long_poll: the request only waits for news; see `LONG_POLLS`.
 
     Raises:
         Draining, Overloaded: the gateway accepts no more clients.

@@ -42,14 +42,14 @@ SAFETY_HEADERS: Mapping[str, str] = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Referrer-Policy": "no-referrer",
 }
-"""In every response. Responses are data, never web pages."""
+"""The headers that every response has. Responses are data, never web pages."""
 
 _encode = msgspec.json.Encoder().encode
 _encode_error = msgspec.json.Encoder(enc_hook=str).encode
 
 
 def error_body(error: MajulaError) -> bytes:
-    """`{"error": sentence, "code": code, "detail": {...}}`."""
+    """The body of an error response: `{"error": sentence, "code": code, "detail": {...}}`."""
     return _encode_error(error.to_dict())
 
 

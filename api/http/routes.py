@@ -42,7 +42,7 @@ _NODE: web.RequestKey[str] = web.RequestKey("node", str)
 
 GoHandler = Callable[[GatewayContext, web.Request, dict[str, Any]], Awaitable[web.StreamResponse]]
 RestHandler = Callable[[GatewayContext, web.Request, Any], Awaitable[web.StreamResponse]]
-"""The third argument is the operation's typed request."""
+"""A handler of the REST API. The third argument is the operation's typed request."""
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 GO_HANDLERS: Mapping[str, GoHandler] = {
@@ -159,7 +159,7 @@ def make_routes(context: GatewayContext) -> list[web.RouteDef]:
 
 
 def _stating_outcome(operation: Operation, handler: Handler) -> Handler:
-    """For a write to a Raft group: an error from before it is sent says that it was not applied."""
+    """Wrap the handler of a Raft write, so that an error from before it is sent says that it was not applied."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
         with default_outcome(NOT_APPLIED):
@@ -246,7 +246,7 @@ def _document(context: GatewayContext) -> Handler:
 
 
 async def _metrics(context: GatewayContext, http: web.Request, request: Any) -> web.StreamResponse:
-    """`GET /metrics` for Prometheus; 503 while telemetry is away."""
+    """Serve `GET /metrics` for Prometheus; 503 while telemetry is away."""
     async with attached(context, http) as asker:
         _, body = await asker.ask(WireRequest(0, METRICS.name, JSON), b"")
     text = msgspec.json.decode(body, type=MetricsAnswer).text

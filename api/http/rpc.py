@@ -28,7 +28,7 @@ _NAMING = frozenset({"fun", "target_node", "provider", "args"})
 
 
 async def call(context: GatewayContext, http: web.Request, request: CallRequest) -> web.StreamResponse:
-    """`POST /majula/v1/calls`: the result, or an error with the status of its code; with `wait: false` its name at once.
+    """Serve `POST /majula/v1/calls`: the result, or an error with the status of its code; with `wait: false` its name at once.
     With `Accept: text/event-stream` the items of a streamed result."""
     check_name(request.function, may_be_empty=True)
     head = Call(
@@ -49,13 +49,13 @@ async def call(context: GatewayContext, http: web.Request, request: CallRequest)
 
 
 async def services(context: GatewayContext, http: web.Request, request: ServicesRequest) -> web.StreamResponse:
-    """`GET /majula/v1/services`."""
+    """Serve `GET /majula/v1/services`."""
     async with attached(context, http) as asker:
         return json_answer(await _services(asker, request))
 
 
 async def rpc(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/rpc`: 200 after any call; `success` is the outcome."""
+    """Serve `/majula/rpc`: 200 after any call; `success` is the outcome."""
     function = check_name(as_text(parameters, "fun"), may_be_empty=True)
     node = check_name(as_text(parameters, "target_node"), what="node", may_be_empty=True)
     provider = check_name(as_text(parameters, "provider"), what="provider", may_be_empty=True)
@@ -82,7 +82,7 @@ async def rpc(context: GatewayContext, http: web.Request, parameters: dict[str, 
 
 
 async def list_rpc(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """`/majula/list_rpc`."""
+    """Serve `/majula/list_rpc`."""
     node = check_name(as_text(parameters, "target_node"), what="node", may_be_empty=True)
     provider = check_name(as_text(parameters, "provider"), what="provider", may_be_empty=True)
     async with attached(context, http, label_of(http)) as asker:
@@ -106,7 +106,10 @@ async def _services(asker: RequestSession, request: ServicesRequest) -> Services
 
 
 def _arguments(parameters: dict[str, Any], *, nesting: int) -> dict[str, Any]:
-    """`args`, as an object or its JSON text. Without it: all parameters that do not belong to the call itself."""
+    """The arguments of a call: `args`, as an object or its JSON text.
+
+    Without it: all parameters that do not belong to the call itself.
+    """
     if "args" not in parameters:
         return {name: value for name, value in parameters.items() if name not in _NAMING}
     value = parameters["args"]

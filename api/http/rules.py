@@ -29,8 +29,8 @@ _BROWSER = re.compile(r"gecko|webkit|chrome/|firefox/|safari/|trident/|msie |pre
 
 
 class Rules(msgspec.Struct, frozen=True):
-    """hosts: accepted values of Host, without port. origins: accepted origins of other sites. Both in one spelling, see
-    `_spelling` and `_origin`.
+    """The rules by which a gateway accepts HTTP requests. hosts: accepted values of Host, without port. origins: accepted origins
+    of other sites. Both in one spelling, see `_spelling` and `_origin`.
 
     scheme: `http` or `https`, of this gateway's own origin.
     takes_addresses: any IP address is accepted as Host. A page can rebind its name to this machine, but not an address.
@@ -111,7 +111,7 @@ def check_site_is_proven(headers: Mapping[str, str], rules: Rules) -> None:
     takes for local. A page can suppress Referer, but cannot forge it.
 
     Args:
-        headers: of the request, found by their names in lower case.
+        headers: the headers of the request, found by their names in lower case.
     Raises:
         CrossSite: there is no proof.
     """

@@ -39,7 +39,7 @@ class _Protocol(asyncio.StreamReaderProtocol):
 
 
 async def connect(endpoint: tuple[str, int], tls: ssl.SSLContext | None, name: str) -> tuple[ServiceReader, asyncio.StreamWriter]:
-    """Connect to a socket of the tunnel actor. name: in the service's certificate. Raises OSError."""
+    """Connect to a socket of the tunnel actor. name: the name in the service's certificate. Raises OSError."""
     loop = asyncio.get_running_loop()
     connection, reader = socket.socket(), ServiceReader()
     protocol = _Protocol(reader, connection)
@@ -55,7 +55,7 @@ async def connect(endpoint: tuple[str, int], tls: ssl.SSLContext | None, name: s
 
 
 async def until_delivered(client: asyncio.Transport) -> None:
-    """Until a reset would destroy nothing that was written. The kernel has no event for that."""
+    """Wait until a reset would destroy nothing that was written. The kernel has no event for that."""
     wait_s = 0.001
     while not client.is_closing() and (client.get_write_buffer_size() or unacknowledged_bytes(client.get_extra_info("socket"))):
         await asyncio.sleep(wait_s)

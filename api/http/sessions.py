@@ -168,12 +168,11 @@ class HttpSession:
     # --- Connection
 
     def flush(self) -> None:
-        """See `Connection`."""
         if self._stream is not None:
             self._stream.news.set()
 
     def end(self, error: MajulaError | None) -> None:
-        """See `Connection`. An open stream writes the rest."""
+        """Mark the session as ended. An open stream writes the rest."""
         self.is_over = True
         if self._stream is not None:
             self._stream.finish()
@@ -183,7 +182,7 @@ class HttpSession:
     unsent_bytes = 0
 
     def ping(self) -> None:
-        """See `Askable`. The stream ends, and the next one is the answer."""
+        """Ask the client for a sign of life. The stream ends, and the next one is the answer."""
         if self._stream is not None:
             self._stream.finish()
 
@@ -220,11 +219,10 @@ class SessionStream:
         self.news = asyncio.Event()
 
     def take(self) -> bytes:
-        """See `OpenStream`. A replaced stream takes nothing: the events are for the newer one."""
+        """The next events. A replaced stream takes nothing: the events are for the newer one."""
         return self._session.take() if self._session.is_current(self) else b""
 
     def finish(self) -> None:
-        """See `OpenStream`."""
         self.is_over = True
         self.news.set()
 
@@ -296,7 +294,7 @@ SESSIONS: web.AppKey[Sessions] = web.AppKey("sessions", Sessions)
 
 
 async def open_session(context: GatewayContext, http: web.Request, request: SessionOpenRequest) -> web.StreamResponse:
-    """`POST /majula/v1/sessions`."""
+    """Serve `POST /majula/v1/sessions`."""
     session = await http.app[SESSIONS].open(http, request)
     owner = session.session
     limit = context.settings.limits.message_bytes
@@ -307,20 +305,20 @@ async def open_session(context: GatewayContext, http: web.Request, request: Sess
 
 
 async def close_session(context: GatewayContext, http: web.Request, request: SessionRequest) -> web.StreamResponse:
-    """`DELETE /majula/v1/sessions/{session}`."""
+    """Serve `DELETE /majula/v1/sessions/{session}`."""
     (await http.app[SESSIONS].find(http, request.session)).close()
     return web.Response(status=204)
 
 
 async def take_packages(context: GatewayContext, http: web.Request, request: PackagesRequest) -> web.StreamResponse:
-    """`POST /majula/v1/sessions/{session}/packages`."""
+    """Serve `POST /majula/v1/sessions/{session}/packages`."""
     session = await http.app[SESSIONS].find(http, request.session)
     session.receive(request.packages)
     return json_answer(PackagesAnswer(len(request.packages)), 202)
 
 
 async def events(context: GatewayContext, http: web.Request, request: SessionRequest) -> web.StreamResponse:
-    """`GET /majula/v1/sessions/{session}/events`."""
+    """Serve `GET /majula/v1/sessions/{session}/events`."""
     session = await http.app[SESSIONS].find(http, request.session)
     last_seen = _last_seen(http)
     stream = session.open_stream()

@@ -18,7 +18,7 @@ from majula.wire.headers import JSON, Request
 
 
 async def connect_to_node(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """Answers when the link is up, or has failed."""
+    """Link to a node through the signaling server, and answer when the link is up, or has failed."""
     request = ConnectNodeRequest(as_text(parameters, "target_node_id"))
     if not request.target:
         raise InvalidRequest("target_node_id cannot be empty", parameter="target_node_id")

@@ -52,7 +52,7 @@ async def stream_result(
 
 
 def _starter(context: GatewayContext, asker: RequestSession, call: Call, arguments: bytes) -> Start:
-    """The calls are cancelled by the end of the session."""
+    """A function that starts the calls of a stream. The calls are cancelled by the end of the session."""
 
     def start(word: str, left_s: float, first: Batch | None) -> asyncio.Future[Encoded]:
         future: asyncio.Future[Encoded] = context.loop.create_future()

@@ -18,7 +18,7 @@ from majula.wire.headers import JSON, Request
 
 
 async def copy(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
-    """Answers when this node has stored the transfer."""
+    """Start an upload or download, and answer when this node has stored the transfer."""
     texts = {name: as_text(parameters, name) for name in ("remote_node", "local_path", "remote_path")}
     if "transfer_id" in parameters:
         texts["transfer_id"] = as_text(parameters, "transfer_id")

@@ -47,7 +47,7 @@ _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class HttpTransport:
-    """See `majula.gateway.transport.Transport`."""
+    """The `Transport` of a gateway that serves HTTP and WebSockets."""
 
     context: GatewayContext
     rules: Rules
@@ -114,7 +114,6 @@ class HttpTransport:
         return self.context.settings.limits.connections - len(self.connections) - len(self.websockets)
 
     def apply_settings(self, settings: GatewaySettings) -> None:
-        """See `Transport`."""
         if self._listener is None:
             return
         self._listener.apply_settings(settings)
@@ -131,7 +130,10 @@ class HttpTransport:
         )
 
     async def drain(self, deadline: float) -> None:
-        """See `Transport`. Event streams and long polls end at once; WebSockets stay until the switch ends them."""
+        """Stop listening, and let requests finish until `deadline`.
+
+        Event streams and long polls end at once; WebSockets stay until the switch ends them.
+        """
         self.is_draining = True
         # The runner holds a copy of this socket, which would go on listening if ours were only closed.
         if self._socket is not None and self._server is not None and stop_listening(self._socket):
@@ -154,7 +156,6 @@ class HttpTransport:
             log.warning("drain.deadline_passed", extra={"requests": self._in_flight})
 
     async def stop(self) -> None:
-        """See `Transport`."""
         if self._sweep_timer is not None:
             self._sweep_timer.cancel()
         if self._server is not None:
@@ -169,7 +170,6 @@ class HttpTransport:
             await self._runner.cleanup()
 
     def statistics(self) -> dict[str, int | float | str]:
-        """See `Transport`."""
         http, sockets = self.tally, self.websocket_tally
         found: dict[str, int | float | str] = {
             "http_connections": len(self.connections),

@@ -47,7 +47,7 @@ class ConnectionOwner(Protocol):
     context: GatewayContext
 
     def opened(self, connection: NativeConnection) -> bool:
-        """A new connection. False: this gateway accepts no more."""
+        """Admit a new connection. False: this gateway accepts no more."""
 
     def closed(self, connection: NativeConnection) -> None: ...
 
@@ -57,7 +57,7 @@ class NativeConnection(asyncio.Protocol):
 
     Args:
         owner: the transport.
-        is_local: on a Unix socket, which proves the client's user.
+        is_local: the connection is on a Unix socket, which proves the client's user.
     """
 
     def __init__(self, owner: ConnectionOwner, *, is_local: bool) -> None:
@@ -220,7 +220,7 @@ class NativeConnection(asyncio.Protocol):
             self._transport.write(encode_frame(Ping(self._last_ping)))
 
     def _check_reading(self, now: float) -> None:
-        """A client that does not read cannot answer pings. It is disconnected if it has read nothing for `silent_s`."""
+        """Disconnect a client that has read nothing for `silent_s`. Such a client cannot answer pings."""
         unsent_bytes = self._transport.get_write_buffer_size()
         if unsent_bytes != self._unsent_bytes:
             self._unsent_bytes = unsent_bytes
@@ -233,11 +233,10 @@ class NativeConnection(asyncio.Protocol):
 
     @property
     def unsent_bytes(self) -> int:
-        """See `Askable`."""
         return self._transport.get_write_buffer_size()
 
     def ping(self) -> None:
-        """See `Askable`."""
+        """Ask the client for a sign of life."""
         if self._held is not None and self._session is not None:
             self._session.answered()
         elif not self._is_paused and not self._is_over:
@@ -361,7 +360,7 @@ class NativeConnection(asyncio.Protocol):
         self._context.wake()
 
     def _fail_internally(self) -> None:
-        """An error of our own ends this connection only. Called in an `except` block."""
+        """End only this connection after an error of our own. Called in an `except` block."""
         trace_id = secrets.token_hex(8)
         client_id = self._session.client_id if self._session is not None else ""
         _log.exception("native.failed", extra={"trace_id": trace_id, "client_id": client_id})

@@ -69,7 +69,7 @@ def frame_of(package: Package, number: int) -> bytes:
 
 
 def invokeid_of(package: Package) -> int | None:
-    """It stands beside the args or among them. Raises msgspec.DecodeError."""
+    """The `invokeid` of a package, which stands beside the args or among them. Raises msgspec.DecodeError."""
     if package.invokeid is not None:
         return package.invokeid
     return msgspec.json.decode(bytes(package.args) or b"{}", type=_Numbered).invokeid
@@ -104,7 +104,7 @@ def status_result(invokeid: int | None, answer: bytes, node_id: str) -> bytes:
 
 
 def status_refusal(invokeid: int | None, code: str, message: str) -> bytes:
-    """A refusal is an ELECTION_STATUS_RESULT too, because programs of the Go API wait for it."""
+    """A refusal as an ELECTION_STATUS_RESULT, because programs of the Go API wait for that package."""
     return _result(invokeid, {"error": message, "code": code, "is_duty": False})
 
 

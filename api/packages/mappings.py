@@ -33,7 +33,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 
 def frame_of(package: Package, number: int) -> bytes:
-    """The REQUEST. Raises msgspec.DecodeError if the args are invalid."""
+    """The REQUEST for a package that starts or stops a mapping. Raises msgspec.DecodeError if the args are invalid."""
     args = msgspec.json.decode(bytes(package.args) or b"{}", type=_Args)
     extra = args.extra_args
     matched = msgspec.json.decode(extra or "null", type=dict[str, str] | None) if isinstance(extra, str) else extra

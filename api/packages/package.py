@@ -59,7 +59,7 @@ class Bare(msgspec.Struct):
 
 
 class Registration(msgspec.Struct):
-    """args of REGISTER_RPC."""
+    """The `args` of REGISTER_RPC."""
 
     parameters: list[headers.Parameter] | None = None
     results: list[headers.Parameter] | None = None
@@ -67,7 +67,7 @@ class Registration(msgspec.Struct):
 
 
 class Failure(msgspec.Struct):
-    """`error` of a RETURN_RESULT with `ok: false`."""
+    """The `error` of a RETURN_RESULT with `ok: false`."""
 
     code: str = "remote_error"
     message: str = ""
@@ -85,7 +85,7 @@ class Failure(msgspec.Struct):
 
 
 class Naming(msgspec.Struct):
-    """args of REGISTER_CLIENT."""
+    """The `args` of REGISTER_CLIENT."""
 
     client_id: str = ""
     secret: str = ""
@@ -105,7 +105,7 @@ decode_named = msgspec.json.Decoder(Naming).decode
 
 
 def error_package(error: MajulaError, *, method: str = "", id: bytes = b"") -> bytes:
-    """ERROR; `id` is JSON text."""
+    """The ERROR package for an error; `id` is JSON text."""
     fields: dict[str, Any] = {"method": "ERROR"}
     if id:
         fields["id"] = msgspec.Raw(id)
@@ -156,7 +156,7 @@ def returned_id(id: bytes) -> bytes:
 
 
 def failure_fields(fault: Fault, data: bytes) -> dict[str, Any]:
-    """`error` of RPC_RESULT and RETURN_RESULT. data: of a refusal, as JSON text; empty: none."""
+    """The `error` of RPC_RESULT and RETURN_RESULT. data: the data of a refusal, as JSON text; empty: none."""
     fields: dict[str, Any] = {"code": fault.code, "type": fault.type, "message": fault.message}
     if fault.retry_after_s:
         fields["retry_after_s"] = fault.retry_after_s
@@ -166,7 +166,7 @@ def failure_fields(fault: Fault, data: bytes) -> dict[str, Any]:
 
 
 def result_package(function: str, invokeid: int | None, fault: Fault | None, result: bytes) -> bytes:
-    """RPC_RESULT. After a failed call `result.error` has the reason too, as programs of the Go API read it there.
+    """An RPC_RESULT package. After a failed call `result.error` has the reason too, as programs of the Go API read it there.
 
     Args:
         result: JSON text of the result, or of the data of a refusal.

@@ -113,8 +113,8 @@ class Packages:
 
     Args:
         batches: the client negotiated `majula.v1.json`.
-        client_id: of its session. REGISTER_CLIENT with another one is refused.
-        secret, node_id: for the answer to REGISTER_CLIENT.
+        client_id: the id of its session. REGISTER_CLIENT with another one is refused.
+        secret, node_id: values for the answer to REGISTER_CLIENT.
         nesting: the largest depth of JSON. message_bytes: the largest payload, and so the largest run.
         speaks_flows: the client runs flows of private messages itself.
         count_refused_call: gets the code of each call that is refused here, and so never becomes a frame.
@@ -359,7 +359,7 @@ class Packages:
         taken.frames.append(frame)
 
     def _split_arguments(self, args: bytes) -> tuple[str, str, bytes]:
-        """(node, provider, arguments without them)."""
+        """Split `args` into the node, the provider, and the arguments without these two."""
         if args and not is_object(args) and self._batches:
             return "", "", args
         fields = decode_object(args or b"{}")

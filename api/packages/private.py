@@ -32,7 +32,7 @@ BROADCAST = "messages.broadcast"
 
 
 class _Sent(msgspec.Struct):
-    """args of SEND and BROADCAST."""
+    """The `args` of SEND and BROADCAST."""
 
     target_node: str = ""
     target_client: str | None = None
@@ -42,7 +42,7 @@ class _Sent(msgspec.Struct):
 
 
 class _Received(msgspec.Struct):
-    """args of RECEIPT."""
+    """The `args` of RECEIPT."""
 
     target_client: str
     up_to: int

@@ -32,7 +32,7 @@ RUN_BYTES = 65_536
 """Size at which a run is closed, so that it stays below the limit of a message."""
 
 MAX_BATCH = 4_096
-"""A batch is served in one turn of the loop; so many packages take at most 50 ms."""
+"""The most packages in a batch. A batch is served in one turn of the loop; so many packages take at most 50 ms."""
 
 # Clients choose topics, so the caches are bounded in the number and the size of their entries.
 _CACHED = 4_096
@@ -155,7 +155,7 @@ def read_delivered(text: bytes) -> list[bytes]:
 
 
 def _is_batch(text: bytes) -> bool:
-    """Spares a single package the cost of an exception."""
+    """Whether a text looks like a BATCH. This check spares a single package the cost of an exception."""
     return text.find(b'"packages"', 0, 64) >= 0
 
 

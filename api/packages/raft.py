@@ -50,7 +50,7 @@ def frame_of(package: Package, number: int) -> bytes:
 
 
 def response(method: str, invokeid: int | None, fault: Fault | None, result: bytes) -> bytes:
-    """`PUT_IN_GROUP_RESPONSE` and the like. After a failure, `success` is false and `message` has the reason."""
+    """A response package such as `PUT_IN_GROUP_RESPONSE`. After a failure, `success` is false and `message` has the reason."""
     if fault is not None:
         failure = {"success": False, "message": fault.message or fault.code, "code": fault.code}
         if FUNCTIONS[method] != "get":

@@ -31,7 +31,10 @@ _split = msgspec.msgpack.Decoder(_Answer).decode
 
 @cache
 def _plain_decoder() -> msgspec.msgpack.Decoder[Any]:
-    """It accepts only payloads that need no check: they are shallow, and all their keys are text."""
+    """A decoder for the answer of a fetch.
+
+    It accepts only payloads that need no check: they are shallow, and all their keys are text.
+    """
     scalar: Any = str | int | float | bool | None
     value = scalar
     for _ in range(_PLAIN_LEVELS):

@@ -19,13 +19,16 @@ METHOD = CONNECT.websocket
 
 
 class ConnectParameters(msgspec.Struct, frozen=True):
-    """target_node_id: a node that uses the same signaling server."""
+    """The parameters of `/majula/connect_to_node`. target_node_id: a node that uses the same signaling server."""
 
     target_node_id: FunctionName
 
 
 class ConnectAnswer(msgspec.Struct, frozen=True):
-    """status is `connecting`, as programs of the Go API expect. The link is up already."""
+    """The response of `/majula/connect_to_node`.
+
+    status is `connecting`, as programs of the Go API expect. The link is up already.
+    """
 
     status: str
     target_node: str
@@ -33,19 +36,19 @@ class ConnectAnswer(msgspec.Struct, frozen=True):
 
 
 def frame_of(package: Package, number: int) -> bytes:
-    """The REQUEST. Raises msgspec.DecodeError if the args are invalid."""
+    """The REQUEST for a CONNECT_TO_NODE package. Raises msgspec.DecodeError if the args are invalid."""
     target = msgspec.json.decode(bytes(package.args) or b"{}", type=ConnectParameters).target_node_id
     return encode_frame(Request(number, CONNECT.name, JSON), msgspec.json.encode(ConnectNodeRequest(target)))
 
 
 def answer_of(body: bytes) -> ConnectAnswer:
-    """For the node's answer in JSON."""
+    """Translate the node's JSON answer into the response of the Go API."""
     line = msgspec.json.decode(body, type=LinkLine)
     return ConnectAnswer("connecting", line.peer, f"linked to {line.peer}, {line.way}")
 
 
 def response(invokeid: int | None, outcome: bytes | Fault) -> bytes:
-    """A refusal is a CONNECT_TO_NODE_RESPONSE too, because programs of the Go API wait for it."""
+    """The CONNECT_TO_NODE_RESPONSE, also for a refusal, because programs of the Go API wait for it."""
     if isinstance(outcome, Fault):
         result = {"success": False, "error": outcome.message, "code": outcome.code}
     else:

@@ -18,8 +18,9 @@ DIRECTIONS: dict[str, Direction] = {"UPLOAD_FILE": "upload", "DOWNLOAD_FILE": "d
 
 
 class CopyParameters(msgspec.Struct, frozen=True):
-    """remote_node: the other node. local_path, remote_path: a file or folder within `files` of that node. overwrite: replace
-    files that exist. perms, outward_links, exclude, dry_run: as of `/majula/v1/transfers`. transfer_id: its `id` there."""
+    """The parameters of an upload or download in the Go API. remote_node: the other node. local_path, remote_path: a file or
+    folder within `files` of that node. overwrite: replace files that exist. perms, outward_links, exclude, dry_run: the same
+    options as in `/majula/v1/transfers`. transfer_id: its `id` there."""
 
     remote_node: FunctionName
     local_path: PathText
@@ -32,7 +33,7 @@ class CopyParameters(msgspec.Struct, frozen=True):
     transfer_id: ClientName = ""
 
     def request(self, direction: Direction) -> TransferStartRequest:
-        """Programs of the Go API expect the answer at once."""
+        """The request that starts the transfer. It does not wait: programs of the Go API expect the answer at once."""
         return TransferStartRequest(
             direction,
             self.remote_node,
@@ -49,8 +50,8 @@ class CopyParameters(msgspec.Struct, frozen=True):
 
 
 class CopyAnswer(msgspec.Struct, frozen=True):
-    """status is `upload dispatched` or `download dispatched`. transfer_id: its `id` in `/majula/v1/transfers`, which has the
-    result."""
+    """The response to an upload or download in the Go API. status is `upload dispatched` or `download dispatched`. transfer_id:
+    its `id` in `/majula/v1/transfers`, which has the result."""
 
     status: str
     transfer_id: str
@@ -60,12 +61,12 @@ class CopyAnswer(msgspec.Struct, frozen=True):
 
 
 def frame_of(package: Package, number: int) -> bytes:
-    """The REQUEST. Raises msgspec.DecodeError if the args are invalid."""
+    """The REQUEST for a package that starts a transfer. Raises msgspec.DecodeError if the args are invalid."""
     request = msgspec.json.decode(bytes(package.args) or b"{}", type=CopyParameters).request(DIRECTIONS[package.method])
     return encode_frame(Request(number, START.name, JSON), msgspec.json.encode(request))
 
 
 def answer_of(body: bytes) -> CopyAnswer:
-    """For the node's answer in JSON."""
+    """Translate the node's JSON answer into the response of the Go API."""
     line = msgspec.json.decode(body, type=TransferLine)
     return CopyAnswer(f"{line.direction} dispatched", line.id, line.peer, line.local_path, line.remote_path)

@@ -22,15 +22,15 @@ class Address(Struct, frozen=True):
     """The address of a gateway."""
 
     kind: Literal["unix", "tcp", "websocket", "http"]
-    """`unix` (path), `tcp` (host, port), `websocket` (url) or `http` (url)."""
+    """The transport: `unix` (path), `tcp` (host, port), `websocket` (url) or `http` (url)."""
     text: str
-    """As given, for messages."""
+    """The address as it was given, for messages."""
     path: str = ""
     host: str = ""
     port: int = 0
     url: str = ""
     is_encrypted: bool = False
-    """With TLS."""
+    """Whether the connection uses TLS."""
 
 
 def parse_address(text: str) -> Address:

@@ -26,11 +26,13 @@ from majula.wire.headers import HOLD_MS, NOT_BEGUN, Call, Fault, Hold, Result
 from majula.wire.reserved import registered_name
 
 PAUSE_BYTES = 4 << 20
-"""Shared equally by the callers for whom something waits: no call begins while the results for its caller fill that share."""
+"""The budget for waiting results, shared equally by the callers for whom something waits: no call begins while the results for
+its caller fill that share."""
 
 LIMIT_BYTES = 256 << 20
-"""Of all that waits. Beyond it no call begins until results have left, and callers that do not read lose their calls and results.
-Handlers that have begun may exceed it. If the arguments of waiting calls alone fill it, further calls are refused."""
+"""The limit for all waiting calls and results. Beyond it no call begins until results have left, and callers that do not read
+lose their calls and results. Handlers that have begun may exceed it. If the arguments of waiting calls alone fill it, further
+calls are refused."""
 
 # What one turn of the loop may write. A call that begins counts as a 64th of it.
 _TURN_BYTES = 1 << 20
@@ -84,9 +86,9 @@ class Answers:
         on_idle: Callable[[], None],
     ) -> None:
         self.node_id = ""
-        """Of the gateway."""
+        """The id of the gateway's node."""
         self.may_exceed_limit = False
-        """The results of `concurrency` calls can be more than `LIMIT_BYTES`."""
+        """Whether the results of `concurrency` calls can be more than `LIMIT_BYTES`."""
         self._room_bytes = _TURN_BYTES  # what is left of this turn of the loop
         self.begin: Callable[[Call, bytes, Function | None], None]
         """Gives a call to the provider; with its function if it has waited, as the name may be withdrawn by then."""
@@ -274,14 +276,20 @@ class Answers:
         return (line is None or not line.calls) and not self._is_closing and self._may_begin(key)
 
     def _may_begin(self, key: _CallerKey) -> bool:
-        """A caller for whom nothing waits may always have one result, so that a burst of another one does not stop it."""
+        """Whether a call of this caller may begin.
+
+        A caller for whom nothing waits may always have one result, so that a burst of another one does not stop it.
+        """
         line = self._lines.get(key)
         if line is None or not line.results:
             return self._bytes < LIMIT_BYTES or self._with_results.keys() <= self._holds.keys()
         return line.result_bytes < PAUSE_BYTES // len(self._lines)
 
     def _claim_thread(self, header: Call, function: Function | None) -> bool:
-        """False: the function runs in threads, and enough calls of this caller wait for them."""
+        """Count a call against the share of threads of its caller.
+
+        False: the function runs in threads, and enough calls of this caller wait for them.
+        """
         threads = function.threads if function is not None and self.may_exceed_limit else 0
         if threads:
             begun = self._in_threads.setdefault(self._key(header), set())

@@ -16,7 +16,8 @@ Work = concurrent.futures.Future[Any]
 
 
 def awaited_threads(task: asyncio.Task[Any]) -> Iterator[tuple[Work, Context]]:
-    """What it awaits by `to_thread`, `run_in_executor` or `wrap_future`, also in a `gather`, with the context of that call."""
+    """The work that a task awaits by `to_thread`, `run_in_executor` or `wrap_future`, also in a `gather`, with the context of
+    that call."""
     awaited = getattr(task, "_fut_waiter", None)
     for future in getattr(awaited, "_children", [awaited]):
         if isinstance(future, asyncio.Task):

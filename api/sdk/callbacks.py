@@ -82,7 +82,7 @@ class AsyncCallback:
 
     @coroutine
     def handle(self, messages: Iterable[object]) -> Generator[Any, Any, None]:
-        """Await this. It takes the next message when the one before is handled."""
+        """Handle the messages, each after the one before. Await the result."""
         send, fresh_context = self._steps.send, self._context.copy
         for message in messages:
             context = fresh_context()
@@ -140,7 +140,10 @@ def error_text(error: BaseException) -> str:
 
 
 def end_program(error: SystemExit | KeyboardInterrupt) -> None:
-    """Raise it in a turn of the event loop of its own. Raised through a connection, uvloop would only close that connection."""
+    """Raise `error` in a turn of the event loop of its own.
+
+    Raised through a connection, uvloop would only close that connection.
+    """
     asyncio.get_running_loop().call_soon(_raise, error)
 
 

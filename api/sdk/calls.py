@@ -87,7 +87,7 @@ BACKSTOP_S = 0.5
 """How long after the deadline of a call the client waits for the gateway to report it."""
 
 SETTLING_S = 6.0
-"""For so long after a reconnection, a call waits for a missing provider or node. A client pauses up to 5 s before it dials."""
+"""How long after a reconnection a call waits for a missing provider or node. A client pauses up to 5 s before it dials."""
 
 # Larger arguments are kept for another try only around a reconnection.
 _KEPT_BYTES = 64 << 10
@@ -209,8 +209,10 @@ def error_of_fault(fault: Fault, encoding: Encoding = 0, body: bytes = b"") -> M
 
 
 def check_timeout(timeout_s: float) -> float:
-    """Raises:
-    InvalidRequest: not a number more than 0 and at most 3,600.
+    """Return `timeout_s` if it is valid.
+
+    Raises:
+        InvalidRequest: not a number more than 0 and at most 3,600.
     """
     if not 0 < timeout_s <= MAX_TIMEOUT_S:
         raise InvalidRequest(f"timeout_s must be more than 0 and at most {MAX_TIMEOUT_S:.0f}, not {timeout_s}")
@@ -268,7 +270,7 @@ class Expectations:
         self._missed.discard(function)
 
     def session_ended(self, now: float) -> None:
-        """Those functions may have gone with the gateway."""
+        """Note that the functions that have answered may have gone with the gateway."""
         if self._answered:
             self._missed, self._answered, self._missed_until = self._answered, set(), now + AWAY_S
 
@@ -282,7 +284,7 @@ class Caller:
     """The calls of one client. Each ends exactly once: with its result or with one error.
 
     Args:
-        outbox: for CALL frames.
+        outbox: the buffer for CALL frames.
         send: sends a frame of the current session behind the waiting ones.
         set_timer: called when `sweep_at` has become earlier.
         encode: encodes the arguments.

@@ -229,8 +229,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             target: address of the service as that node sees it, or a port of its 127.0.0.1.
             listen: a port of 127.0.0.1; empty: a free one.
             node: the node that listens; empty: this client's.
-            name: of the tunnel in `tunnels`; empty: made from the port.
-            protocol: of the service.
+            name: the name of the tunnel in `tunnels`; empty: made from the port.
+            protocol: the protocol of the service.
         Returns:
             Where it listens, `host:port`.
         Raises:
@@ -328,7 +328,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Add a proxy, or replace it as a whole. Returns when it is served.
 
         Args:
-            name: of the proxy.
+            name: the name of the proxy.
             hosts: its host names; `*.example.org` too.
             targets: the services: `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
                 `majula.proxy.operations`.
@@ -336,15 +336,15 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             strip: the service gets the path without this prefix.
             strategy: how a target is chosen; `client` keeps one address at one target.
             check: a path that must answer with a status below 400; empty: connecting suffices.
-            check_interval_s: between the checks of a target.
-            check_timeout_s: of one check.
+            check_interval_s: seconds between the checks of a target.
+            check_timeout_s: seconds that one check may take.
             check_failures: so many failed checks in a row take a target out.
             idle_timeout_s: silence after which a request or WebSocket is cut; `timeout_s` of the entry.
-            networks: that may use it; empty: all.
-            verify: the certificate of `https` targets.
+            networks: the networks that may use it; empty: all.
+            verify: check the certificate of `https` targets.
             tls_name: the name in that certificate; empty: their host.
             user: the name that visitors give with the password; empty: `guest`.
-            password: that visitors need. Empty: none, or with a `user` the present one.
+            password: the password that visitors need. Empty: none, or with a `user` the present one.
             grpc: the targets speak gRPC.
             dry_run: check everything, and change nothing.
             node: the node of the proxy; empty: this client's.
@@ -397,13 +397,14 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
 
         Args:
             peer: the other node.
-            local_path: at this client's node. A relative one starts at the first entry of `files`, not at the current directory.
-            remote_path: within `files` of `peer`. A target that ends with `/` is the folder for the copy.
+            local_path: a path at this client's node. A relative one starts at the first entry of `files`, not at the current
+                directory.
+            remote_path: a path within `files` of `peer`. A target that ends with `/` is the folder for the copy.
             overwrite: replace files that exist.
             perms: copy modes exactly, also to files that the target has already.
             exclude: patterns of what is not to be copied, such as `*.log` or `/build/`.
             dry_run: change nothing; `changes` of the result says what a copy would do.
-            id: of the transfer. While the node lists it, the same call follows that transfer instead of starting another.
+            id: the id of the transfer. While the node lists it, the same call follows that transfer instead of starting another.
         Raises:
             NotFound: the source does not exist, or no path leads to `peer`.
             Conflict: the target exists, another transfer writes it, the source keeps changing, or `id` has other parameters.
@@ -485,7 +486,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """A store of messages, at any node of the mesh. `stores` lists those of a node.
 
         Args:
-            name: of the store, as the configuration of its node has it.
+            name: the name of the store, as the configuration of its node has it.
         """
         return Store(name, self, self._consumers, self._middleware)
 
@@ -549,8 +550,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Move dead letters back to their store, with the ids of their jobs. If it is interrupted, nothing is lost: repeat it.
 
         Args:
-            name: of the store, or of its dead letters.
-            sequences: of the dead letters; None: all that exist now.
+            name: the name of the store, or of its dead letters.
+            sequences: the sequence numbers of the dead letters; None: all that exist now.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its requests.
         Returns:
@@ -568,8 +569,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         unchanged.
 
         Args:
-            name: of the store; its dead letters are another store.
-            file: only its owner may read it. One that exists is replaced.
+            name: the name of the store; its dead letters are another store.
+            file: the path of the copy. Only its owner may read it. One that exists is replaced.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its requests.
         Raises:
@@ -656,13 +657,13 @@ def connect(
             A plain function runs in a thread, an async one in the client's event loop.
         trust: how to verify the gateway; None: the system's authorities for TLS, and this user and root on a Unix socket.
         on_state: called with each `State`: connecting, connected, disconnected, slow, closed. Must not block.
-        encoding: of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.
+        encoding: the encoding of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.
         timeout_s: seconds for the first connection. Later, a lost connection is restored for as long as the client lives.
         buffer_bytes: limit for data that waits to be written, also while there is no connection.
         concurrency: calls of async functions that run here at one time; more are refused with `overloaded`.
         codec: encoding of payloads other than bytes: `msgpack`, or `json` for receivers that know nothing else. Received payloads
             are decoded in either case.
-        wait: for a node that does not listen yet, up to `timeout_s`. False: raise ConnectionLost at once.
+        wait: wait for a node that does not listen yet, up to `timeout_s`. False: raise ConnectionLost at once.
         agent: name and version of this program, for `majula clients` and presence; empty: those of this library.
         middleware: functions that take a `Step` and return a context manager, which is put around each call, handler and message.
             The first is the outermost. They must not block. Guide: docs/guides/middleware.md.

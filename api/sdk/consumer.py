@@ -44,7 +44,7 @@ _VERDICTS_S = 2.0
 
 _Tasks = Set[asyncio.Task[Any] | None]
 _receipt: ContextVar[str] = ContextVar("receipt")
-"""Of the message whose handler has started the present code."""
+"""The receipt of the message whose handler has started the present code."""
 
 
 class _Job:
@@ -55,15 +55,15 @@ class _Job:
         self.task: asyncio.Task[None]
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.verdict: How | None = None
-        """The first one, of the worker or of the program."""
+        """The first verdict, of the worker or of the program."""
         self.is_concluded = False
-        """The worker has said its last word on it."""
+        """Whether the worker has made its final decision on the job."""
         self.has_begun = False
         self.is_cut_off = False
-        """Its handler was cancelled, as the worker ends."""
+        """Whether the job's handler was cancelled, as the worker ends."""
         self.is_overdue = False
         self.threads: list[Work] = []
-        """What its handler awaited when it was cancelled."""
+        """The work in threads that the job's handler awaited when it was cancelled."""
 
 
 class Consumer:
@@ -166,7 +166,7 @@ class Consumer:
     # --- stopping
 
     async def _stop(self, own: _Tasks, *, cleanup_s: float | None) -> None:
-        """own: handlers that wait for this, and go on. cleanup_s: how long cancelled handlers may take."""
+        """Stop the worker. own: handlers that wait for this, and go on. cleanup_s: how long cancelled handlers may take."""
         self._is_stopping = True
         self._fetch_no_more(_LAST_FETCH_S)
         await self._until(lambda: not self._unconcluded(own), timeout_s=_LAST_LINE_S)
@@ -188,7 +188,7 @@ class Consumer:
         return [job for job in self._held.values() if not job.is_concluded and job.task not in ignored]
 
     def _cut_off(self, own: _Tasks, *, spares_threads: bool) -> None:
-        """Each handler is cancelled only once, so that it can clean up."""
+        """Cancel the handlers other than `own`. Each is cancelled only once, so that it can clean up."""
         threads: dict[str, list[Work]] = {}
         for task in asyncio.all_tasks():
             for thread, context in awaited_threads(task):
@@ -206,7 +206,7 @@ class Consumer:
         return (self._has_threads and job.has_begun) or any(thread.running() for thread in job.threads)
 
     def _hand_back(self, job: _Job) -> None:
-        """A job that may still run here comes again when its lease would end."""
+        """Return a job to the store. One that may still run here comes again when its lease would end."""
         if self._has_crashed and job.has_begun and not job.is_concluded:
             job.is_concluded = True
             self._release(job)
@@ -313,7 +313,10 @@ class Consumer:
     # --- handlers
 
     async def _handle(self, job: _Job, turns: list[asyncio.Future[None]], before: list[asyncio.Future[None]]) -> None:
-        """turns: of earlier suspects. before: for a suspect, the ends of all earlier jobs."""
+        """Run a job when its turn comes.
+
+        turns: the turns of earlier suspects. before: for a suspect, the ends of all earlier jobs.
+        """
         parent_handler.set(job.task)
         if turns:
             await asyncio.wait(turns)
@@ -338,7 +341,10 @@ class Consumer:
                 self._conclude(job, DONE)
 
     def _was_cancelled(self, job: _Job) -> bool:
-        """By a stop, or with all tasks of the program. Its own count alone may be left over from a TaskGroup that has failed."""
+        """Whether a job was cancelled by a stop, or with all tasks of the program.
+
+        Its own count alone may be left over from a TaskGroup that has failed.
+        """
         return job.is_cut_off or bool(job.task.cancelling() and self._running.cancelling())
 
     async def _run_handler(self, job: _Job) -> None:
@@ -368,7 +374,7 @@ class Consumer:
             self._release(job)
 
     def _time_out(self, job: _Job) -> None:
-        """The message is settled now, because the handler may never return."""
+        """Fail an overdue job. The message is settled now, because the handler may never return."""
         if job.is_cut_off:
             return
         self._warn("handler.timed_out", job)
@@ -392,7 +398,10 @@ class Consumer:
     # --- settling
 
     def _note_verdict(self, receipts: list[str], how: How) -> None:
-        """For `Store.settle`. An older node, or another one of a store on JetStream, would let a later `done` delete the job."""
+        """Record the program's verdict from `Store.settle`.
+
+        An older node, or another one of a store on JetStream, would let a later `done` delete the job.
+        """
         for receipt in receipts:
             if (job := self._held.get(receipt)) and job.verdict is None:
                 job.verdict = how
@@ -466,7 +475,10 @@ class Consumer:
 
 
 def note_exit(consumers: Collection[Consumer], error: BaseException | None) -> None:
-    """The `with` block of their client ends. If that is a crash, a running job may be its cause, so all fall silent."""
+    """Note that the `with` block of the workers' client ends.
+
+    If that is a crash, a running job may be its cause, so all fall silent.
+    """
     if isinstance(error, Exception) and not isinstance(error, DeadlineExceeded | TimeoutError):
         for consumer in list(consumers):  # the synchronous client calls it in another thread
             consumer._has_crashed = True
@@ -479,6 +491,9 @@ async def close_consumers(consumers: Collection[Consumer], cleanup_s: float) -> 
 
 
 async def _wait_for(task: asyncio.Task[None] | None) -> None:
-    """Even for a finished task, `asyncio.wait` needs that task's event loop, which may have ended."""
+    """Wait for a task unless it is done.
+
+    Even for a finished one, `asyncio.wait` needs that task's event loop, which may have ended.
+    """
     if task is not None and not task.done():
         await asyncio.wait([task])

@@ -56,12 +56,14 @@ class Converter:
         self.unknown = [kind for kind in custom if not isinstance(kind, _Slot) and not _is_foreign(kind)]
         """Classes in the type that no payload is an instance of."""
         self.is_native = self._type is annotation and len(custom) == len(self.unknown)
-        """msgspec needs no help with the type, so it can convert while it decodes."""
+        """Whether msgspec needs no help with the type, so it can convert while it decodes."""
         self._hook = None if self.is_native else _hook
 
     def convert(self, value: Any) -> Any:
-        """Raises:
-        Unfit: the value does not fit.
+        """Convert a value to the type.
+
+        Raises:
+            Unfit: the value does not fit.
         """
         try:
             return msgspec.convert(value, self._type, strict=False, dec_hook=self._hook)
@@ -214,7 +216,7 @@ def _first_that_fits(kinds: list[Any], value: Any) -> Any:
 
 
 def _unfit(error: msgspec.ValidationError) -> Unfit:
-    """msgspec names the place only in its text."""
+    """Translate an error of msgspec into `Unfit`. msgspec names the place only in its text."""
     cause = error.__cause__
     text = str(error)
     if isinstance(cause, Unfit):
@@ -267,7 +269,10 @@ def _is_record(part: Any) -> bool:
 
 
 def _is_for_pydantic(annotation: Any) -> bool:
-    """Pydantic also gets the containers around its types, because it reports all their errors; but not what it would overlook."""
+    """Whether Pydantic converts this type.
+
+    It also gets the containers around its types, because it reports all their errors; but not what it would overlook.
+    """
     kind = get_origin(annotation) or annotation
     if is_pydantic(kind) or (not _is_record(annotation) and _constraints(kind)):
         return True

@@ -136,7 +136,10 @@ class Candidate:
                 await self._ask(election.LEAVE, leave, timeout_s=_LEAVE_S)
 
     async def _stand_by_for(self, wait_s: float) -> Duty:
-        """A free duty is taken however short the time is: the wait ends with a try, which also says why it has failed."""
+        """Wait up to `wait_s` for the duty.
+
+        A free duty is taken however short the time is: the wait ends with a try, which also says why it has failed.
+        """
         standing = asyncio.create_task(self._stand_by(), name="majula election")
         trying = asyncio.create_task(self._until_taken(after_s=wait_s), name="majula election")
         try:
@@ -179,7 +182,7 @@ class Candidate:
         return self._state.holder if self._state and self._state.holder != self._state.candidate else ""
 
     def _not_in_time(self, tried: str | MajulaError, wait_s: float) -> MajulaError:
-        """tried: the result of `_until_taken`."""
+        """The error for a duty that was not obtained in `wait_s`. tried: the result of `_until_taken`."""
         group, after = self._request.group, f" after {wait_s:g} s" if wait_s else ""
         if self._problem or isinstance(tried, MajulaError):
             return Unavailable(f"{group} is not to be had{after}: {self._problem or tried}", group=group)

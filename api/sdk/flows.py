@@ -25,8 +25,8 @@ _FLUSH_BYTES = 1 << 20
 """Most bytes in one write. The rest follows in the next turn of the loop, or when the gateway has read these."""
 
 _FLUSH_AT_BYTES = 32_768
-"""This much is written before the end of the loop's turn. Otherwise the gateway and the receiver would be idle while a program
-queues many messages, and the program would be idle while they work."""
+"""The size at which waiting frames are written before the end of the loop's turn. Otherwise the gateway and the receiver would be
+idle while a program queues many messages, and the program would be idle while they work."""
 
 
 class _Waiting(msgspec.Struct, eq=False):
@@ -44,7 +44,7 @@ class Flows:
     """The flows of private messages from and to one client.
 
     Args:
-        random: for the numbers of flows.
+        random: the source for the numbers of flows.
         spawn: starts a task that ends with the client.
         schedule_flush: schedules `take` for the end of this turn of the loop; called once until then.
         flush: called when many bytes wait; may call `take`.

@@ -51,10 +51,10 @@ class Function(msgspec.Struct, frozen=True):
     """Name of the parameter that gets the whole payload if that is no map of parameters; empty: none does."""
     takes_any: bool
     converters: dict[str, Callable[[Any], Any] | None]
-    """Of each parameter; None: it is not checked. Empty if none is."""
+    """The converter of each parameter; None: it is not checked. Empty if none is."""
     takes_encoded: bool
     context: Context = msgspec.field(default_factory=lasting_context)
-    """Of the code that offered it. Each call runs in a copy."""
+    """The context of the code that offered the function. Each call runs in a copy."""
     threads: int = 0
     """How many threads run such functions, in the synchronous client; else 0."""
     convert_others: Callable[[Any], Any] | None = None
@@ -118,7 +118,10 @@ class Function(msgspec.Struct, frozen=True):
         return ((), {self.whole: value}) if self.whole_by_name else ((value,), {})
 
     def _bind_either(self, payload: dict[str, Any]) -> _Arguments:
-        """For `search(query: Query)`, `{"query": x}` is a Query or names one. It names one if x looks like one."""
+        """Bind an ambiguous payload.
+
+        For `search(query: Query)`, `{"query": x}` is a Query or names one. It names one if x looks like one.
+        """
         inner = payload.get(self.whole)
         is_named = inner is None or (isinstance(inner, dict) and (not inner or not self.whole_keys.isdisjoint(inner)))
         if not payload.keys() <= self.whole_keys and not self.takes_any:

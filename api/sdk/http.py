@@ -31,7 +31,7 @@ class EventReader:
     """Splits an event stream (`text/event-stream`) into the data of its events.
 
     Args:
-        limit_bytes: of one event.
+        limit_bytes: the largest size of one event.
     """
 
     def __init__(self, *, limit_bytes: int) -> None:
@@ -101,11 +101,11 @@ class HttpConnection:
     go out together in the next one; otherwise a client that writes faster than the gateway answers would fall behind.
 
     Args:
-        http: closed at the end.
-        url: of the gateway, without a path.
+        http: the HTTP client, which is closed at the end.
+        url: the URL of the gateway, without a path.
         tls: aiohttp's arguments `ssl` and `server_hostname` for each request.
-        token: for each request; a renewal changes it.
-        limit_bytes: of one message, at a gateway that states none when it opens the session.
+        token: the token for each request; a renewal changes it.
+        limit_bytes: the largest size of one message, at a gateway that states none when it opens the session.
     """
 
     def __init__(

@@ -70,7 +70,7 @@ class Inbox:
 
     @property
     def has_callback(self) -> bool:
-        """False: messages wait for an iterator."""
+        """Whether a callback is set. False: messages wait for an iterator."""
         return self._callback is not None
 
     @property

@@ -16,7 +16,7 @@ class IncomingCall(msgspec.Struct, frozen=True):
     """The call that a handler is answering, from `majula.current_call()`.
 
     function: the name that the caller used.
-    headers: of the caller; empty if it sent none.
+    headers: the headers of the caller; empty if it sent none.
     source, source_node: client id and node of the caller, as its gateway confirms them.
     deadline: when the caller stops waiting, on the clock of `time.monotonic()`. It is late by the time that the call travelled.
     """

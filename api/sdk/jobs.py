@@ -21,12 +21,12 @@ _NO_GENERATOR = "a generator is no handler of a store, because its body would no
 class StoredMessage(msgspec.Struct, frozen=True):
     """A message of a store.
 
-    topic, payload, headers, id: as they were appended.
+    topic, payload, headers, id: the values that were appended.
     sequence: its number in the store, from 1.
     attempt: counts all its deliveries to this consumer, from 1; 0 from `peek`.
     receipt: identifies this delivery at the store; empty from `peek`.
     stored_at: when it was appended, in seconds since 1970; 0 from a node of version 0.2.
-    due_at: from `peek`: when a delayed message is first delivered; else 0.
+    due_at: in the result of `peek`, when a delayed message is first delivered; else 0.
     alone: two of its workers fell silent, so it may have killed them. `consume` runs no other message beside it.
     failures: its earlier deliveries that count against the store's `attempts`.
     is_last_attempt: a failure now makes it a dead letter. Always false from a node of version 0.3.
@@ -95,7 +95,7 @@ class GiveUp(Exception):
     """Raise it in the handler of a store to make the message a dead letter at once, whatever attempts it has left.
 
     Args:
-        reason: the dead letter keeps it.
+        reason: why the message is given up; the dead letter keeps it.
     """
 
     def __init__(self, reason: str = "") -> None:
@@ -107,8 +107,10 @@ def is_number(value: object) -> bool:
 
 
 def check_handler(handler: Callable[..., object]) -> None:
-    """Raises:
-    InvalidRequest: calling it would not do its work.
+    """Check the handler of a store.
+
+    Raises:
+        InvalidRequest: calling it would not do its work.
     """
     if not callable(handler):
         raise InvalidRequest("the handler is not callable")
@@ -117,7 +119,7 @@ def check_handler(handler: Callable[..., object]) -> None:
 
 
 def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Callable[[StoredMessage], Awaitable[None]]:
-    """An async handler that returns only when the work of `handler` has succeeded. type: of the payload; None: any.
+    """An async handler that returns only when the work of `handler` has succeeded. type: the type of the payload; None: any.
 
     Raises:
         InvalidRequest: the handler or the type cannot be used.
@@ -147,7 +149,10 @@ def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Call
 
 
 def _wrapped(work: concurrent.futures.Future[object]) -> asyncio.Future[object]:
-    """Before Python 3.12, the future of `wrap_future` never ends if the work raises StopIteration."""
+    """An asyncio future for `work`.
+
+    Before Python 3.12, the future of `wrap_future` never ends if the work raises StopIteration.
+    """
     wrapped = asyncio.wrap_future(work)
 
     def fail() -> None:

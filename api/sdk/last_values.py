@@ -20,9 +20,9 @@ _REMOVALS = 1_024
 class _Last(NamedTuple):
     version: str
     is_exact: bool
-    """False: the value came without a version, and `version` is that of an earlier one."""
+    """Whether `version` is the value's own. False: the value came without a version, and `version` is that of an earlier one."""
     digest: int | None
-    """None: it is not known what the subscription has."""
+    """The digest of the last value. None: it is not known what the subscription has."""
 
 
 _NO_VALUE = _Last("", False, 0)

@@ -17,8 +17,8 @@ class Message(msgspec.Struct, frozen=True, gc=False):
 
     data: the encoded payload.
     topic: the topic of the message, also if the subscription has a pattern.
-    encoding: of `data`: 0 bytes, 1 msgpack, 2 JSON.
-    headers: of the publisher, or None.
+    encoding: the encoding of `data`: 0 bytes, 1 msgpack, 2 JSON.
+    headers: the headers of the publisher, or None.
     retained: this is the topic's stored value, and not a new message. Empty `data`: the value was removed meanwhile.
     """
 
@@ -78,8 +78,8 @@ class PrivateMessage(msgspec.Struct, frozen=True, gc=False):
 
     data: the encoded payload.
     source, source_node: client id and node of the sender, as its gateway confirms them.
-    encoding: of `data`: 0 bytes, 1 msgpack, 2 JSON.
-    headers: of the sender, or None.
+    encoding: the encoding of `data`: 0 bytes, 1 msgpack, 2 JSON.
+    headers: the headers of the sender, or None.
     flow, sequence: number of the flow from that session to this client, and of the message in it.
     """
 

@@ -51,7 +51,7 @@ class Step(Struct, frozen=True):
 
 
 Middleware = Callable[[Step], AbstractContextManager[object]]
-"""Usually a function with `@contextlib.contextmanager`."""
+"""A function that returns a context manager for a `Step`; usually one with `@contextlib.contextmanager`."""
 
 M = TypeVar("M", bound=Struct)
 R = TypeVar("R")
@@ -76,7 +76,7 @@ class OpenStep:
         """A copy of the context in which the step began, with the variables that the middleware has set."""
         self._entered = self.context.run(_enter, middleware, step)
         self.headers = Passed(step.headers)
-        """As the middleware has left them."""
+        """The headers as the middleware has left them."""
 
     def end(self, error: BaseException | None = None) -> None:
         """Leave the middleware, the innermost first; again does nothing. Raises what a middleware raises in place of `error`."""
@@ -108,8 +108,10 @@ class Chain(tuple[Middleware, ...]):
 
     @classmethod
     def of(cls, middleware: Iterable[Middleware]) -> Chain:
-        """Raises:
-        InvalidRequest: this is no list of middleware.
+        """Check a list of middleware, and make a chain of it.
+
+        Raises:
+            InvalidRequest: this is no list of middleware.
         """
         if not isinstance(middleware, Iterable):
             raise InvalidRequest("middleware is a list, also if there is only one")
@@ -272,7 +274,10 @@ def _streamed(opened: OpenStep, result: object) -> object:
 
 
 def _end_if_dropped(opened: OpenStep, wrapper: object, wrapped: object) -> weakref.finalize[[], object]:
-    """A coroutine or generator that is closed before its start runs no `finally`, as when a call is cancelled in the queue."""
+    """End the step when `wrapper` is garbage collected.
+
+    A coroutine or generator that is closed before its start runs no `finally`, as when a call is cancelled in the queue.
+    """
 
     def end() -> None:
         if inspect.iscoroutine(wrapped):

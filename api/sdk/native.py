@@ -86,7 +86,7 @@ class NativeConnection(asyncio.Protocol):
         writer_of(transport)(data)
 
     def abandon(self) -> None:
-        """See `forks`."""
+        """Let go of the connection in a forked child; see `forks`."""
         self._ended = True
         if self._socket is not None:
             forks.replace_sockets(self._socket.fileno())

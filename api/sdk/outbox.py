@@ -34,7 +34,8 @@ Added = Literal[0, 1, 2]
 REFUSED: Added = 0
 QUEUED: Added = 1
 FLUSHED: Added = 2
-"""Queued, and a whole batch was written. The publisher yields to the event loop now, in case it never waits otherwise."""
+"""The message was queued, and a whole batch was written. The publisher yields to the event loop now, in case it never waits
+otherwise."""
 
 _Key = str | tuple[str, Encoding, int, tuple[tuple[str, str], ...] | None]
 """Topic, encoding, flags and headers of a run; the topic alone for bytes without flags and headers."""
@@ -119,8 +120,10 @@ class Outbox:
         return QUEUED
 
     def check_size(self, data: bytes, function: str = "") -> None:
-        """Raises:
-        TooLarge: a payload over `message_bytes`, or arguments over the limit of their function.
+        """Check the size of a payload, or of the arguments of `function`.
+
+        Raises:
+            TooLarge: a payload over `message_bytes`, or arguments over the limit of their function.
         """
         if len(data) > self.message_bytes and len(data) > call_limit(function, self.message_bytes):
             raise too_large("the message", len(data), self.message_bytes)
@@ -162,7 +165,7 @@ class Outbox:
         """Queue one frame of the current session; False: no room, nothing was queued.
 
         Args:
-            reserve: for answers that a peer waits for; the limit is doubled.
+            reserve: use the reserve for answers that a peer waits for; the limit is doubled.
             at_once: flush now, because the caller waits for this frame alone.
         """
         size = len(frame)
@@ -268,4 +271,4 @@ class Outbox:
 
 
 def _wait() -> None:
-    """Before `attach`, the frames wait."""
+    """Do nothing: before `attach`, the frames wait."""

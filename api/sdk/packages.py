@@ -28,7 +28,7 @@ BATCH_BYTES = 1 << 20
 
 
 class _Welcomed(msgspec.Struct):
-    """`result` of the answer to REGISTER_CLIENT."""
+    """The `result` of the answer to REGISTER_CLIENT."""
 
     client_id: str = ""
     secret: str = ""
@@ -38,7 +38,7 @@ class _Welcomed(msgspec.Struct):
 
 
 class _Failure(msgspec.Struct):
-    """`error` of an RPC_RESULT with `ok: false`."""
+    """The `error` of an RPC_RESULT with `ok: false`."""
 
     code: str = "remote_error"
     message: str = ""
@@ -88,7 +88,7 @@ class _Package(msgspec.Struct):
 
 
 class _Private(msgspec.Struct):
-    """`args` of PRIVATE_MESSAGE. A package without `message` only reports `oldest`."""
+    """The `args` of PRIVATE_MESSAGE. A package without `message` only reports `oldest`."""
 
     source_client: str = ""
     source_node: str = ""
@@ -96,7 +96,7 @@ class _Private(msgspec.Struct):
 
 
 class _Receipt(msgspec.Struct):
-    """`args` of RECEIPT."""
+    """The `args` of RECEIPT."""
 
     up_to: int = 0
     received: tuple[int, ...] = ()
@@ -115,7 +115,7 @@ class JsonPackages:
 
     Args:
         gateway: name of the gateway for WELCOME, which the JSON package does not have.
-        limit_bytes: of one package; larger ones are refused here. 0: no limit here.
+        limit_bytes: the largest size of one package; larger ones are refused here. 0: no limit here.
     """
 
     def __init__(self, *, gateway: str, limit_bytes: int = 0) -> None:

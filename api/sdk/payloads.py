@@ -155,6 +155,6 @@ class PayloadType:
 
 
 def unfit_error(subject: str, unfit: Unfit, *, key: str = "") -> InvalidRequest:
-    """The error for a value that does not fit, with Pydantic's errors as its data. key: of the value in the payload."""
+    """The error for a value that does not fit, with Pydantic's errors as its data. key: the key of the value in the payload."""
     errors = unfit.within((key,)).errors if key else unfit.errors
     return InvalidRequest(f"{subject}: {unfit}", data=errors) if errors else InvalidRequest(f"{subject}: {unfit}")

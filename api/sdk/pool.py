@@ -25,7 +25,7 @@ class Pool(Executor):
     """An executor of daemon threads, which start when they are needed. Its users bound the number of waiting jobs.
 
     Args:
-        name: of the threads.
+        name: the name of the threads.
         threads: limit for jobs that run at one time.
     """
 

@@ -22,7 +22,7 @@ from majula.wire.headers import RAW, Encoding, check_name
 _log = logging.getLogger("majula.sdk")
 
 _MAX_HEADERS_CHARACTERS = 8_192
-"""For all headers of a message together. In UTF-8 they fill at most half of a frame's header."""
+"""The limit for all headers of a message together. In UTF-8 they fill at most half of a frame's header."""
 
 _MAX_VALID_NAMES = 1_024
 
@@ -167,8 +167,8 @@ class PrivateMessages(Requests):
         """Send a private message to every other client of a node, or of all nodes.
 
         Args:
-            payload, ttl_s, headers: as `send`.
-            node: empty: all nodes.
+            payload, ttl_s, headers: the same as in `send`.
+            node: the node whose clients get it; empty: all nodes.
             wait_s: seconds to wait for acknowledgements.
         Returns:
             How many of `of` clients have the message (`delivered`), or had it written to their sockets (`written`).

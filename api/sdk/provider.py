@@ -76,7 +76,7 @@ class Provider:
     ) -> None:
         self.functions: dict[str, Function] = {}
         self.leaving: dict[str, Function] = {}
-        """Those that are being unregistered. They take calls, but begin no stream, which could not be read to its end."""
+        """The functions that are being unregistered. They take calls, but begin no stream, which could not be read to its end."""
         self.retired: dict[str, Function] = {}
         """While the client drains: copies of its functions, which take only its own calls."""
         self.lacks_thread: Callable[[int, int], bool] = lambda queued, concurrency: False
@@ -118,7 +118,8 @@ class Provider:
         """A CALL came. An invalid one is answered with an error, and never raises here.
 
         Args:
-            function: of a call that has waited. It runs also if it was withdrawn since, unless its stream could not be read.
+            function: the function of a call that has waited. It runs also if it was withdrawn since, unless its stream could not
+                be read.
         """
         opens = header.headers is not None and STREAM in header.headers
         if opens and not is_opening(header):
@@ -210,7 +211,7 @@ class Provider:
         return function.is_async or is_generator(function.call) or any(one is function for one, _ in self._work_in_hand())
 
     def _begin(self, function: Function, header: Call, body: bytes, context: Context) -> None:
-        """Runs in `context`, the call's own."""
+        """Begin a call. This runs in `context`, the call's own."""
         number = header.call
         arrival.set((header, monotonic(), self.node_id))
         arguments: tuple[Any, ...]
@@ -251,7 +252,7 @@ class Provider:
             asyncio.get_running_loop().call_soon(self._spread)
 
     def _spread(self) -> None:
-        """Runs right after the first step of the woken worker: calls that are still queued need further workers."""
+        """Wake further workers for the calls that are still queued. This runs right after the first step of the woken one."""
         self._is_spreading = False
         for _ in range(len(self._queue)):
             if not self._wake_one():
@@ -344,7 +345,7 @@ class Provider:
         self._send(result_frame(number, encoding, body))
 
     def send_fault(self, number: int, fault: Fault, data: bytes = b"") -> None:
-        """Answer a call that has failed. data: of a refusal, as JSON."""
+        """Answer a call that has failed. data: the data of a refusal, as JSON."""
         self._send(encode_frame(Result(number, JSON if data else RAW, fault.cut()), data))
 
     def fault_of(self, function: Function, error: BaseException) -> tuple[Fault, bytes]:

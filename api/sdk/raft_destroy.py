@@ -56,7 +56,10 @@ class GroupDestruction(GroupSteps):
         return Destruction((answer,), warnings=(warning,))
 
     async def _refuse_misspelled(self, node: str) -> None:
-        """The node has no trace of the group. That is success, unless nobody knows the name and the node runs other groups."""
+        """Check the name of a group of which the node has no trace.
+
+        That is success, unless nobody knows the name and the node runs other groups.
+        """
         listed: raft.GroupsAnswer = await self._ask(raft.LIST, raft.GroupsRequest())
         others = [line.group for line in listed.groups if node in running_nodes(line)]
         if others and all(line.group != self._group for line in listed.groups):
@@ -149,7 +152,7 @@ class GroupDestruction(GroupSteps):
 
 
 def _members_by_files(outcomes: Mapping[str, DestroyAnswer | MajulaError]) -> set[str]:
-    """The members of a group that runs nowhere within reach. outcomes: by the node that was asked."""
+    """The members of a group that runs nowhere within reach. outcomes: the answers or errors, by the node that was asked."""
     answers = [outcome for outcome in outcomes.values() if isinstance(outcome, DestroyAnswer)]
     members: set[str] = set()
     former: set[str] = set()

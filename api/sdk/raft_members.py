@@ -51,7 +51,7 @@ _PASSING = ("", "founding", "no_copy", "no_majority", "disk_stalled")
 
 
 class PendingFile(msgspec.Struct, frozen=True):
-    """A node whose file could not be changed. reason: why not. command: to run at that node."""
+    """A node whose file could not be changed. reason: why not. command: the command to run at that node."""
 
     node: str
     reason: str
@@ -62,7 +62,7 @@ class Membership(msgspec.Struct, frozen=True):
     """A group after a change, as it was read then.
 
     leader: the node that leads. members: the nodes that vote; empty: the client may not read the group. pending: files that are
-    behind. states: of the node that the change was about, and of each other one that does not work.
+    behind. states: the states of the node that the change was about, and of each other one that does not work.
     """
 
     leader: str
@@ -363,7 +363,7 @@ class MemberChange(GroupSteps):
     # --- files of other groups
 
     async def _refuse_old_files(self, nodes: Iterable[str]) -> set[str]:
-        """A new group must not begin over the files of a former one. Returns the nodes that are too old to tell."""
+        """Raise Conflict if a node has files of a former group. Returns the nodes that are too old to tell."""
         older, places = set(), {}
         for node in nodes:
             found = await self._look(node)
@@ -471,7 +471,7 @@ def is_older(found: DestroyAnswer | MajulaError) -> bool:
 
 
 def _membership(status: raft.StatusAnswer, node: str = "") -> Membership:
-    """The state of `node` comes first."""
+    """The `Membership` that a status describes. The state of `node` comes first."""
     lines = {line.node: replace(line, behind=None) for line in status.members}
     voters = status.voters or tuple(line.node for line in status.members if line.state != "learner")
     own = lines.pop(node, None)

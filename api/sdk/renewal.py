@@ -25,7 +25,8 @@ SHORTEST_PAUSE_S = 1.0
 LONGEST_PAUSE_S = 30.0
 
 ANSWER_S = 600.0
-"""A late answer still counts, because the gateway has changed the token. Heartbeats find a gateway that is gone."""
+"""How long a renewal waits for its answer. A late answer still counts, because the gateway has changed the token. Heartbeats find
+a gateway that is gone."""
 
 CLOCK_CHECK_S = 5.0
 """The timers of an event loop stand still while the machine sleeps, so a long pause looks at the clock this often."""

@@ -34,7 +34,7 @@ from majula.wire.models import encodable, plain
 from majula.wire.outcomes import NOT_APPLIED, UNKNOWN, outcome_of, with_outcome
 
 ASK_S = 10.0
-"""A role that was killed is back within 4 s, and a gateway gives up after 10 s."""
+"""The default timeout of a request. A role that was killed is back within 4 s, and a gateway gives up after 10 s."""
 
 
 class Ask(Protocol):
@@ -53,7 +53,7 @@ class Requests(Session):
         """Perform any declared operation. The other methods for operations call this one.
 
         Args:
-            operation: from `majula.<package>.operations`; one that travels as a REQUEST.
+            operation: an operation from `majula.<package>.operations`; one that travels as a REQUEST.
             request: an instance of the operation's `request` type.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -106,7 +106,7 @@ class Requests(Session):
             raise with_outcome(error, outcome) from None
 
     async def _until_connected(self) -> None:
-        """Raises ConnectionLost if the client is closed."""
+        """Wait until the session is open. Raises ConnectionLost if the client is closed."""
         self._check_not_closed()
         while not self._is_open:
             await self._wait_for_room()
@@ -250,7 +250,7 @@ class Requests(Session):
         """Connect to the service of a tunnel once.
 
         Args:
-            name: of the tunnel.
+            name: the name of the tunnel.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:

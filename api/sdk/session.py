@@ -48,7 +48,7 @@ class Session:
     """One program's session with a node, over as many connections as it takes. `Client` adds the methods for programs.
 
     Args:
-        random: for jitter and the numbers of flows.
+        random: the source for jitter and the numbers of flows.
         The others are those of `connect`.
     """
 
@@ -491,7 +491,10 @@ class Session:
     # --- received from the connection
 
     def frames_received(self, chunk: bytes, spans: list[Span]) -> None:
-        """Hot path: a run with a known header costs one dict look-up; each of its messages costs two C loops and the callback."""
+        """Dispatch the received frames.
+
+        Hot path: a run with a known header costs one dict look-up; each of its messages costs two C loops and the callback.
+        """
         assert self._loop is not None
         self._core.heard(self._loop.time())
         self._received_bytes += len(chunk)

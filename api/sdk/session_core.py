@@ -78,19 +78,19 @@ RESTORING_S = 30.0
 """Limit for up to `MAX_DESIRED` acknowledgements."""
 
 LEAVING_S = 60.0
-"""A gateway that asks its clients to reconnect closes their connections long before."""
+"""The time limit for leaving a gateway. One that asks its clients to reconnect closes their connections long before."""
 
 PING_S = 20.0
 PING_LIMIT = 2
 WAKE_S = 3.0
-"""After a sleep of the machine, the gateway has so long to answer one ping."""
+"""How long the gateway has to answer one ping after a sleep of the machine."""
 
 RETRY_FIRST_S = 0.05
 RETRY_LIMIT_S = 5.0
 
 REBOOT_S = 120.0
 REBOOT_LIMIT_S = 1.0
-"""For `REBOOT_S` after a steady session the node is expected back, and no pause is longer than this."""
+"""The longest pause between attempts for `REBOOT_S` after a steady session, while the node is expected back."""
 
 STEADY_S = 1.0
 """A session that lasted this long resets the pauses between attempts. Without a minimum, a gateway that accepts and closes at
@@ -147,7 +147,7 @@ class SessionCore:
         client_id: the requested id; empty: the gateway makes one, which later sessions keep.
         token: bearer token, empty: none.
         agent: name and version of this client.
-        random: for the jitter of reconnection and numbering.
+        random: the source for the jitter of reconnection and numbering.
     """
 
     def __init__(self, *, client_id: str, token: Secret, agent: str, random: Random, heartbeat: bool = True) -> None:
@@ -527,7 +527,10 @@ class SessionCore:
         return self._heard_at + PING_S * (self._pinged + 1)
 
     def _ping_after_sleep(self, now: float) -> list[Effect]:
-        """A gateway on this machine has slept too, and answers. One elsewhere has probably given the connection up."""
+        """Ping the gateway after a sleep.
+
+        One on this machine has slept too, and answers. One elsewhere has probably given the connection up.
+        """
         if not self._heartbeat or self.phase not in (Phase.OPEN, Phase.LEAVING):
             return []
         self._heard_at, self._pinged = now + WAKE_S - PING_S * (PING_LIMIT + 1), PING_LIMIT

@@ -27,7 +27,7 @@ class _Signals:
         self._former: dict[int, Any] = {}
 
     def install(self) -> bool:
-        """False: this is not the main thread."""
+        """Install the signal handlers. False: this is not the main thread."""
         try:
             for number in SHUTDOWN_SIGNALS:
                 former = signal.signal(number, self._handle)

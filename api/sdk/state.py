@@ -35,7 +35,7 @@ class State(Struct, frozen=True):
     retry_in_s: seconds until the next attempt, for `disconnected`.
     dropped: number of dropped messages, for `slow`.
     topic: the subscription whose queue was full, for `slow`; empty: the gateway dropped the messages.
-    code: of the error that has closed the client, for `closed`; `unauthorized` if its token is no longer accepted.
+    code: the code of the error that has closed the client, for `closed`; `unauthorized` if its token is no longer accepted.
     """
 
     name: StateName
@@ -52,12 +52,12 @@ StateCallback = Callable[[State], object]
 class Statistics(Struct, frozen=True):
     """A snapshot. The counters start when the client is made.
 
-    phase: of the session: normally `open`, else `dialling`, `greeting`, `restoring`, `leaving`, `waiting` or `closed`.
+    phase: the phase of the session: normally `open`, else `dialling`, `greeting`, `restoring`, `leaving`, `waiting` or `closed`.
     connections: connections made so far. reconnects: those that replaced another one.
     rtt_ms: round trip of the last PING, which `flush` sends; 0: none yet.
-    published_messages: written, or waiting in the buffer. received_messages: messages for subscriptions.
+    published_messages: messages that are written, or waiting in the buffer. received_messages: messages for subscriptions.
     sent_bytes, received_bytes: size of all frames, without the transport's own framing and TLS.
-    waiting_bytes: in the buffer.
+    waiting_bytes: bytes in the buffer.
     slow_notices: how often messages were dropped because the program was too slow. dropped_messages: how many.
     refused: frames that the gateway refused, and that no call of this client waited for.
     wishes: subscriptions and functions that the program wants. requests: requests without an answer yet.
@@ -105,7 +105,7 @@ class Reports:
 
     Args:
         on_state: the program's callback for states.
-        tasks: of the client.
+        tasks: the tasks of the client.
     """
 
     def __init__(self, on_state: StateCallback | None, tasks: Tasks) -> None:

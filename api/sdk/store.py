@@ -35,7 +35,7 @@ from majula.store.operations import How, NewMessage, Start
 from majula.wire.outcomes import UNKNOWN
 
 PATIENCE_S = 15.0
-"""For so long a request is repeated. It outlasts the restart of a store, and an election in JetStream."""
+"""How long a request is repeated. It outlasts the restart of a store, and an election in JetStream."""
 
 _PAUSES = Retry(attempts=1 << 30, limit_s=0.5)
 _LAST_ATTEMPT_S = 0.25  # with less time, `deadline_exceeded` would hide why the earlier attempts failed
@@ -60,8 +60,10 @@ def _checked(request: msgspec.Struct) -> None:
 
 
 def check_store_name(name: str, *, what: str = "store") -> None:
-    """Raises:
-    InvalidRequest: no store or consumer can have this name.
+    """Check the name of a store or consumer.
+
+    Raises:
+        InvalidRequest: no store or consumer can have this name.
     """
     try:
         msgspec.convert(name, declared.Name)
@@ -256,7 +258,7 @@ class Store:
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
 
         Args:
-            consumer, start: as for `consume`.
+            consumer, start: the consumer's name, and where a new one begins, as for `consume`.
             limit: most messages, 1 to 256.
             wait_s: seconds to wait for the first one, at most 60.
             worker: a random name. With it, the program promises to settle a message that has `alone` as `alone` before it runs
@@ -301,12 +303,12 @@ class Store:
         """Tell the store what became of fetched messages. The first verdict on a delivery stands, also within `consume`.
 
         Args:
-            consumer: that fetched them.
-            messages: at most 1,000.
+            consumer: the consumer that fetched them.
+            messages: the messages to settle, at most 1,000.
             how: a verdict: `done`; `retry`: they have failed, deliver them again after `delay_s`; `postpone`: the same without
                 a failure; `give_up`: make them dead letters. Or `working`: their `ack_s` starts anew; `alone`: the same, and the
                 program now runs this message and no other; `beside`: the same, and that has ended.
-            delay_s: for `retry` and `postpone`, at most a day.
+            delay_s: the delay for `retry` and `postpone`, at most a day.
             error: for `retry` and `give_up`, why they failed. A dead letter keeps the first 1,000 characters.
             worker: the fetch with this name returns now, if one waits. `messages` may be empty then.
             timeout_s: seconds to keep trying.
@@ -366,7 +368,10 @@ class Store:
             await asyncio.sleep(pause_s)
 
     async def _call_any_version(self, function: str, request: msgspec.Struct, deadline: float, type: Any) -> Any:
-        """One attempt. A store of version 0.2 refuses a request with a field that it does not know, and does nothing."""
+        """Make one attempt at a call, whatever the store's version.
+
+        A store of version 0.2 refuses a request with a field that it does not know, and does nothing.
+        """
         loop = asyncio.get_running_loop()
         is_old = loop.time() < self._is_old_until
         while True:
@@ -397,7 +402,7 @@ class Store:
         return answer
 
     def _pause_s(self, attempt: int, error: MajulaError) -> float | None:
-        """None: another attempt does not help."""
+        """The pause before the next attempt. None: another attempt does not help."""
         if isinstance(error, DiskFull) or self._client.state.name == "closed":
             return None
         # A store that restarts has no provider for a moment. A deadline may be that of its engine, with time left here.

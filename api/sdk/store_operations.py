@@ -38,7 +38,7 @@ class Retried(msgspec.Struct):
 
 
 class StoreBackup(msgspec.Struct, frozen=True):
-    """A file that was written. bytes: its size. messages: that it has."""
+    """A file that was written. bytes: its size. messages: how many messages it has."""
 
     file: str
     bytes: int
@@ -46,7 +46,7 @@ class StoreBackup(msgspec.Struct, frozen=True):
 
 
 async def create(client: Requests, store: Store, settings: Mapping[str, object], *, node: str, timeout_s: float) -> None:
-    """See `Client.create_store`. node: its id, also if it is the client's own."""
+    """Create a store, as `Client.create_store` describes. node: the id of its node, also if it is the client's own."""
     wanted = _with_defaults(_entry(store.name, settings))
     with suppress(PermissionDenied):
         for offer in await client.services(function=stores.function_of(store.name, "append"), timeout_s=timeout_s):
@@ -105,7 +105,7 @@ def _check_same(present: StoreSettings, wanted: StoreSettings) -> None:
 
 
 async def retry(ask: Ask, name: str, sequences: Iterable[int] | None) -> Retried:
-    """See `Client.retry_dead_letters`."""
+    """Move dead letters back to their store, as `Client.retry_dead_letters` describes."""
     check_store_name(name)
     total = Retried()
     try:
@@ -140,7 +140,7 @@ def _add(total: Retried, part: Retried | RetryAnswer) -> None:
 
 
 async def backup(ask: Ask, name: str, file: str) -> StoreBackup:
-    """See `Client.backup_store`."""
+    """Write a verified copy of a store to a file, as `Client.backup_store` describes."""
     check_store_name(name)
     async with backup_file(file) as out:
         async for answer in read_copy(ask, name):

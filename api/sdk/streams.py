@@ -26,10 +26,11 @@ from majula.wire.values import decode_value, encode_value
 _log = logging.getLogger("majula.sdk")
 
 BATCH_BYTES = 256 << 10
-"""A larger item travels alone, so that it may have all of `message_bytes`."""
+"""The size limit of a batch. A larger item travels alone, so that it may have all of `message_bytes`."""
 
 FIRST_ITEMS, BATCH_ITEMS = 16, 4_096
-"""A batch that is taken full doubles the next, so that a generator runs far ahead only of a reader who has read much."""
+"""The most items in the first batch, and in any. A batch that is taken full doubles the next, so that a generator runs far ahead
+only of a reader who has read much."""
 
 HOLD_S = 30.0
 """A stream is closed if its caller does not hold it so long after the first batch."""
@@ -95,7 +96,7 @@ class Streams:
 
     def __init__(self, owner: Owner, spawn: Callable[..., asyncio.Task[None]]) -> None:
         self.tasks: dict[asyncio.Task[None], Function] = {}
-        """Of each stream, with its function, until the generator has ended."""
+        """The task of each stream, with its function, until the generator has ended."""
         self._owner = owner
         self._spawn = spawn
         self._streams: dict[_Key, _Stream] = {}
@@ -303,7 +304,7 @@ async def _each(items: Iterator[Any]) -> AsyncGenerator[Any, None]:
 
 
 def _for_stream(arrived: Arrival) -> Arrival:
-    """With the deadline of the whole stream, if its caller has named one beside that of the first batch."""
+    """The arrival with the deadline of the whole stream, if its caller has named one beside that of the first batch."""
     header, at, node = arrived
     ms = "".join(_words(header)[2:3])
     is_named = ms.isascii() and ms.isdigit() and len(ms) < 8

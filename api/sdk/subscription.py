@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 Callback = Callable[[Message], object] | Callable[[Message], Awaitable[object]]
 ErrorCallback = Callable[[Message, Any], object]
-"""Called with the message and the exception."""
+"""A callback for errors, which gets the message and the exception."""
 
 
 class RunCallback(ABC):
@@ -54,7 +54,7 @@ class RunCallback(ABC):
 
     @abstractmethod
     def wrapped(self, wrap: Callable[[Callable[[Message], object]], Callable[[Message], object]]) -> RunCallback:
-        """The same with `wrap` applied to the plain function that gets each message."""
+        """A copy of this callback, with `wrap` applied to the plain function that gets each message."""
 
 
 MAX_QUEUED = 65_536
@@ -91,7 +91,7 @@ class Subscription:
     `on_state` as `slow`. Each message is handled in a fresh copy of the `contextvars` context in which the program subscribed.
 
     Attributes:
-        topic, pattern, queue: as subscribed.
+        topic, pattern, queue: the values that the program subscribed with.
         received: number of messages, including dropped ones.
         dropped: number of messages that were dropped because the queue of this subscription was full.
         failures: number of exceptions of the callback, and of messages that do not fit the type. The subscription goes on.
@@ -141,7 +141,7 @@ class Subscription:
         self.serves_handler = is_in_handler()
         """A function, stream or job has subscribed, or has read a message of the queue group."""
         self.is_cut_off = False
-        """It has ended with its client."""
+        """Whether the subscription has ended with its client."""
         self._is_complete = False  # no further message comes
         self._ended = False  # the callback is not called again
         self._error: MajulaError | None = None
@@ -158,7 +158,7 @@ class Subscription:
 
     @property
     def has_callback(self) -> bool:
-        """False: messages wait for an iterator."""
+        """Whether a callback is set. False: messages wait for an iterator."""
         return self._callback is not None
 
     @property
@@ -296,7 +296,7 @@ class Subscription:
             self._queued_bytes -= len(self._queue.pop().data)
 
     def cut_off(self, error: MajulaError | None) -> None:
-        """End with the client. error: by which the gateway has closed that."""
+        """End with the client. error: the error by which the gateway has closed the client."""
         self.is_cut_off = self.is_cut_off or not self._ended
         self.end(error)
 

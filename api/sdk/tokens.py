@@ -20,7 +20,7 @@ from majula.errors import ConnectionLost, InvalidRequest, MajulaError, Unauthori
 _log = logging.getLogger("majula.sdk")
 
 FETCH_S = 10.0
-"""A file or function that takes longer has failed."""
+"""The time limit for getting a token from a file or function."""
 
 _SHAPE = re.compile(r"mjl_[\w-]+|e[wy][\w-]{14,}+\.[\w-]+\.[\w-]*")  # a JWT begins with a JSON object in base64
 

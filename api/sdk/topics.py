@@ -168,7 +168,7 @@ class Topics(Session):
         clients that are connected now.
 
         Args:
-            callback: as for `subscribe`; None: iterate.
+            callback: called with each `Message`, as for `subscribe`; None: iterate.
         """
         return await self.subscribe(PRESENCE, callback)
 
@@ -178,12 +178,12 @@ class Topics(Session):
         that are known now.
 
         Args:
-            callback: as for `subscribe`; None: iterate.
+            callback: called with each `Message`, as for `subscribe`; None: iterate.
         """
         return await self.subscribe(NODES, callback)
 
     async def end_subscription(self, subscription: Subscription) -> None:
-        """`Subscription.unsubscribe`."""
+        """End a subscription, for `Subscription.unsubscribe`."""
         if self._withdraw(subscription) and self._is_open:
             # Messages that are under way arrive before the answer. The subscription has ended even without one.
             with contextlib.suppress(ConnectionLost, DeadlineExceeded):

@@ -80,7 +80,7 @@ class Transfer:
 
 
 async def check_node_knows_options(ask: Callable[..., Awaitable[Any]]) -> None:
-    """Raises NotBuilt at a node that would ignore the options of a transfer, and so really copy in a dry run.
+    """Raise NotBuilt at a node that would ignore the options of a transfer, and so really copy in a dry run.
 
     Such a node does not know `files.list` either. Any other refuses this request as invalid, without any work.
     """

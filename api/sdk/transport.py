@@ -21,7 +21,7 @@ limit if a stranger answers at the address."""
 
 CONNECT_S = 5.0
 TRYING_S = 1.0
-"""A program that waits longer for its first connection says so."""
+"""How long a program waits for its first connection before it says so."""
 
 WRITE_HIGH_BYTES = 512 << 10
 """Bytes that a transport buffers before it sets `paused`. The rest waits in the client's outbox."""
@@ -116,7 +116,7 @@ def refused_for_good(status: int) -> bool:
 
 
 def missing(addresses: Sequence[Address], reason: str, within: str = "") -> str:
-    """That there is no connection, and why: `reason` is that of the last attempt."""
+    """A text that says that there is no connection, and why: `reason` is that of the last attempt."""
     where = ", ".join(address.text for address in addresses)
     return f"no connection to {where}{within}: {reason.removeprefix(f'{where}: ') or 'no answer'}"
 
@@ -126,7 +126,8 @@ def attempt_error(
 ) -> MajulaError | None:
     """The error of a failed attempt, if it may be fatal; None: the session tries again.
 
-    attempt: from 0; the addresses take turns. is_first: there was no connection yet. wait: for a gateway that comes later.
+    attempt: its number, from 0; the addresses take turns. is_first: there was no connection yet. wait: wait for a gateway that
+    comes later.
     """
     address = addresses[attempt % len(addresses)]
     has_others = len(addresses) > 1

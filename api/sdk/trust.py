@@ -85,7 +85,7 @@ class Secret:
         return False
 
     async def renew(self) -> None:
-        """Called before each connection."""
+        """Refresh the secret before each connection. A fixed one stays as it is."""
 
     def note_accepted(self, token: str) -> None:
         """A gateway has accepted this token for the present session."""

@@ -55,7 +55,7 @@ class Source(Protocol):
 
 
 class Verdict(NamedTuple):
-    """The arguments of a `settle`. instead: for a store that refuses this one, as those of version 0.3 do."""
+    """The arguments of a `settle`. instead: the verdict for a store that refuses this one, as those of version 0.3 do."""
 
     how: How
     delay_s: float = 0.0
@@ -81,12 +81,18 @@ def verdict_on(error: BaseException, message: StoredMessage, backoff_s: float) -
 
 
 def hand_back(message: StoredMessage, delay_s: float) -> Verdict:
-    """An older store would count a retry as a failure, so there the lease ends. That silence is no fault of a suspect."""
+    """The verdict that returns a message without a failure.
+
+    An older store would count a retry as a failure, so there the lease ends. That silence is no fault of a suspect.
+    """
     return Verdict("postpone", delay_s, instead=Verdict("beside") if message.alone else None)
 
 
 def is_final(error: MajulaError) -> bool:
-    """An operator resolves the three others at the store, and should not have to restart every worker then."""
+    """Whether an error is permanent.
+
+    An operator resolves the three excepted ones at the store, and should not have to restart every worker then.
+    """
     return isinstance(error, CallerError) and not isinstance(error, NoProvider | LimitReached | Conflict)
 
 
@@ -100,7 +106,10 @@ class Verdicts:
         self._batches: dict[Verdict, tuple[list[StoredMessage], asyncio.Task[None]]] = {}
 
     def send(self, message: StoredMessage, verdict: Verdict) -> asyncio.Task[None]:
-        """The task ends when the store has the verdict, or never will. Equal ones of a turn of the event loop share a call."""
+        """Send a verdict.
+
+        The task ends when the store has it, or never will. Equal ones of a turn of the event loop share a call.
+        """
         if verdict not in self._batches:
             self._batches[verdict] = [], self._client.spawn(self._deliver(verdict), name=f"majula settle {self._store.name}")
         messages, task = self._batches[verdict]
@@ -108,7 +117,7 @@ class Verdicts:
         return task
 
     async def tell(self, messages: list[StoredMessage], verdict: Verdict, timeout_s: float = _SETTLE_S) -> bool:
-        """Try for a limited time. False: another try may help."""
+        """Try for a limited time to give the store a verdict. False: another try may help."""
         how, delay_s, error, instead = verdict
         try:
             limit_s = min(timeout_s, _SETTLE_S)

@@ -36,7 +36,7 @@ async def _next(values: AsyncIterator[T]) -> T:
 
 
 class Wrapper(Generic[A]):
-    """Usable from several threads at once.
+    """A blocking wrapper of an asyncio object, usable from several threads at once.
 
     Args:
         found: an object of the asyncio client, in the event loop of `thread`.
@@ -174,13 +174,14 @@ class Session(Wrapper[AsyncClient]):
 
         Args:
             peer: the other node.
-            local_path: at this client's node. A relative one starts at the first entry of `files`, not at the current directory.
-            remote_path: within `files` of `peer`. A target that ends with `/` is the folder for the copy.
+            local_path: a path at this client's node. A relative one starts at the first entry of `files`, not at the current
+                directory.
+            remote_path: a path within `files` of `peer`. A target that ends with `/` is the folder for the copy.
             overwrite: replace files that exist.
             perms: copy modes exactly, also to files that the target has already.
             exclude: patterns of what is not to be copied, such as `*.log` or `/build/`.
             dry_run: change nothing; `changes` of the result says what a copy would do.
-            id: of the transfer. While the node lists it, the same call follows that transfer instead of starting another.
+            id: the id of the transfer. While the node lists it, the same call follows that transfer instead of starting another.
             on_progress: is called in this thread at each change.
         Raises:
             NotFound: the source does not exist, or no path leads to `peer`.
@@ -256,8 +257,8 @@ class Session(Wrapper[AsyncClient]):
             target: address of the service as that node sees it, or a port of its 127.0.0.1.
             listen: a port of 127.0.0.1; empty: a free one.
             node: the node that listens; empty: this client's.
-            name: of the tunnel in `tunnels`; empty: made from the port.
-            protocol: of the service.
+            name: the name of the tunnel in `tunnels`; empty: made from the port.
+            protocol: the protocol of the service.
         Returns:
             Where it listens, `host:port`.
         Raises:

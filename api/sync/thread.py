@@ -39,11 +39,11 @@ _log = logging.getLogger("majula.sdk")
 _PLAIN = "the synchronous client takes plain functions; use majula.connect for `async def`"
 _STOP_S = 5.0
 _WAIT_S = 0.2
-"""Python runs signal handlers only while the main thread is awake. A signal does not wake it on Windows, nor if the signal comes
-just before the wait or goes to another thread. So a thread waits repeatedly, for this long."""
+"""The longest single wait of a thread. Python runs signal handlers only while the main thread is awake. A signal does not wake it
+on Windows, nor if the signal comes just before the wait or goes to another thread. So a thread waits repeatedly."""
 
 _LOOP_THREADS = 8
-"""For the loop's own calls that block: names of hosts, certificates, imports."""
+"""The number of threads for the loop's own calls that block: names of hosts, certificates, imports."""
 
 _awaited_at_exit: weakref.WeakSet[Pool] = weakref.WeakSet()
 
@@ -52,7 +52,7 @@ class LoopThread:
     """An event loop in a thread of its own, for callers in other threads. Under gevent all these threads are greenlets.
 
     Args:
-        name: of the thread.
+        name: the name of the thread.
         threads: limit for callbacks and functions that run at one time, and for the handlers of each worker of a store.
     """
 
@@ -137,7 +137,8 @@ class LoopThread:
         return run
 
     def in_handler_thread(self, handler: Callable[..., Any]) -> Callable[..., Any]:
-        """The same for the handler of a store's worker. It never waits for a thread, because another worker could run its job.
+        """An async function that runs the plain handler of a store's worker in a thread. It never waits for a thread, because
+        another worker could run its job.
 
         Raises:
             InvalidRequest: the handler is async, a generator, or not callable.
@@ -155,7 +156,8 @@ class LoopThread:
         return run
 
     def in_runs(self, callback: Callable[[Message], Any]) -> RunCallback:
-        """The same for a callback for messages. It gets several at a time, because a change of threads costs as much as twenty.
+        """Wrap a plain callback for messages, to run in the callback threads. It gets several at a time, because a change of
+        threads costs as much as twenty.
 
         Raises:
             InvalidRequest: the callback is async, or not callable.
@@ -283,7 +285,7 @@ class _HandlerPool(Pool):
         return await result
 
     def join(self, until: float) -> bool:
-        """The end of the program does not wait for a handler whose attempt has failed."""
+        """Wait for the handlers, except those whose attempt has failed. False: some still run at `until`."""
         if os.getpid() != self._pid:
             return True
         return not concurrent.futures.wait(self._awaited.copy(), max(0.0, until - time.monotonic())).not_done

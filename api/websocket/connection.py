@@ -212,7 +212,7 @@ class WebSocketConnection(asyncio.Protocol):
             self._fail_internally()
 
     def _fail_internally(self) -> None:
-        """An error of our own ends this connection only. Called in an `except` block."""
+        """End only this connection after an error of our own. Called in an `except` block."""
         self._tally.failed += 1
         trace_id = secrets.token_hex(8)
         client_id = self._session.client_id if self._session is not None else self._opening.client_id
@@ -358,7 +358,7 @@ class WebSocketConnection(asyncio.Protocol):
         self.flush()
 
     def flush(self) -> None:
-        """See `Connection`. Writes until the transport's buffer is full."""
+        """Write the frames of the outbox until the transport's buffer is full."""
         session = self._session
         if session is None or self._transport is None:
             return
@@ -368,7 +368,7 @@ class WebSocketConnection(asyncio.Protocol):
             self._write(self._dialect.render(outbox.take(TAKE_BYTES, now)))
 
     def end(self, error: MajulaError | None) -> None:
-        """See `Connection`."""
+        """Write the rest of the outbox, and close with the code for `error`."""
         if self._closing_at is not None or self._session is None:
             return
         now = self._now()
@@ -458,11 +458,10 @@ class WebSocketConnection(asyncio.Protocol):
 
     @property
     def unsent_bytes(self) -> int:
-        """See `Askable`."""
         return self._transport.get_write_buffer_size() if self._transport is not None else 0
 
     def ping(self) -> None:
-        """See `Askable`."""
+        """Ask the client for a sign of life."""
         if self._held is not None and self._session is not None:
             self._session.answered()
         elif not self._is_paused and self._closing_at is None:

@@ -39,7 +39,7 @@ class Dialect(Protocol):
     speaks_flows: bool
 
     def claim(self, message: Message, client_id: str) -> SessionClaim:
-        """The claim in the first message; client_id: from the path.
+        """The claim in the first message; client_id: the id from the path.
 
         Raises:
             MajulaError: the claim is invalid, and ends the connection.
@@ -67,7 +67,7 @@ class JsonDialect:
 
     Args:
         batches: several packages in a message (`majula.v1.json`).
-        nesting, message_bytes, count_refused_call: see `Packages`.
+        nesting, message_bytes, count_refused_call: passed on to `Packages`.
     """
 
     def __init__(

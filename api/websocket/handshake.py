@@ -23,15 +23,15 @@ MSGPACK_PROTOCOL = "majula.v1.msgpack"
 BEARER = "majula.bearer."
 
 Dialect = Literal["seed", "json", "msgpack"]
-"""`seed`, without a subprotocol: packages of the Go API, one in a message. `majula.v1.json`: batches of them.
-`majula.v1.msgpack`: frames."""
+"""The format of a WebSocket's messages. `seed`, without a subprotocol: packages of the Go API, one in a message.
+`majula.v1.json`: batches of them. `majula.v1.msgpack`: frames."""
 
 _DIALECTS: dict[str, Dialect] = {JSON_PROTOCOL: "json", MSGPACK_PROTOCOL: "msgpack"}
 _GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, 1.3
 
 
 class Opening(msgspec.Struct, frozen=True):
-    """An accepted upgrade. client_id: from the path; empty: none. token: empty: none."""
+    """An accepted upgrade. client_id: the id from the path; empty: none. token: the client's token; empty: none."""
 
     dialect: Dialect
     client_id: str

@@ -14,7 +14,7 @@ from majula.operations import NO_CONTROL, PATTERN, ListLimit, ListOffset, Operat
 _VERBS = "|".join(VERBS)
 
 ScopeText = Annotated[str, msgspec.Meta(extra_json_schema={"maxLength": 256, "pattern": rf"^-?(?:\*|{_VERBS}):(?!$){PATTERN}$"})]
-"""`verb:pattern`, with a leading `-` to deny."""
+"""A scope: `verb:pattern`, with a leading `-` to deny."""
 
 ClientPattern = Annotated[str, msgspec.Meta(extra_json_schema={"minLength": 1, "maxLength": 128, "pattern": f"^{PATTERN}$"})]
 """A pattern of client ids."""
@@ -64,7 +64,8 @@ class RevokedToken(TokenLine, frozen=True):
 
 
 class TokenCreateRequest(msgspec.Struct, frozen=True):
-    """scopes: `verb:pattern`, with a leading `-` to deny; deny has priority. `verb:*` is every name, `*:*` everything.
+    """A request for the operation `tokens.create`. scopes: `verb:pattern`, with a leading `-` to deny; deny has priority.
+    `verb:*` is every name, `*:*` everything.
 
     note: its purpose, for people.
     clients: patterns of the client ids that its sessions may use. expires_in_s: seconds from now; 0: never.
@@ -88,32 +89,38 @@ class TokenCreateAnswer(msgspec.Struct, frozen=True):
     secret: str
 
     def __repr__(self) -> str:
-        """Without the secret: an answer may end up in a log or a traceback."""
+        """Leave out the secret: an answer may end up in a log or a traceback."""
         return f"TokenCreateAnswer(token={self.token!r}, secret='***')"
 
 
 class TokensRequest(msgspec.Struct, frozen=True):
-    """offset: number of lines to skip. limit: maximum number of lines, up to 1,024; `of` in the answer is the total."""
+    """A request for the operation `tokens.list`.
+
+    offset: number of lines to skip. limit: maximum number of lines, up to 1,024; `of` in the answer is the total.
+    """
 
     offset: ListOffset = 0
     limit: ListLimit = 1_024
 
 
 class TokensAnswer(msgspec.Struct, frozen=True):
-    """Ordered by time of creation."""
+    """The tokens, ordered by time of creation."""
 
     tokens: tuple[TokenLine, ...]
     of: int
 
 
 class TokenRequest(msgspec.Struct, frozen=True):
-    """token: its id."""
+    """A request for the operation `tokens.show` or `tokens.revoke`. token: the id of the token."""
 
     token: str
 
 
 class AuditRequest(msgspec.Struct, frozen=True):
-    """The newest entries first. before: only entries with lower numbers; 0: all. limit: maximum number, up to 1,024."""
+    """A request for the entries of the audit log, the newest first.
+
+    before: only entries with lower numbers; 0: all. limit: maximum number, up to 1,024.
+    """
 
     before: ListOffset = 0
     limit: ListLimit = 100
@@ -122,8 +129,8 @@ class AuditRequest(msgspec.Struct, frozen=True):
 class AuditEntry(msgspec.Struct, frozen=True):
     """One change.
 
-    who: the id of a token, `uid:1000` for the node's own user, `signal` or `file`. what: an operation's name. detail: without
-    secrets.
+    who: the id of a token, `uid:1000` for the node's own user, `signal` or `file`. what: an operation's name. detail: the
+    details, without secrets.
     """
 
     number: int

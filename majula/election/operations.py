@@ -38,9 +38,10 @@ def is_lock(group: str, backed_by: str) -> bool:
 
 
 class ElectionJoinRequest(msgspec.Struct, frozen=True):
-    """group: its name; it exists while it has candidates. candidate: a name that no other program of this node uses; empty: the
-    node itself, which needs no heartbeats. base_overtime_ms: silence after which a candidate is given up; the same for the whole
-    group. backed_by: a Raft group that decides, so that two duties never overlap; empty: none."""
+    """A request for the operation `elections.join`. group: the name of the group; it exists while it has candidates. candidate: a
+    name that no other program of this node uses; empty: the node itself, which needs no heartbeats. base_overtime_ms: silence
+    after which a candidate is given up; the same for the whole group. backed_by: a Raft group that decides, so that two duties
+    never overlap; empty: none."""
 
     group: FunctionName
     candidate: ClientName = ""
@@ -49,8 +50,9 @@ class ElectionJoinRequest(msgspec.Struct, frozen=True):
 
 
 class ElectionStatusRequest(msgspec.Struct, frozen=True):
-    """group: its name. candidate: as it has joined. token: that of the last answer; if the candidate has another one now, the
-    answer comes at once. wait_s: how long to wait for a change; a third of `base_overtime_ms` at most is used."""
+    """A request for the operation `elections.status`. group: the name of the group. candidate: the name under which it has
+    joined. token: the token of the last answer; if the candidate has another one now, the answer comes at once. wait_s: how long
+    to wait for a change; a third of `base_overtime_ms` at most is used."""
 
     group: FunctionName
     candidate: ClientName = ""
@@ -59,9 +61,10 @@ class ElectionStatusRequest(msgspec.Struct, frozen=True):
 
 
 class ElectionEndRequest(msgspec.Struct, frozen=True):
-    """group: its name. candidate: as it has joined. token: of a duty whose work has stopped. Without it, the next candidate of a
-    group with `backed_by` waits until the duty has expired. not_begun: for leaving: the candidate has begun no work since it has
-    joined, so a duty that it has just got ends at once."""
+    """A request for the operation `elections.giveup` or `elections.leave`. group: the name of the group. candidate: the name
+    under which it has joined. token: the token of a duty whose work has stopped. Without it, the next candidate of a group with
+    `backed_by` waits until the duty has expired. not_begun: for leaving: the candidate has begun no work since it has joined, so
+    a duty that it has just got ends at once."""
 
     group: FunctionName
     candidate: ClientName = ""
@@ -74,16 +77,16 @@ Places = Annotated[dict[ClientName, Counter], msgspec.Meta(max_length=MOST_CANDI
 
 
 class Line(msgspec.Struct, frozen=True):
-    """Who waits for a duty. firsts: by node, the place of its first candidate. served: for nodes without one, the place up to
-    which their candidates have left."""
+    """The candidates that wait for a duty. firsts: by node, the place of its first candidate. served: for nodes without one, the
+    place up to which their candidates have left."""
 
     firsts: Places = {}
     served: Places = {}
 
 
 class PassRequest(msgspec.Struct, frozen=True):
-    """group: its name. backed_by: its Raft group. revision: of the key of a duty whose work has stopped. line: the first
-    candidate of the asked node in it gets the duty."""
+    """A request for the operation `elections.pass`. group: the name of the group. backed_by: its Raft group. revision: the
+    revision of the key of a duty whose work has stopped. line: the first candidate of the asked node in it gets the duty."""
 
     group: FunctionName
     backed_by: ClientName
@@ -94,10 +97,10 @@ class PassRequest(msgspec.Struct, frozen=True):
 class CandidateAnswer(msgspec.Struct, frozen=True):
     """A candidate, as its node sees it.
 
-    candidate: `NODE/NAME`, or `NODE` for the node itself. state: `busy`: not all nodes know of it yet. token: of its duty; a
-    later duty has one that sorts higher; empty: it is not on duty. valid_s: how long the duty lasts without another heartbeat,
-    counted from when the request was sent. holder: the candidate on duty; empty: none is known. heartbeats, state_changes: since
-    it has joined. problem: why the Raft group of `backed_by` decides nothing at the moment.
+    candidate: `NODE/NAME`, or `NODE` for the node itself. state: `busy`: not all nodes know of it yet. token: the fencing token
+    of its duty; a later duty has one that sorts higher; empty: it is not on duty. valid_s: how long the duty lasts without
+    another heartbeat, counted from when the request was sent. holder: the candidate on duty; empty: none is known. heartbeats,
+    state_changes: their numbers since it has joined. problem: why the Raft group of `backed_by` decides nothing at the moment.
     """
 
     group: str
@@ -114,7 +117,10 @@ class CandidateAnswer(msgspec.Struct, frozen=True):
 
 
 class ElectionsRequest(msgspec.Struct, frozen=True):
-    """group: only this one; empty: all. offset: candidates to skip. limit: candidates at most."""
+    """A request for the operation `elections.list`.
+
+    group: only this one; empty: all. offset: candidates to skip. limit: candidates at most.
+    """
 
     group: ClientName = ""
     offset: ListOffset = 0
@@ -122,7 +128,7 @@ class ElectionsRequest(msgspec.Struct, frozen=True):
 
 
 class CandidateLine(msgspec.Struct, frozen=True):
-    """One candidate. candidate: its name at its node; empty: the node itself. token: of its duty."""
+    """One candidate. candidate: its name at its node; empty: the node itself. token: the fencing token of its duty."""
 
     group: str
     node: str
@@ -134,8 +140,8 @@ class CandidateLine(msgspec.Struct, frozen=True):
 
 
 class ElectionsAnswer(msgspec.Struct, frozen=True):
-    """By group, then in the order in which they get duty. of: how many there are. warnings: one for each of these groups in
-    which `mesh.remote_policy` hides candidates of other nodes."""
+    """The candidates by group, then in the order in which they get duty. of: how many there are. warnings: one for each of these
+    groups in which `mesh.remote_policy` hides candidates of other nodes."""
 
     candidates: tuple[CandidateLine, ...]
     of: int

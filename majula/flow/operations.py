@@ -18,8 +18,8 @@ Patience = Annotated[float, msgspec.Meta(ge=0, le=60)]
 
 
 class SendRequest(msgspec.Struct, frozen=True):
-    """client: id of the receiver. node: its node, empty: this one if the client is here, otherwise the one that has it.
-    message: any value.
+    """A request for the operation `messages.send`. client: id of the receiver. node: its node, empty: this one if the client is
+    here, otherwise the one that has it. message: any value.
 
     ttl_s: seconds in which it may be delivered, at most 3,600. wait_s: how long the answer may wait for a verdict.
     """
@@ -33,8 +33,8 @@ class SendRequest(msgspec.Struct, frozen=True):
 
 
 class SendAnswer(msgspec.Struct, frozen=True):
-    """state: `delivered` (the receiver's SDK has it), `written` (to the socket of a receiver that does not acknowledge),
-    `expired`, `no_route` (nobody has that id), or `pending` after `wait_s`.
+    """The outcome of a private message. state: `delivered` (the receiver's SDK has it), `written` (to the socket of a receiver
+    that does not acknowledge), `expired`, `no_route` (nobody has that id), or `pending` after `wait_s`.
 
     nodes: where the client is, if `no_route` means that several other nodes have one of that id. Choose one as `node`.
     """
@@ -45,7 +45,7 @@ class SendAnswer(msgspec.Struct, frozen=True):
 
 
 class BroadcastRequest(msgspec.Struct, frozen=True):
-    """To every client of `node`; empty: of all nodes. The sender itself is left out."""
+    """A message to every client of `node`; empty: of all nodes. The sender itself is left out."""
 
     message: Any = None
     node: ClientName = ""
@@ -55,7 +55,7 @@ class BroadcastRequest(msgspec.Struct, frozen=True):
 
 
 class BroadcastAnswer(msgspec.Struct, frozen=True):
-    """Of `of` clients so many have it (`delivered`), or had it written to their sockets (`written`), within `wait_s`.
+    """How many of `of` clients have the message (`delivered`), or had it written to their sockets (`written`), within `wait_s`.
 
     nodes: how many nodes have answered for their clients. unreachable: nodes that have not, at most 64.
     """
@@ -69,19 +69,19 @@ class BroadcastAnswer(msgspec.Struct, frozen=True):
 
 
 class FindRequest(msgspec.Struct, frozen=True):
-    """client: its id."""
+    """A request for the operation `messages.find`. client: the id of the client."""
 
     client: FunctionName
 
 
 class FindAnswer(msgspec.Struct, frozen=True):
-    """is_here: private messages to this client can be delivered at this node."""
+    """Whether a client is at this node. is_here: private messages to this client can be delivered at this node."""
 
     is_here: bool
 
 
 class ReceiveRequest(msgspec.Struct, frozen=True):
-    """client: whose messages are read."""
+    """A request for the operation `messages.receive`. client: the client whose messages are read."""
 
     client: str = ""
 

@@ -12,7 +12,7 @@ from majula.rpc.operations import CallLine as CallLine  # noqa: PLC0414 - progra
 
 
 class SessionOpenRequest(msgspec.Struct, frozen=True):
-    """client: the wanted client id; empty: the gateway makes one.
+    """A request for the operation `sessions.open`. client: the wanted client id; empty: the gateway makes one.
 
     idle_s: seconds without a request or an open event stream after which the session ends, 1 to 600.
     flows: the client numbers and acknowledges private messages itself, as `args.flows` of REGISTER_CLIENT.
@@ -24,8 +24,9 @@ class SessionOpenRequest(msgspec.Struct, frozen=True):
 
 
 class SessionOpenAnswer(msgspec.Struct, frozen=True):
-    """session: its name in the paths. secret: for the header `Majula-Session` of every request to it; it also takes the client id
-    over. msgpack: the gateway knows `args.msgpack` of REGISTER_CLIENT. message_bytes: the largest payload."""
+    """The new session. session: its name in the paths. secret: the value for the header `Majula-Session` of every request to it;
+    it also takes the client id over. msgpack: the gateway knows `args.msgpack` of REGISTER_CLIENT. message_bytes: the largest
+    payload."""
 
     session: str
     client: str
@@ -37,26 +38,33 @@ class SessionOpenAnswer(msgspec.Struct, frozen=True):
 
 
 class SessionRequest(msgspec.Struct, frozen=True):
-    """session: its name."""
+    """A request for the operation `sessions.close` or `sessions.events`. session: the name of the session."""
 
     session: str
 
 
 class PackagesRequest(msgspec.Struct, frozen=True):
-    """packages: as on the WebSocket (SUBSCRIBE, REGISTER_RPC, PUBLISH, RPC, RETURN_RESULT, SEND ...), each with an `id`."""
+    """A request for the operation `sessions.packages`.
+
+    packages: the packages, as on the WebSocket (SUBSCRIBE, REGISTER_RPC, PUBLISH, RPC, RETURN_RESULT, SEND ...), each with an
+    `id`.
+    """
 
     session: str
     packages: Annotated[tuple[dict[str, Any], ...], msgspec.Meta(max_length=4_096)]
 
 
 class PackagesAnswer(msgspec.Struct, frozen=True):
-    """taken: the number of accepted packages. Their answers come on the event stream."""
+    """The receipt for posted packages. taken: the number of accepted packages. Their answers come on the event stream."""
 
     taken: int
 
 
 class SessionRenewRequest(msgspec.Struct, frozen=True):
-    """token: the new token, stored or signed; empty: nothing changes, and the answer describes the present one."""
+    """A request for the operation `sessions.renew`.
+
+    token: the new token, stored or signed; empty: nothing changes, and the answer describes the present one.
+    """
 
     token: str = ""
 
@@ -82,7 +90,8 @@ class EndedFunction(msgspec.Struct, frozen=True):
 
 
 class SessionRenewAnswer(msgspec.Struct, frozen=True):
-    """expires_in_s: seconds until the session's token expires, by the node's clock; 0: it has expired; null: it never does.
+    """The session after a renewal of its token. expires_in_s: seconds until the session's token expires, by the node's clock; 0:
+    it has expired; null: it never does.
 
     ended_subscriptions, ended_functions: those that the gateway has ended, because the new token forbids them.
     """
@@ -93,14 +102,14 @@ class SessionRenewAnswer(msgspec.Struct, frozen=True):
 
 
 class FetchRequest(msgspec.Struct, frozen=True):
-    """call: its name. wait_s: seconds to wait for its end, at most 60."""
+    """A request for the operation `calls.fetch`. call: the name of the call. wait_s: seconds to wait for its end, at most 60."""
 
     call: str
     wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
 
 
 class GiveUpRequest(msgspec.Struct, frozen=True):
-    """call: its name."""
+    """A request for the operation `calls.cancel`. call: the name of the call."""
 
     call: str
 

@@ -16,7 +16,7 @@ NodeId = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=rf"^[
 """A node's name."""
 
 AnyNodeId = Annotated[str, msgspec.Meta(max_length=128, pattern=rf"^[A-Za-z0-9._-]*{END}")]
-"""The same, or empty."""
+"""A node's name, or empty."""
 
 InvitedNames = Annotated[str, msgspec.Meta(max_length=128, pattern=rf"^[A-Za-z0-9._*-]*{END}")]
 """A node's name, a pattern in which `*` stands for any text, or empty."""
@@ -38,16 +38,16 @@ InviteLifetime = Annotated[float, msgspec.Meta(ge=60, le=31_536_000)]
 
 
 class IdentityRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `cluster.identity`. It has no parameters."""
 
 
 class IdentityAnswer(msgspec.Struct, frozen=True):
-    """Who a node is.
+    """The identity of a node.
 
-    node_id: of the node. key: its public key, 64 hexadecimal digits: what others write under `mesh.peers`.
-    fingerprint: of the key. mode: `token`, `pinned` or `authority`. certificate_expires: RFC 3339; empty: it has no certificate.
-    is_authority: it issues certificates. known: number of other nodes' keys that it keeps. authority: the node that has
-    issued its certificate; empty: not known.
+    node_id: its id. key: its public key, 64 hexadecimal digits: what others write under `mesh.peers`.
+    fingerprint: the fingerprint of the key. mode: `token`, `pinned` or `authority`. certificate_expires: RFC 3339; empty: it has
+    no certificate. is_authority: it issues certificates. known: number of other nodes' keys that it keeps. authority: the node
+    that has issued its certificate; empty: not known.
     """
 
     node_id: str
@@ -76,13 +76,13 @@ def invite_command(names: str, uses: int = 1) -> str:
 
 
 class ForgetRequest(msgspec.Struct, frozen=True):
-    """node_id: the node whose key is to be forgotten."""
+    """A request for the operation `cluster.forget`. node_id: the node whose key is to be forgotten."""
 
     node_id: NodeId
 
 
 class RemoveNodeRequest(msgspec.Struct, frozen=True):
-    """node_id: the node to shut out. Every key that has had this id is removed."""
+    """A request for the operation `cluster.remove`. node_id: the node to shut out. Every key that has had this id is removed."""
 
     node_id: NodeId
 
@@ -123,8 +123,9 @@ class RemoveNodeAnswer(msgspec.Struct, frozen=True):
 
 
 class InviteRequest(msgspec.Struct, frozen=True):
-    """expires_in_s: seconds from now, a minute to a year. node_id: the only node that may use it, or a pattern such as
-    `garage-*`; empty: any name that has no rights of its own at the authority. uses: how many nodes may join with it."""
+    """A request for the operation `cluster.invite`. expires_in_s: seconds from now, a minute to a year. node_id: the only node
+    that may use it, or a pattern such as `garage-*`; empty: any name that has no rights of its own at the authority. uses: how
+    many nodes may join with it."""
 
     expires_in_s: InviteLifetime = 3_600.0
     node_id: InvitedNames = ""
@@ -132,7 +133,7 @@ class InviteRequest(msgspec.Struct, frozen=True):
 
 
 class InviteAnswer(msgspec.Struct, frozen=True):
-    """invite: its id, which is not secret. secret: the invite, shown only here. expires: RFC 3339.
+    """The new invite. invite: its id, which is not secret. secret: the invite, shown only here. expires: RFC 3339.
     invitation: the invite together with address, name and the authority's fingerprint, for `majula join`; empty: this node has no
     section `public`."""
 
@@ -144,12 +145,15 @@ class InviteAnswer(msgspec.Struct, frozen=True):
     invitation: str = ""
 
     def __repr__(self) -> str:
-        """Without the secret: an answer may end up in a log or a traceback."""
+        """Leave out the secret: an answer may end up in a log or a traceback."""
         return f"InviteAnswer(invite={self.invite!r}, secret='***', expires={self.expires!r}, node_id={self.node_id!r})"
 
 
 class InvitesRequest(msgspec.Struct, frozen=True):
-    """offset: number of lines to skip. limit: maximum number of lines, up to 1,024; `of` in the answer is the total."""
+    """A request for the operation `cluster.invites`.
+
+    offset: number of lines to skip. limit: maximum number of lines, up to 1,024; `of` in the answer is the total.
+    """
 
     offset: ListOffset = 0
     limit: ListLimit = 1_024
@@ -159,7 +163,8 @@ class InviteLine(msgspec.Struct, frozen=True):
     """An invite without its secret.
 
     invite: its id. node_id: the name or pattern that it is for; empty: none. uses_left: how many more nodes it admits.
-    used_by: the nodes that have joined with it. expires: RFC 3339. made_by: as `who` in the audit; empty: not known.
+    used_by: the nodes that have joined with it. expires: RFC 3339. made_by: who has made it, as `who` in the audit; empty: not
+    known.
     """
 
     invite: str
@@ -171,14 +176,14 @@ class InviteLine(msgspec.Struct, frozen=True):
 
 
 class InvitesAnswer(msgspec.Struct, frozen=True):
-    """Ordered by time of creation. of: number of all open invites."""
+    """The open invites, ordered by time of creation. of: number of all open invites."""
 
     invites: tuple[InviteLine, ...]
     of: int
 
 
 class RevokeInviteRequest(msgspec.Struct, frozen=True):
-    """invite: its id."""
+    """A request for the operation `cluster.revoke_invite`. invite: the id of the invite."""
 
     invite: InviteId
 
@@ -186,8 +191,8 @@ class RevokeInviteRequest(msgspec.Struct, frozen=True):
 class JoinRequest(msgspec.Struct, frozen=True):
     """A node's request for a certificate. It does not contain the invite itself.
 
-    invite: its name. node_id, key: of the node that joins. nonce: 32 random bytes. mac: over these four, by the invite.
-    signature: by the key.
+    invite: its name. node_id, key: the id and public key of the node that joins. nonce: 32 random bytes. mac: the MAC over these
+    four, by the invite. signature: a signature by the key.
     """
 
     invite: Annotated[str, msgspec.Meta(pattern=rf"^[0-9a-f]{{16}}{END}")]
@@ -199,7 +204,10 @@ class JoinRequest(msgspec.Struct, frozen=True):
 
 
 class JoinAnswer(msgspec.Struct, frozen=True):
-    """certificate, authority: PEM. mac: over the request and both, by the invite. expires: RFC 3339."""
+    """The certificate of a node that has joined.
+
+    certificate, authority: PEM. mac: the MAC over the request and both, by the invite. expires: RFC 3339.
+    """
 
     certificate: str
     authority: str
@@ -210,7 +218,8 @@ class JoinAnswer(msgspec.Struct, frozen=True):
 class RenewRequest(msgspec.Struct, frozen=True):
     """A member's request for a new certificate.
 
-    node_id, key: of the member. authority: the public key of its authority. nonce: 32 random bytes. signature: by the key.
+    node_id, key: the id and public key of the member. authority: the public key of its authority. nonce: 32 random bytes.
+    signature: a signature by the key.
     """
 
     node_id: NodeId
@@ -221,7 +230,10 @@ class RenewRequest(msgspec.Struct, frozen=True):
 
 
 class RenewAnswer(msgspec.Struct, frozen=True):
-    """certificate, authority: PEM. signature: over the request and both, by the authority."""
+    """The new certificate of a member.
+
+    certificate, authority: PEM. signature: a signature over the request and both, by the authority.
+    """
 
     certificate: str
     authority: str
@@ -229,14 +241,20 @@ class RenewAnswer(msgspec.Struct, frozen=True):
 
 
 class ConfirmRequest(msgspec.Struct, frozen=True):
-    """nodes: the members to confirm. unexpired: also every member whose certificate has not expired."""
+    """A request for the operation `cluster.confirm`.
+
+    nodes: the members to confirm. unexpired: also every member whose certificate has not expired.
+    """
 
     nodes: tuple[NodeId, ...] = ()
     unexpired: bool = False
 
 
 class UnconfirmedMember(msgspec.Struct, frozen=True):
-    """fingerprint: of its key. certificate_expires: RFC 3339, of the last certificate that the authority knows."""
+    """A member that cannot renew until it is confirmed.
+
+    fingerprint: the fingerprint of its key. certificate_expires: RFC 3339, of the last certificate that the authority knows.
+    """
 
     node: str
     fingerprint: str
@@ -244,7 +262,10 @@ class UnconfirmedMember(msgspec.Struct, frozen=True):
 
 
 class ConfirmAnswer(msgspec.Struct, frozen=True):
-    """confirmed: by this request. waiting: the members that still do not renew, at most 1,000."""
+    """The result of confirming members.
+
+    confirmed: the members that this request has confirmed. waiting: the members that still do not renew, at most 1,000.
+    """
 
     confirmed: tuple[str, ...]
     waiting: tuple[UnconfirmedMember, ...]

@@ -10,16 +10,16 @@ from majula.operations import Operation
 
 
 class NatsRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `nats.show`. It has no parameters."""
 
 
 class NatsAnswer(msgspec.Struct, frozen=True):
     """The bridge of one node. The counts begin with its process.
 
-    site: name of this mesh in NATS. server: to which it is connected; empty: none. on_duty: it moves the topics of its site now.
-    problem: what does not work, and why. exported, imported: messages of topics. waiting_bytes: of messages that wait to be
-    exported. calls_sent, calls_served: calls to NATS, and from it. refused: messages and calls that could not cross, by reason.
-    lost: messages that are known to be lost, by reason.
+    site: name of this mesh in NATS. server: the server to which it is connected; empty: none. on_duty: it moves the topics of its
+    site now. problem: what does not work, and why. exported, imported: messages of topics. waiting_bytes: the size of messages
+    that wait to be exported. calls_sent, calls_served: calls to NATS, and from it. refused: messages and calls that could not
+    cross, by reason. lost: messages that are known to be lost, by reason.
     """
 
     site: str

@@ -13,7 +13,7 @@ from majula.operations import END, ClientName, Operation
 NAME: Final = "[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
 NAME_IN_WORDS: Final = "of up to 64 letters, digits and ._-, the first a letter or digit"
 SITE_HOST: Final = r"[a-z0-9_][a-z0-9_-]{0,62}(?:\.[a-z0-9_][a-z0-9_-]{0,62})*"
-"""One spelling, so that none gets past a scope that denies the host."""
+"""The pattern of a site's host. It allows one spelling, so that none gets past a scope that denies the host."""
 HOST_CHARACTERS: Final = 253
 DEFAULT_USER: Final = "guest"
 CHECK_INTERVAL_S: Final = 2.0
@@ -23,8 +23,8 @@ _Text = Annotated[str, msgspec.Meta(max_length=512)]
 
 
 class ProxyTarget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """url: of the service as its node sees it, `http(s)://host:port`. node: its `tunnel.expose` must allow it; empty: this one.
-    weight: its share of the requests."""
+    """A service behind a proxy. url: the URL of the service as its node sees it, `http(s)://host:port`. node: the node of the
+    service; its `tunnel.expose` must allow it; empty: this one. weight: its share of the requests."""
 
     url: _Text
     node: ClientName = ""
@@ -42,13 +42,14 @@ class _ProxyKeywords(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Proxy(_ProxyKeywords, frozen=True):
-    """name: of the proxy. hosts: its host names; `*.example.org` too. targets: the services. path: it serves this path and those
-    below it. strip: the service gets the path without this prefix. strategy: `client` keeps one address at one target. check: a
-    path that must answer with a status below 400; empty: connecting suffices. timeout_s: silence after which a request or
-    WebSocket is cut. networks: that may use it; empty: all. verify: the certificate of `https` targets. tls_name: the name in
-    that certificate; empty: their host. check_interval_s: between the checks of a target; with the default, a lone one at
-    another node is checked once a minute. check_timeout_s: of one check. check_failures: so many failed checks in a row take a
-    target out. user: the name that visitors give with the password; empty: they need none. grpc: the targets speak gRPC."""
+    """The settings of a proxy. name: the name of the proxy. hosts: its host names; `*.example.org` too. targets: the services.
+    path: it serves this path and those below it. strip: the service gets the path without this prefix. strategy: `client` keeps
+    one address at one target. check: a path that must answer with a status below 400; empty: connecting suffices. timeout_s:
+    silence after which a request or WebSocket is cut. networks: the networks that may use it; empty: all. verify: check the
+    certificate of `https` targets. tls_name: the name in that certificate; empty: their host. check_interval_s: seconds between
+    the checks of a target; with the default, a lone one at another node is checked once a minute. check_timeout_s: seconds that
+    one check may take. check_failures: so many failed checks in a row take a target out. user: the name that visitors give with
+    the password; empty: they need none. grpc: the targets speak gRPC."""
 
     name: ProxyName
     hosts: Annotated[tuple[_Text, ...], msgspec.Meta(min_length=1, max_length=32)]
@@ -75,8 +76,9 @@ class ProxySetRequest(Proxy, frozen=True):
 
 
 class ProxyTraffic(msgspec.Struct):
-    """Since the proxy manager has started. requests: by the class of their status, such as `2xx`. seconds: of all of them
-    together, WebSockets apart. latency_ms: the mean of the last second with requests. error: the last one."""
+    """The traffic since the proxy manager has started. requests: their numbers by the class of their status, such as `2xx`.
+    seconds: the duration of all of them together, WebSockets apart. latency_ms: the mean of the last second with requests. error:
+    the last one."""
 
     requests: dict[str, int] = {}
     seconds: float = 0.0
@@ -85,7 +87,7 @@ class ProxyTraffic(msgspec.Struct):
 
 
 class ProxyTargetLine(msgspec.Struct, frozen=True):
-    """One target. state: `down` after `check_failures` failed checks. error: of the last check. has_passed: a check has
+    """One target. state: `down` after `check_failures` failed checks. error: the error of the last check. has_passed: a check has
     succeeded. Without that, `up` says only that the target gets requests."""
 
     node: str
@@ -97,7 +99,10 @@ class ProxyTargetLine(msgspec.Struct, frozen=True):
 
 
 class ProxyLine(msgspec.Struct, frozen=True):
-    """One proxy. urls: at which it is served. certificate_expires: the first end of its hosts' certificates, RFC 3339."""
+    """One proxy.
+
+    urls: the URLs at which it is served. certificate_expires: the first end of its hosts' certificates, RFC 3339.
+    """
 
     name: str
     urls: tuple[str, ...]
@@ -118,33 +123,33 @@ def require_password(tried: ProxyLine) -> None:
 
 
 class ProxiesRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `proxies.list`, `proxies.config`, `certificates.list` or `mappings.list`. It has no parameters."""
 
 
 class ProxiesAnswer(msgspec.Struct, frozen=True):
-    """Ordered by name. problem: why nginx does not serve them as they are listed; empty: it does."""
+    """The proxies, ordered by name. problem: why nginx does not serve them as they are listed; empty: it does."""
 
     proxies: tuple[ProxyLine, ...]
     problem: str = ""
 
 
 class ProxyRemoveRequest(msgspec.Struct, frozen=True):
-    """name: of the proxy."""
+    """A request for the operation `proxies.remove`. name: the name of the proxy."""
 
     name: ProxyName
 
 
 class NginxAnswer(msgspec.Struct, frozen=True):
-    """text: the configuration with which nginx runs."""
+    """The configuration of nginx. text: the configuration with which nginx runs."""
 
     text: str
 
 
 class CertificateLine(msgspec.Struct, frozen=True):
-    """An entry of `proxy.certificates`, or the automatic certificate of a host. names: that it covers. expires: RFC 3339.
-    problem: why its files are not used. hosts: of proxies that get it, or wait for it. state: nginx has none while it is
-    `pending`, `failed` or `unobtainable`. error: of its files, or of its last order. next_order: RFC 3339; empty
-    if none can be made. next_order_reason: why it is then, or why there is none."""
+    """An entry of `proxy.certificates`, or the automatic certificate of a host. names: the names that it covers. expires: RFC
+    3339. problem: why its files are not used. hosts: the hosts of proxies that get it, or wait for it. state: nginx has none
+    while it is `pending`, `failed` or `unobtainable`. error: the error of its files, or of its last order. next_order: RFC 3339;
+    empty if none can be made. next_order_reason: why it is then, or why there is none."""
 
     file: str
     names: tuple[str, ...]
@@ -158,22 +163,26 @@ class CertificateLine(msgspec.Struct, frozen=True):
 
 
 class CertificatesAnswer(msgspec.Struct, frozen=True):
-    """In the order of the configuration; then the automatic ones, by host. problem: why `proxy.acme` can order none at all."""
+    """The configured certificates, in the order of the configuration; then the automatic ones, by host.
+
+    problem: why `proxy.acme` can order none at all.
+    """
 
     certificates: tuple[CertificateLine, ...]
     problem: str = ""
 
 
 class SiteRequest(msgspec.Struct, frozen=True):
-    """host: of the site, in lower case."""
+    """A request for the operation `sites.show` or `sites.remove`. host: the host name of the site, in lower case."""
 
     host: Annotated[str, msgspec.Meta(pattern=f"^{SITE_HOST}{END}", max_length=HOST_CHARACTERS)]
 
 
 class ServeRequest(SiteRequest, frozen=True):
-    """host: of the site, in lower case. url: of the service at the caller's node, `http://host:port`. user: the name that
-    visitors give with the password; empty: the present one, or `guest`. password: for visitors; empty: the present one stays.
-    has_exposed: the caller has exposed the service for this site, and wants to be told when it is `unused`."""
+    """A request for the operation `sites.set`. host: the host name of the site, in lower case. url: the URL of the service at the
+    caller's node, `http://host:port`. user: the name that visitors give with the password; empty: the present one, or `guest`.
+    password: the password for visitors; empty: the present one stays. has_exposed: the caller has exposed the service for this
+    site, and wants to be told when it is `unused`."""
 
     url: _Text
     user: _Text = ""
@@ -185,14 +194,18 @@ class ServeRequest(SiteRequest, frozen=True):
 
 
 class SiteChange(msgspec.Struct, frozen=True):
-    """unused: `host:port` of a service that was exposed for the site, and that no proxy uses now."""
+    """The result of setting or removing a site.
+
+    unused: `host:port` of a service that was exposed for the site, and that no proxy uses now.
+    """
 
     unused: str
 
 
 class SiteLine(msgspec.Struct, frozen=True):
-    """One site. url: at which it is served now. user: as whom visitors log in. service_error: why its service gets no requests.
-    certificate: its state; empty: there is none. certificate_error: the last one. problem: why nginx does not serve the site."""
+    """One site. url: the URL at which it is served now. user: the name with which visitors log in. service_error: why its service
+    gets no requests. certificate: its state; empty: there is none. certificate_error: the last one. problem: why nginx does not
+    serve the site."""
 
     url: str
     user: str
@@ -203,8 +216,9 @@ class SiteLine(msgspec.Struct, frozen=True):
 
 
 class MappedPath(msgspec.Struct, frozen=True):
-    """path: at the root of this node's gateways; the service gets it unchanged. to: the node of the service. url: of the service,
-    `http(s)://host:port`. args: query parameters that a request must have."""
+    """A path that is mapped to a service. path: a path at the root of this node's gateways; the service gets it unchanged. to:
+    the node of the service. url: the URL of the service, `http(s)://host:port`. args: query parameters that a request must
+    have."""
 
     path: _Text
     to: ClientName
@@ -213,7 +227,7 @@ class MappedPath(msgspec.Struct, frozen=True):
 
 
 class MappingsAnswer(msgspec.Struct, frozen=True):
-    """Ordered by path."""
+    """The mappings, ordered by path."""
 
     mappings: tuple[MappedPath, ...]
 

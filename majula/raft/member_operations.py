@@ -15,14 +15,17 @@ BEING_READ = "the file is being read"
 
 
 class MemberRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. member: id of a node."""
+    """A request for the operation `raft.add_member`, `raft.remove_member` or `raft.lead`.
+
+    group: name of the group. member: id of a node.
+    """
 
     group: FunctionName
     member: FunctionName
 
 
 class MembersAnswer(msgspec.Struct, frozen=True):
-    """leader: the node that leads. members: the nodes that vote."""
+    """The leader and the members of a group. leader: the node that leads. members: the nodes that vote."""
 
     leader: str
     members: tuple[str, ...]
@@ -32,7 +35,7 @@ class ConfigureRequest(msgspec.Struct, frozen=True):
     """Write the entry of a group in this node's file. The node is a learner unless it is among the peers.
 
     group: name of the group. peers: the voting members; empty: as the log at this node lists them. remove: delete the entry
-    instead; the copy stays on disk. limit_bytes, heartbeat_s, election_s: as in the file; null: unchanged.
+    instead; the copy stays on disk. limit_bytes, heartbeat_s, election_s: the group's settings, as in the file; null: unchanged.
     dry_run: show the result without changing anything.
     """
 
@@ -58,9 +61,9 @@ class DestroyRequest(msgspec.Struct, frozen=True):
 class DestroyAnswer(msgspec.Struct, frozen=True):
     """What a node had of a group before the request, and where that is now.
 
-    node: its id. has_entry: its file named the group. copies: the directories with the group's files. identities: of those
-    copies that no member had open. members: the voters by a copy, else the `peers` of the last entry. aside: the folders into
-    which the files were moved; `majula raft restore` reads them. earlier: those of earlier requests.
+    node: its id. has_entry: its file named the group. copies: the directories with the group's files. identities: the identities
+    of those copies that no member had open. members: the voters by a copy, else the `peers` of the last entry. aside: the folders
+    into which the files were moved; `majula raft restore` reads them. earlier: those of earlier requests.
     """
 
     node: str

@@ -46,7 +46,10 @@ State = Literal["leader", "follower", "candidate", "learner", "founding", "joini
 
 
 class GetRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. key: of the value. local: answer from the nearest member, which may be behind."""
+    """A request for the operation `raft.get`.
+
+    group: name of the group. key: the key to read. local: answer from the nearest member, which may be behind.
+    """
 
     group: GroupName
     key: KeyText
@@ -54,9 +57,10 @@ class GetRequest(msgspec.Struct, frozen=True):
 
 
 class GetAnswer(msgspec.Struct, frozen=True):
-    """value: null if the key does not exist. revision: of the write that set it; 0: the key does not exist. age_s: with `local`,
-    how long ago the member's copy was last current; else 0. at: the last write that the answering member has applied.
-    ttl_s: the TTL that the key was put with; null: it does not expire. left_s: what is left of it, as that member estimates."""
+    """The value of a key, with its revision. value: null if the key does not exist. revision: the revision of the write that set
+    it; 0: the key does not exist. age_s: with `local`, how long ago the member's copy was last current; else 0. at: the last
+    write that the answering member has applied. ttl_s: the TTL that the key was put with; null: it does not expire. left_s: what
+    is left of it, as that member estimates."""
 
     value: Any
     revision: int
@@ -67,9 +71,9 @@ class GetAnswer(msgspec.Struct, frozen=True):
 
 
 class ScanRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. prefix: only keys that begin with it. after: only keys behind this one, for the next page.
-    limit: keys at most. local: answer from the nearest member, which may be behind. at: for the next page, the `at` of the
-    first one, so that all are of that revision; 0: the present one."""
+    """A request for the operation `raft.scan`. group: name of the group. prefix: only keys that begin with it. after: only keys
+    behind this one, for the next page. limit: keys at most. local: answer from the nearest member, which may be behind. at: for
+    the next page, the `at` of the first one, so that all are of that revision; 0: the present one."""
 
     group: GroupName
     prefix: Prefix = ""
@@ -80,7 +84,7 @@ class ScanRequest(msgspec.Struct, frozen=True):
 
 
 class KeyLine(msgspec.Struct, frozen=True):
-    """One key with its value. revision: of the write that set it."""
+    """One key with its value. revision: the revision of the write that set it."""
 
     key: str
     value: Any
@@ -88,9 +92,9 @@ class KeyLine(msgspec.Struct, frozen=True):
 
 
 class ScanAnswer(msgspec.Struct, frozen=True):
-    """Ordered by the bytes of the keys. more: there are further keys; ask again with this `at`, `after` the last one.
-    at: the revision at which the keys had these values. age_s: as in the answer of `raft.get`.
-    origin: as in the answer of `raft.changes`."""
+    """One page of keys with their values, ordered by the bytes of the keys. more: there are further keys; ask again with this
+    `at`, `after` the last one. at: the revision at which the keys had these values. age_s: the age of the member's copy, as in
+    the answer of `raft.get`. origin: names the count of revisions, as in the answer of `raft.changes`."""
 
     keys: tuple[KeyLine, ...]
     more: bool
@@ -121,8 +125,9 @@ class Change(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
 
 
 class WriteRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. changes: applied together, or none of them if a key has another revision than expected.
-    id: of this write, a new random text; a repeated request with the same one is applied once. Empty: the gateway chooses it."""
+    """A request for the operation `raft.write`. group: name of the group. changes: applied together, or none of them if a key has
+    another revision than expected. id: the id of this write, a new random text; a repeated request with the same one is applied
+    once. Empty: the gateway chooses it."""
 
     group: GroupName
     changes: Annotated[tuple[Change, ...], msgspec.Meta(min_length=1, max_length=1_024)]
@@ -130,9 +135,9 @@ class WriteRequest(msgspec.Struct, frozen=True):
 
 
 class PutRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """group: name of the group. key: of the value. value: any JSON value, or bytes. expected: the revision that the key must
-    have; 0: it must not exist; null: any. id: as in `raft.write`. ttl_s: delete the key so long after this write or its last
-    renewal; null: never."""
+    """A request for the operation `raft.put`. group: name of the group. key: the key to set. value: any JSON value, or bytes.
+    expected: the revision that the key must have; 0: it must not exist; null: any. id: the id of this write, as in `raft.write`.
+    ttl_s: delete the key so long after this write or its last renewal; null: never."""
 
     group: GroupName
     key: KeyText
@@ -143,8 +148,8 @@ class PutRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class DeleteRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. key: of the value. expected: the revision that the key must have; null: any, and the key may be
-    missing. id: as in `raft.write`."""
+    """A request for the operation `raft.delete`. group: name of the group. key: the key to delete. expected: the revision that
+    the key must have; null: any, and the key may be missing. id: the id of this write, as in `raft.write`."""
 
     group: GroupName
     key: KeyText
@@ -153,8 +158,9 @@ class DeleteRequest(msgspec.Struct, frozen=True):
 
 
 class WriteAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """revision: of this write. durable: how many voting members are known to have it on disk, of how many: `2/3`. deleted: how
-    many keys of a prefix it has deleted. more: keys of the prefix are left, as one write deletes 5,000 at most; send another."""
+    """The result of a write. revision: the revision of this write. durable: how many voting members are known to have it on disk,
+    of how many: `2/3`. deleted: how many keys of a prefix it has deleted. more: keys of the prefix are left, as one write deletes
+    5,000 at most; send another."""
 
     revision: int
     durable: str
@@ -163,9 +169,10 @@ class WriteAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ChangesRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. after: only changes behind this revision. prefix: only of keys that begin with it. limit: changes
-    at most. wait_s: how long to wait if there are none yet. local: ask the nearest member, which may be behind.
-    origin: of the answer that gave `after`; a group that was founded anew since then answers `compacted`."""
+    """A request for the operation `raft.changes`. group: name of the group. after: only changes behind this revision. prefix:
+    only changes of keys that begin with it. limit: changes at most. wait_s: how long to wait if there are none yet. local: ask
+    the nearest member, which may be behind. origin: the `origin` of the answer that gave `after`; a group that was founded anew
+    since then answers `compacted`."""
 
     group: GroupName
     after: Revision
@@ -186,9 +193,9 @@ class ChangeLine(msgspec.Struct, frozen=True):
 
 
 class ChangesAnswer(msgspec.Struct, frozen=True):
-    """In their order. All changes of one write are in one answer. at: the revision after which to continue, also if there are
-    no changes. origin: names the count of revisions, which begins again if the group is destroyed and created; empty: the member
-    is of an older version."""
+    """The changes of keys, in their order. All changes of one write are in one answer. at: the revision after which to continue,
+    also if there are no changes. origin: names the count of revisions, which begins again if the group is destroyed and created;
+    empty: the member is of an older version."""
 
     changes: tuple[ChangeLine, ...]
     at: int
@@ -196,7 +203,7 @@ class ChangesAnswer(msgspec.Struct, frozen=True):
 
 
 class GroupsRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `raft.list`. It has no parameters."""
 
 
 class GroupLine(msgspec.Struct, frozen=True):
@@ -215,13 +222,16 @@ class GroupLine(msgspec.Struct, frozen=True):
 
 
 class GroupsAnswer(msgspec.Struct, frozen=True):
-    """Ordered by name."""
+    """The Raft groups, ordered by name."""
 
     groups: tuple[GroupLine, ...]
 
 
 class StatusRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. Without a node, the member at the client's node answers, else the leader, else any."""
+    """A request for the operation `raft.status` or `raft.confirm`.
+
+    group: name of the group. Without a node, the member at the client's node answers, else the leader, else any.
+    """
 
     group: GroupName
 
@@ -242,12 +252,13 @@ class MemberLine(msgspec.Struct, frozen=True):
 class StatusAnswer(msgspec.Struct, frozen=True):
     """A group, as one member sees it.
 
-    node: the answering member. state: what it is. leader: empty: none is known. term: of the leadership. at: the last write
-    that it has applied. keys, bytes: what it stores. limit_bytes: at most. hash: of all keys and values; members with equal
-    `at` have the same. problem: what keeps the group from working, such as missing members; empty: nothing.
-    problem_kind: the same for programs, such as `no_majority`. warning: its file's `peers` are behind. identity: of the group's
-    founding. voters: the members by its log. configured: the `peers` of its file. heartbeat_s, election_s: as in its file.
-    file_bytes: size of its database. sync_ms: the longest of its last writes to disk.
+    node: the answering member. state: what it is. leader: the node that leads; empty: none is known. term: the term of the
+    leadership. at: the last write that it has applied. keys, bytes: what it stores. limit_bytes: the most that it may store.
+    hash: a hash of all keys and values; members with equal `at` have the same. problem: what keeps the group from working, such
+    as missing members; empty: nothing. problem_kind: the same for programs, such as `no_majority`. warning: its file's `peers`
+    are behind. identity: the identity of the group's founding. voters: the members by its log. configured: the `peers` of its
+    file. heartbeat_s, election_s: the settings, as in its file. file_bytes: size of its database. sync_ms: the longest of its
+    last writes to disk.
     """
 
     group: str
@@ -287,16 +298,16 @@ class JoinRequest(msgspec.Struct, frozen=True):
 
 
 class LeaveRequest(msgspec.Struct, frozen=True):
-    """group: name of a group of which this node is a learner. The copy stays on disk, so that it can join again quickly.
-    dry_run: show the result without changing anything."""
+    """A request for the operation `raft.leave`. group: name of a group of which this node is a learner. The copy stays on disk,
+    so that it can join again quickly. dry_run: show the result without changing anything."""
 
     group: GroupName
     dry_run: bool = False
 
 
 class BackupRequest(msgspec.Struct, frozen=True):
-    """group: name of the group. copy: its number, from the first answer; 0: make a new one. position: of the part, from the last
-    answer; 0: the first part."""
+    """A request for the operation `raft.backup`. group: name of the group. copy: the number of the copy, from the first answer;
+    0: make a new one. position: the position of the part, from the last answer; 0: the first part."""
 
     group: GroupName
     copy: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
@@ -304,8 +315,9 @@ class BackupRequest(msgspec.Struct, frozen=True):
 
 
 class BackupAnswer(msgspec.Struct, frozen=True):
-    """copy: its number. It is kept for a minute after the last request. at: the last write that it has. part: bytes that
-    `majula raft restore` reads. position: of the next part. more: there is one."""
+    """One part of a copy of a group. copy: the number of the copy. It is kept for a minute after the last request. at: the last
+    write that it has. part: bytes that `majula raft restore` reads. position: the position of the next part. more: there is
+    one."""
 
     copy: int
     at: int

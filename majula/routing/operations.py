@@ -17,7 +17,8 @@ Health = Literal["healthy", "degraded", "silent", "unknown", "unreachable"]
 
 
 class ClientsRequest(msgspec.Struct, frozen=True):
-    """client: only this one; empty: all. node: whose clients; empty: those of the node that is asked.
+    """A request for the operation `clients.list`. client: only this one; empty: all. node: the node whose clients are listed;
+    empty: those of the node that is asked.
 
     offset: lines to leave out first. limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
     """
@@ -54,21 +55,25 @@ class ClientLine(msgspec.Struct, frozen=True):
 
 
 class ClientsAnswer(msgspec.Struct, frozen=True):
-    """Ordered by client id; `of` is how many there are."""
+    """The connected clients, ordered by client id; `of` is how many there are."""
 
     clients: tuple[ClientLine, ...]
     of: int
 
 
 class DisconnectRequest(msgspec.Struct, frozen=True):
-    """client: whose session is ended. It may connect again; revoke its token to keep it out."""
+    """A request for the operation `clients.disconnect`.
+
+    client: the client whose session is ended. It may connect again; revoke its token to keep it out.
+    """
 
     client: ClientName
 
 
 class NodesRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """all: also members that have been absent for more than a minute, or were never seen. measure: ping up to 64 nodes that are
-    behind others or idle, for their `rtt_ms` and health; this takes up to a second."""
+    """A request for the operation `nodes.list`. all: also members that have been absent for more than a minute, or were never
+    seen. measure: ping up to 64 nodes that are behind others or idle, for their `rtt_ms` and health; this takes up to a
+    second."""
 
     all: bool = False
     measure: bool = False
@@ -77,14 +82,14 @@ class NodesRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 class NodeLine(msgspec.Struct, frozen=True):
     """One node of the mesh, as the node that answers sees it.
 
-    clients: attached to it; negative where that is not known. is_reachable: there is a path to it now. hops: links on that path,
-    0 for the node itself. cost: of the path, milliseconds and weights together. rtt_ms: of the link to it; negative where it is
-    no neighbour. next_hop: the neighbour over whom it is reached. boot_epoch: which start of it. since: RFC 3339, when it
-    became reachable, or unreachable. addresses: where it takes links. load: 0 (idle) to 1 and more. cpu: of its processors, 0 to
-    1; cpu, lag_ms, queued_bytes, calls are told by it once a second at most; negative where nothing was told.
-    health: `healthy` by a recent report of the node; `degraded`; `silent`: reachable, but its reports have stopped; `unknown`;
-    `unreachable`. reason: why it is not healthy. way: `direct`, or `relayed` by other nodes or the signaling server.
-    certificate_expires: RFC 3339; empty: it has none. last_seen: RFC 3339, when a path last led to it; empty: never.
+    clients: how many are attached to it; negative where that is not known. is_reachable: there is a path to it now. hops: links
+    on that path, 0 for the node itself. cost: the cost of the path, milliseconds and weights together. rtt_ms: the round trip of
+    the link to it; negative where it is no neighbour. next_hop: the neighbour over whom it is reached. boot_epoch: which start of
+    it. since: RFC 3339, when it became reachable, or unreachable. addresses: where it takes links. load: 0 (idle) to 1 and more.
+    cpu: the use of its processors, 0 to 1; cpu, lag_ms, queued_bytes, calls are told by it once a second at most; negative where
+    nothing was told. health: `healthy` by a recent report of the node; `degraded`; `silent`: reachable, but its reports have
+    stopped; `unknown`; `unreachable`. reason: why it is not healthy. way: `direct`, or `relayed` by other nodes or the signaling
+    server. certificate_expires: RFC 3339; empty: it has none. last_seen: RFC 3339, when a path last led to it; empty: never.
     neighbours: the nodes with which it has a link; empty in a mesh of more than 64 reachable nodes.
     """
 
@@ -115,14 +120,20 @@ class NodeLine(msgspec.Struct, frozen=True):
 
 
 class NodesAnswer(msgspec.Struct, frozen=True):
-    """Ordered by node id. absent: up to 16 unreachable members that only `all` lists; the last one to go comes first."""
+    """The nodes of the mesh, ordered by node id.
+
+    absent: up to 16 unreachable members that only `all` lists; the last one to go comes first.
+    """
 
     nodes: tuple[NodeLine, ...]
     absent: tuple[str, ...] = ()
 
 
 class LinksRequest(msgspec.Struct, frozen=True):
-    """peer: only the links to this node; empty: all, and the channels that nobody is connected by."""
+    """A request for the operation `links.list`.
+
+    peer: only the links to this node; empty: all, and the channels that nobody is connected by.
+    """
 
     peer: ClientName = ""
 
@@ -131,14 +142,14 @@ class LinkLine(msgspec.Struct, frozen=True):
     """One link, or one channel without any.
 
     channel: the configured entry. peer: node at the other end; empty where nobody is connected. state: `up`, or of a channel:
-    `listening`, `dialing`, `waiting`, `covered` (another channel has a link to that node), `refused`. address: of the other end,
-    or listened on. is_dialed: this side has dialed. is_encrypted: TLS is spoken. since: RFC 3339. rtt_ms, loss, clock_offset_ms:
-    measured by heartbeats, loss 0 to 1. cost: what a path over it costs. queue_bytes, queue_frames: waiting for the peer.
-    is_slow: the queue is at its mark: publications wait, calls are refused. sent_bytes, received_bytes, sent_frames,
-    received_frames, dropped_frames: since it is up. reason: of the last failure, or of the last end. next_try_s: seconds
-    until the channel dials again; negative: it does not. heartbeat_s, dead_after_s: seconds between two heartbeats, and of
-    silence after which the other end is gone: what both ends go by; 0: not known yet. protocol: `tcp` or `kcp`.
-    way: `direct`, or `relayed` by the signaling server; then `reason` says why.
+    `listening`, `dialing`, `waiting`, `covered` (another channel has a link to that node), `refused`. address: the address of the
+    other end, or the one listened on. is_dialed: this side has dialed. is_encrypted: TLS is spoken. since: RFC 3339. rtt_ms,
+    loss, clock_offset_ms: measured by heartbeats, loss 0 to 1. cost: what a path over it costs. queue_bytes, queue_frames:
+    waiting for the peer. is_slow: the queue is at its mark: publications wait, calls are refused. sent_bytes, received_bytes,
+    sent_frames, received_frames, dropped_frames: counted since it is up. reason: the cause of the last failure, or of the last
+    end. next_try_s: seconds until the channel dials again; negative: it does not. heartbeat_s, dead_after_s: seconds between two
+    heartbeats, and of silence after which the other end is gone: what both ends go by; 0: not known yet. protocol: `tcp` or
+    `kcp`. way: `direct`, or `relayed` by the signaling server; then `reason` says why.
     """
 
     channel: str
@@ -172,19 +183,22 @@ class LinkLine(msgspec.Struct, frozen=True):
 
 
 class LinksAnswer(msgspec.Struct, frozen=True):
-    """Ordered by channel and peer."""
+    """The links, ordered by channel and peer."""
 
     links: tuple[LinkLine, ...]
 
 
 class UnlinkRequest(msgspec.Struct, frozen=True):
-    """peer: the node whose links here are ended. A channel that dials it dials again; remove the channel to keep it out."""
+    """A request for the operation `links.disconnect`.
+
+    peer: the node whose links here are ended. A channel that dials it dials again; remove the channel to keep it out.
+    """
 
     peer: FunctionName
 
 
 class RoutesRequest(msgspec.Struct, frozen=True):
-    """destination: only the route to this node; empty: all."""
+    """A request for the operation `routes.list`. destination: only the route to this node; empty: all."""
 
     destination: ClientName = ""
 
@@ -192,8 +206,8 @@ class RoutesRequest(msgspec.Struct, frozen=True):
 class RouteLine(msgspec.Struct, frozen=True):
     """How frames go to one node.
 
-    next_hop: the neighbour that gets them. channel: by whose link. path: every node on the way, both ends included. cost:
-    milliseconds and weights together. losses: how often the path lost a link that it went over.
+    next_hop: the neighbour that gets them. channel: the channel of the link to it. path: every node on the way, both ends
+    included. cost: milliseconds and weights together. losses: how often the path lost a link that it went over.
     """
 
     destination: str
@@ -206,20 +220,23 @@ class RouteLine(msgspec.Struct, frozen=True):
 
 
 class RoutesAnswer(msgspec.Struct, frozen=True):
-    """Ordered by destination. Nodes that cannot be reached have no route."""
+    """The routes, ordered by destination. Nodes that cannot be reached have no route."""
 
     routes: tuple[RouteLine, ...]
 
 
 class PingRequest(msgspec.Struct, frozen=True):
-    """target: the node that is to answer. wait_s: seconds that it may take, at most 8."""
+    """A request for the operation `mesh.ping`.
+
+    target: the node that is to answer. wait_s: seconds that it may take, at most 8.
+    """
 
     target: FunctionName
     wait_s: ProbeWait = 2.0
 
 
 class PingAnswer(msgspec.Struct, frozen=True):
-    """rtt_ms: from router to router and back."""
+    """The result of a ping. rtt_ms: the time from router to router and back."""
 
     target: str
     rtt_ms: float
@@ -227,7 +244,7 @@ class PingAnswer(msgspec.Struct, frozen=True):
 
 
 class TraceRequest(msgspec.Struct, frozen=True):
-    """target: the node at the end of the path, which begins at the one that is asked.
+    """A request for the operation `mesh.trace`. target: the node at the end of the path, which begins at the one that is asked.
 
     wait_s: seconds that it may take, at most 8.
     """
@@ -239,8 +256,8 @@ class TraceRequest(msgspec.Struct, frozen=True):
 class TraceHop(msgspec.Struct, frozen=True):
     """One node on the way.
 
-    rtt_ms: from the first node to this one and back; of a node on the way it is taken from two stamps of its own clock, so that
-    no two clocks have to agree.
+    rtt_ms: the time from the first node to this one and back; of a node on the way it is taken from two stamps of its own clock,
+    so that no two clocks have to agree.
     """
 
     node: str
@@ -248,7 +265,10 @@ class TraceHop(msgspec.Struct, frozen=True):
 
 
 class TraceAnswer(msgspec.Struct, frozen=True):
-    """hops: every node in order, the one that asked first. back: the nodes of the way back, where it was another one."""
+    """The path to a node, with its times.
+
+    hops: every node in order, the one that asked first. back: the nodes of the way back, where it was another one.
+    """
 
     target: str
     rtt_ms: float
@@ -257,15 +277,18 @@ class TraceAnswer(msgspec.Struct, frozen=True):
 
 
 class WhyRequest(msgspec.Struct, frozen=True):
-    """target: to this node. source: from this one; empty: from the one that answers."""
+    """A request for the operation `mesh.why`.
+
+    target: the node to reach. source: the node at which the path begins; empty: the one that answers.
+    """
 
     target: FunctionName
     source: ClientName = ""
 
 
 class WhyAnswer(msgspec.Struct, frozen=True):
-    """path: every node on the way; empty: there is none. words: sentences for people: the path, or what is missing, why, and how
-    to mend it."""
+    """An explanation of how one node reaches another. path: every node on the way; empty: there is none. words: sentences for
+    people: the path, or what is missing, why, and how to mend it."""
 
     is_reachable: bool
     path: tuple[str, ...]

@@ -21,7 +21,8 @@ from majula.wire.headers import Fault, Parameter
 
 
 class RegisterRequest(msgspec.Struct, frozen=True):
-    """function: its name. parameters, results, note: for people and generators. idempotent: running it twice does no harm.
+    """A request for the operation `rpc.register`. function: the name of the function. parameters, results, note: descriptions for
+    people and generators. idempotent: running it twice does no harm.
 
     sync: answer when the function can be called at every gateway of every reachable node.
     """
@@ -35,20 +36,21 @@ class RegisterRequest(msgspec.Struct, frozen=True):
 
 
 class RegisterAnswer(msgspec.Struct, frozen=True):
-    """guarantee: `gateway` (callable at this gateway) or `everywhere`."""
+    """The confirmation that a function is offered. guarantee: `gateway` (callable at this gateway) or `everywhere`."""
 
     guarantee: str
 
 
 class UnregisterRequest(msgspec.Struct, frozen=True):
-    """function: the name that was registered by this session."""
+    """A request for the operation `rpc.unregister`. function: the name that was registered by this session."""
 
     function: str
 
 
 class CallRequest(msgspec.Struct, frozen=True):
-    """function: its name. arguments: any value; most functions take an object. provider: a client id or `init` (the node's own);
-    empty: the gateway chooses. node: where the provider is; empty: any. headers: handed on to the provider.
+    """A request for the operation `rpc.call`. function: the name of the function. arguments: any value; most functions take an
+    object. provider: a client id or `init` (the node's own); empty: the gateway chooses. node: where the provider is; empty: any.
+    headers: handed on to the provider.
 
     timeout_ms: the deadline travels with the call. idempotent: another provider may be tried after a failure.
     wait: over HTTP alone: false answers at once with the call's name, its result is fetched by `calls.fetch`.
@@ -65,7 +67,7 @@ class CallRequest(msgspec.Struct, frozen=True):
 
 
 class CallAnswer(msgspec.Struct, frozen=True):
-    """result, where fault is None; exactly one answer or one fault before the deadline."""
+    """The outcome of a call: `result`, if `fault` is None. Exactly one answer or one fault comes before the deadline."""
 
     result: Any = None
     fault: Fault | None = None
@@ -80,13 +82,13 @@ class ResultRequest(msgspec.Struct, frozen=True):
 
 
 class CancelRequest(msgspec.Struct, frozen=True):
-    """call: the number of an open call of this session."""
+    """A request for the operation `rpc.cancel`. call: the number of an open call of this session."""
 
     call: int
 
 
 class ServicesRequest(msgspec.Struct, frozen=True):
-    """Empty fields match everything.
+    """A filter for the list of functions. Empty fields match everything.
 
     offset: number of functions to skip. limit: maximum number of functions; 0: all.
     """
@@ -118,7 +120,7 @@ class ServicesAnswer(msgspec.Struct, frozen=True):
 
 
 class CallLine(msgspec.Struct, frozen=True):
-    """call: its name in the path. state: `open`, `done`, `failed`, `cancelled`."""
+    """A call that was started over HTTP. call: its name in the path. state: `open`, `done`, `failed`, `cancelled`."""
 
     call: str
     state: str

@@ -11,7 +11,7 @@ from majula.routing.operations import LinkLine
 
 
 class RegisteredRequest(msgspec.Struct, frozen=True):
-    """offset: nodes to skip. limit: nodes at most."""
+    """A request for the operation `signaling.nodes`. offset: nodes to skip. limit: nodes at most."""
 
     offset: ListOffset = 0
     limit: ListLimit = 1_024
@@ -20,8 +20,9 @@ class RegisteredRequest(msgspec.Struct, frozen=True):
 class RegisteredLine(msgspec.Struct, frozen=True):
     """One node of a signaling server.
 
-    state: `online` or `offline`. since: RFC 3339. address: of its WebSocket. rtt_ms: of that WebSocket. relayed_bytes: that it
-    has sent over this connection. public, nat, loss: as its `netcheck` says. version, offers: as it states them.
+    state: `online` or `offline`. since: RFC 3339. address: the address of its WebSocket. rtt_ms: the round trip of that
+    WebSocket. relayed_bytes: the bytes that it has sent over this connection. public, nat, loss: the results of its `netcheck`.
+    version, offers: what it states about itself.
     """
 
     node: str
@@ -38,7 +39,7 @@ class RegisteredLine(msgspec.Struct, frozen=True):
 
 
 class RegisteredAnswer(msgspec.Struct, frozen=True):
-    """Ordered by id. of: how many there are. key: the server's public key."""
+    """The registered nodes, ordered by id. of: how many there are. key: the server's public key."""
 
     nodes: tuple[RegisteredLine, ...]
     of: int
@@ -46,7 +47,7 @@ class RegisteredAnswer(msgspec.Struct, frozen=True):
 
 
 class NetcheckRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `mesh.netcheck`. It has no parameters."""
 
 
 class NetcheckAnswer(msgspec.Struct, frozen=True):
@@ -55,7 +56,7 @@ class NetcheckAnswer(msgspec.Struct, frozen=True):
     server: address of the signaling server. udp: whether UDP passes to it and back. public: the node's address as the server sees
     it, by IPv4 if possible. local: its own addresses. nat: `none`; `stable`: one public port for both ports of the server;
     `changing`: another one for each; `blocked`: UDP does not pass; `unknown`: too few answers. direct_with: with which nodes
-    direct links are possible. rtt_ms: to the server. loss: of UDP requests to it, 0 to 1.
+    direct links are possible. rtt_ms: the round trip to the server. loss: the lost share of UDP requests to it, 0 to 1.
     """
 
     server: str
@@ -69,7 +70,7 @@ class NetcheckAnswer(msgspec.Struct, frozen=True):
 
 
 class ConnectNodeRequest(msgspec.Struct, frozen=True):
-    """target: id of a node that uses the same signaling server."""
+    """A request for the operation `links.connect`. target: id of a node that uses the same signaling server."""
 
     target: FunctionName
 

@@ -23,20 +23,20 @@ DEAD: Final = DEAD_SUFFIX
 """The dead letters of the store NAME go to the store `NAME-dead`."""
 
 MOST_MESSAGES: Final = 256
-"""Of one append or fetch."""
+"""The most messages of one append or fetch."""
 MOST_UNSETTLED: Final = 1_000
 """Messages that the workers of one consumer hold. At this number, its fetches get no new ones. JetStream also counts those that
 wait for a retry."""
 MOST_CONSUMERS: Final = 1_000
-"""Of one store."""
+"""The most consumers of one store."""
 DUPLICATES_S: Final = 120.0
-"""For so long after its message was stored, an id is not stored again."""
+"""How long after its message was stored an id is not stored again."""
 LONGEST_DELAY_S: Final = 366 * 86_400.0
-"""Of an append."""
+"""The longest delay of an append."""
 LONGEST_RETRY_S: Final = 86_400
 """The longest delay of a `settle`."""
 ERROR_CHARACTERS: Final = 1_000
-"""Of the error that a dead letter keeps."""
+"""How many characters of its error a dead letter keeps."""
 
 NAME: Final = f"^[A-Za-z0-9_-]{{1,64}}{END}"
 """The pattern of the names of stores and consumers. JetStream accepts the same names."""
@@ -88,13 +88,19 @@ class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
 
 
 class AppendRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """messages: 1 to 256, stored in this order. After an error, some may be stored: repeat them with the same ids."""
+    """A request to store messages.
+
+    messages: 1 to 256, stored in this order. After an error, some may be stored: repeat them with the same ids.
+    """
 
     messages: Annotated[list[NewMessage], msgspec.Meta(min_length=1, max_length=MOST_MESSAGES)]
 
 
 class AppendAnswer(msgspec.Struct, frozen=True):
-    """sequences: the number of each message in the store, from 1; for a repeated id, that of the first message with it."""
+    """The confirmation that messages are stored.
+
+    sequences: the number of each message in the store, from 1; for a repeated id, that of the first message with it.
+    """
 
     sequences: list[int]
 
@@ -104,10 +110,10 @@ FETCH_HEADER: Final = "majula-fetch"
 
 
 class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """consumer: workers that give the same name share the messages. limit: most messages. wait_s: how long to wait for the first
-    one; the call needs a longer timeout. start: where a new consumer of a log begins: at the `first` message that is kept, at
-    `new` ones, or at a sequence. worker: a random name of a worker that keeps to `alone`; a `settle` with it ends the wait.
-    peek: show the messages from `start` on, and take none; it needs no `consumer`."""
+    """A request for messages of a store. consumer: workers that give the same name share the messages. limit: most messages.
+    wait_s: how long to wait for the first one; the call needs a longer timeout. start: where a new consumer of a log begins: at
+    the `first` message that is kept, at `new` ones, or at a sequence. worker: a random name of a worker that keeps to `alone`; a
+    `settle` with it ends the wait. peek: show the messages from `start` on, and take none; it needs no `consumer`."""
 
     consumer: Name = ""
     limit: Annotated[int, msgspec.Meta(ge=1, le=MOST_MESSAGES)] = 1
@@ -120,12 +126,12 @@ class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
 class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     """A message for a consumer.
 
-    sequence: its number in the store. attempt: 1 at its first delivery to this consumer. receipt: for `settle`. payload: its
-    value, unless it has `data`. data: its bytes, if it is no value; base64 in JSON. stored_at: seconds since 1970. alone: two
-    of its workers fell silent, so it may have killed them; the answer has no other message, and the worker should run no other
-    beside it. due_at: in a `peek`, when a delayed message is first delivered; else 0. failures: earlier deliveries that count
-    against it; a node of version 0.3 does not say. is_last_attempt: a `retry` would make it a dead letter. A `peek` has no
-    attempts and receipts.
+    sequence: its number in the store. attempt: 1 at its first delivery to this consumer. receipt: identifies this delivery, for
+    `settle`. payload: its value, unless it has `data`. data: its bytes, if it is no value; base64 in JSON. stored_at: seconds
+    since 1970. alone: two of its workers fell silent, so it may have killed them; the answer has no other message, and the worker
+    should run no other beside it. due_at: in a `peek`, when a delayed message is first delivered; else 0. failures: earlier
+    deliveries that count against it; a node of version 0.3 does not say. is_last_attempt: a `retry` would make it a dead letter.
+    A `peek` has no attempts and receipts.
     """
 
     sequence: int
@@ -144,15 +150,18 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
 
 
 class FetchAnswer(msgspec.Struct, frozen=True):
-    """messages: may be empty although some wait. ack_s: a message that is not settled within this time is delivered again."""
+    """The messages of one fetch.
+
+    messages: may be empty although some wait. ack_s: a message that is not settled within this time is delivered again.
+    """
 
     messages: list[FetchedMessage]
     ack_s: float
 
 
 class SettleRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """receipts: of fetched messages. how: a verdict, or a sign of life. error: why they failed; a dead letter keeps it. worker:
-    its fetch, if one waits, returns now. The result is null.
+    """A report on what became of fetched messages. receipts: the receipts of those messages. how: a verdict, or a sign of life.
+    error: why they failed; a dead letter keeps it. worker: its fetch, if one waits, returns now. The result is null.
 
     The first verdict on a delivery stands. `done`: never deliver it again; `retry`: it has failed, deliver it again after
     `delay_s`; `postpone`: the same without a failure; `give_up`: make it a dead letter now.
@@ -170,7 +179,10 @@ class SettleRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkn
 
 
 class ForgetRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """consumer: the store forgets its progress; no message is deleted. The result is null, also for an unknown name."""
+    """A request to forget a consumer.
+
+    consumer: the store forgets its progress; no message is deleted. The result is null, also for an unknown name.
+    """
 
     consumer: Name
 
@@ -189,10 +201,11 @@ class ConsumerLine(msgspec.Struct, frozen=True):
 class StoreLine(msgspec.Struct, frozen=True):
     """One store that this node offers.
 
-    engine: `sqlite` or `nats`. messages, bytes: what it keeps. last_sequence: of the newest message ever stored. oldest_s: age of
-    the oldest message that it keeps; a delayed one counts from when it is due. problem: why it does not work as configured;
-    empty: it does. unread_deleted: messages that it has deleted for size or age before they were consumed. findings: `problem`,
-    and where its limits stop or delete messages. delayed: its messages with a delay that were not delivered yet.
+    engine: `sqlite` or `nats`. messages, bytes: what it keeps. last_sequence: the sequence number of the newest message ever
+    stored. oldest_s: age of the oldest message that it keeps; a delayed one counts from when it is due. problem: why it does not
+    work as configured; empty: it does. unread_deleted: messages that it has deleted for size or age before they were consumed.
+    findings: `problem`, and where its limits stop or delete messages. delayed: its messages with a delay that were not delivered
+    yet.
     """
 
     name: str
@@ -211,7 +224,7 @@ class StoreLine(msgspec.Struct, frozen=True):
 
 
 class StoresRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `stores.list`. It has no parameters."""
 
 
 class StoresAnswer(msgspec.Struct, frozen=True):
@@ -221,14 +234,17 @@ class StoresAnswer(msgspec.Struct, frozen=True):
 
 
 class AcceptLossRequest(msgspec.Struct, frozen=True):
-    """name: of the store. wait_s: how long the copy of a damaged file may take; it goes on after that."""
+    """A request for the operation `stores.accept_loss`.
+
+    name: the name of the store. wait_s: how long the copy of a damaged file may take; it goes on after that.
+    """
 
     name: Name
     wait_s: Annotated[float, msgspec.Meta(ge=0, le=3_600)] = 300.0
 
 
 class AcceptLossAnswer(msgspec.Struct, frozen=True):
-    """loss: what was lost, for people; empty: the store knows of no loss, and nothing was changed."""
+    """The loss that was accepted. loss: what was lost, for people; empty: the store knows of no loss, and nothing was changed."""
 
     loss: str
 
@@ -238,10 +254,11 @@ WHOLE_STORE_S: Final = 60.0
 
 
 class RetryRequest(msgspec.Struct, frozen=True):
-    """One request works for some seconds. Repeat it with `start` and `last` of its answer, until that `start` is 0.
+    """A request to move dead letters back, which works for some seconds. Repeat it with `start` and `last` of its answer, until
+    that `start` is 0.
 
-    name: of the store, or of its dead letters. sequences: of dead letters; empty: all. start: leave out the letters before this
-    sequence. last: leave out those behind it; 0: those that come after this request.
+    name: the name of the store, or of its dead letters. sequences: the sequence numbers of dead letters; empty: all. start: leave
+    out the letters before this sequence. last: leave out those behind it; 0: those that come after this request.
     """
 
     name: Name
@@ -265,7 +282,7 @@ class RetryAnswer(msgspec.Struct, frozen=True):
     """What this request has done. An error has the first three fields in its detail.
 
     moved: dead letters that are back in their store. refused: those that cannot go back. missing: sequences of the request that
-    no dead letter has. start, last: for the next request; a `start` of 0: none is needed.
+    no dead letter has. start, last: the values for the next request; a `start` of 0: none is needed.
     """
 
     moved: int
@@ -276,7 +293,10 @@ class RetryAnswer(msgspec.Struct, frozen=True):
 
 
 class PurgeRequest(msgspec.Struct, frozen=True):
-    """name: of the store; its dead letters are another store. dry_run: only count."""
+    """A request for the operation `stores.purge`.
+
+    name: the name of the store; its dead letters are another store. dry_run: only count.
+    """
 
     name: Name
     dry_run: bool = False
@@ -284,14 +304,15 @@ class PurgeRequest(msgspec.Struct, frozen=True):
 
 
 class PurgeAnswer(msgspec.Struct, frozen=True):
-    """messages: that were deleted, or with `dry_run` would be."""
+    """The result of a purge. messages: how many were deleted, or with `dry_run` would be."""
 
     messages: int
 
 
 class BackupRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """name: of the store. copy: its number, from the first answer; 0: begin a new one. position: the bytes read so far. damaged:
-    report that this copy has failed its check; the answer is empty, and the node's status names the damage."""
+    """A request for the operation `stores.backup`. name: the name of the store. copy: the number of the copy, from the first
+    answer; 0: begin a new one. position: the bytes read so far. damaged: report that this copy has failed its check; the answer
+    is empty, and the node's status names the damage."""
 
     name: Name
     copy: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
@@ -301,8 +322,8 @@ class BackupRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class BackupAnswer(msgspec.Struct, frozen=True):
-    """copy: its number. It is kept for a minute after the last request. part: the bytes of the file from `position` on. size: of
-    the whole file. messages: that the file has."""
+    """One part of a copy of a store's file. copy: the number of the copy. It is kept for a minute after the last request. part:
+    the bytes of the file from `position` on. size: the size of the whole file. messages: how many the file has."""
 
     copy: int
     part: bytes

@@ -15,7 +15,7 @@ Level = Literal["debug", "info", "warning", "error"]
 
 
 class StatusRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `status.show`. It has no parameters."""
 
 
 class Ending(msgspec.Struct, frozen=True):
@@ -73,10 +73,11 @@ class SlowPeer(msgspec.Struct, frozen=True):
 
 
 class StatusAnswer(msgspec.Struct, frozen=True):
-    """state: `starting`, `serving`, `degraded` (a role is in quarantine), `recovering`, `draining`, `stopping`. insecure:
-    listeners without the protection that they could have. slow_clients, slow_peers: those that do not read fast enough, at most
-    64 of each. peers: the nodes with a link to this one. findings: everything that is wrong, the gravest first. problem: the
-    problems among them as one text, also while the node is `serving`; empty: it is healthy. warnings: the others, as texts.
+    """The state of a node, its roles and its problems. state: `starting`, `serving`, `degraded` (a role is in quarantine),
+    `recovering`, `draining`, `stopping`. insecure: listeners without the protection that they could have. slow_clients,
+    slow_peers: those that do not read fast enough, at most 64 of each. peers: the nodes with a link to this one. findings:
+    everything that is wrong, the gravest first. problem: the problems among them as one text, also while the node is `serving`;
+    empty: it is healthy. warnings: the others, as texts.
     """
 
     node: str
@@ -94,7 +95,7 @@ class StatusAnswer(msgspec.Struct, frozen=True):
 
 
 class InfoRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `node.info`. It has no parameters."""
 
 
 class InfoAnswer(msgspec.Struct, frozen=True):
@@ -109,7 +110,10 @@ class InfoAnswer(msgspec.Struct, frozen=True):
 
 
 class EventsRequest(msgspec.Struct, frozen=True):
-    """The newest last. name: `client.connected`, a pattern such as `client.*`; empty: all. after: number of an event seen."""
+    """A request for the last events, the newest last.
+
+    name: `client.connected`, a pattern such as `client.*`; empty: all. after: number of an event seen.
+    """
 
     name: PatternText = ""
     after: ListOffset = 0
@@ -152,17 +156,17 @@ class FlightAnswer(msgspec.Struct, frozen=True):
 
 
 class MetricsRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `metrics.show`. It has no parameters."""
 
 
 class MetricsAnswer(msgspec.Struct, frozen=True):
-    """text: in the Prometheus text format."""
+    """The metrics of a node. text: the metrics in the Prometheus text format."""
 
     text: str
 
 
 class LevelRequest(msgspec.Struct, frozen=True):
-    """role: the role; `*`: all roles. level: the lowest level that is logged.
+    """A request for the operation `log.level`. role: the role; `*`: all roles. level: the lowest level that is logged.
 
     for_s: seconds until the former level returns; 0: it does not.
     """
@@ -173,7 +177,7 @@ class LevelRequest(msgspec.Struct, frozen=True):
 
 
 class RoleRequest(msgspec.Struct, frozen=True):
-    """role: the role to inspect."""
+    """A request for the operation `debug.stacks`, `debug.tasks` or `debug.queues`. role: the role to inspect."""
 
     role: str
 
@@ -217,7 +221,10 @@ class QueuesAnswer(msgspec.Struct, frozen=True):
 
 
 class TapRequest(msgspec.Struct, frozen=True):
-    """role: the role. for_s: seconds to listen, at most 60. limit: of the messages to show, at most 1,024."""
+    """A request for the operation `debug.tap`.
+
+    role: the role. for_s: seconds to listen, at most 60. limit: how many messages to show, at most 1,024.
+    """
 
     role: str
     for_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 5.0

@@ -12,7 +12,10 @@ from majula.wire import headers
 
 
 class PublishRequest(msgspec.Struct, frozen=True):
-    """topic: dotted levels. message: any value. retain: keep it as the topic's last value. ack: answer once it is taken."""
+    """A request for the operation `topics.publish`.
+
+    topic: dotted levels. message: any value. retain: keep it as the topic's last value. ack: answer once it is taken.
+    """
 
     topic: TopicName
     message: Any = None
@@ -22,14 +25,18 @@ class PublishRequest(msgspec.Struct, frozen=True):
 
 
 class PublishAnswer(msgspec.Struct, frozen=True):
-    """status is `published`: the gateway took the message and sends it on (at most once to each subscriber)."""
+    """The confirmation of a publication.
+
+    status is `published`: the gateway took the message and sends it on (at most once to each subscriber).
+    """
 
     status: str
     topic: str
 
 
 class SubscribeRequest(msgspec.Struct, frozen=True):
-    """topic: a literal topic, or with `pattern` one in which `*` is any one level and a last `>` all that follows.
+    """A request for the operation `topics.subscribe`. topic: a literal topic, or with `pattern` one in which `*` is any one level
+    and a last `>` all that follows.
 
     queue: name of a queue group; each message goes to one member. retained: send the retained values that match first.
     sync: answer when the subscription is active at every gateway of every reachable node.
@@ -43,13 +50,13 @@ class SubscribeRequest(msgspec.Struct, frozen=True):
 
 
 class SubscribeAnswer(msgspec.Struct, frozen=True):
-    """guarantee: `gateway` (active at this gateway) or `everywhere`."""
+    """The confirmation of a subscription. guarantee: `gateway` (active at this gateway) or `everywhere`."""
 
     guarantee: str
 
 
 class UnsubscribeRequest(msgspec.Struct, frozen=True):
-    """The same topic, pattern and queue as the subscription that ends."""
+    """A request to end the subscription with this topic, pattern and queue."""
 
     topic: str
     pattern: bool = False
@@ -57,7 +64,7 @@ class UnsubscribeRequest(msgspec.Struct, frozen=True):
 
 
 class TopicsRequest(msgspec.Struct, frozen=True):
-    """pattern: only what it matches; empty: all.
+    """A request for the operation `topics.list`. pattern: only what it matches; empty: all.
 
     offset: lines to leave out first. limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
     """
@@ -70,8 +77,8 @@ class TopicsRequest(msgspec.Struct, frozen=True):
 class TopicLine(msgspec.Struct, frozen=True):
     """A topic or pattern that somebody subscribes to, or that has a retained value.
 
-    subscribers: gateways of this node that have subscribers. queues: its queue groups. retained_bytes: of its retained value, 0:
-    none. nodes: other nodes that have subscribers.
+    subscribers: gateways of this node that have subscribers. queues: its queue groups. retained_bytes: the size of its retained
+    value, 0: none. nodes: other nodes that have subscribers.
     """
 
     topic: str
@@ -83,7 +90,7 @@ class TopicLine(msgspec.Struct, frozen=True):
 
 
 class TopicsAnswer(msgspec.Struct, frozen=True):
-    """Ordered by topic; `of` is how many there are."""
+    """The topics and patterns, ordered by topic; `of` is how many there are."""
 
     topics: tuple[TopicLine, ...]
     of: int

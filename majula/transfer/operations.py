@@ -22,13 +22,14 @@ FINAL: tuple[State, ...] = ("done", "failed", "cancelled")
 
 
 class TransferStartRequest(msgspec.Struct, frozen=True):
-    """direction: `upload` copies to the other node. peer: the other node. local_path, remote_path: a file or folder; relative to
-    the first entry of `files` of that node. A target that ends with `/` is the folder in which the copy gets the source's name.
-    overwrite: replace files that exist. wait_s: how long to wait until both nodes have agreed, so that a refusal is the answer;
-    later ones stand in the list. perms: copy modes exactly, also to files that the target has already. outward_links: a download
-    may make symbolic links that point out of the copy; for an upload the other node's share decides. exclude: patterns of what is
-    not to be copied, such as `*.log` or `/build/`. dry_run: change nothing, and report `changes`. id: of the transfer; empty: a
-    random one. While the node lists it, the same request returns that transfer, and another one is a conflict."""
+    """A request for the operation `transfers.start`. direction: `upload` copies to the other node. peer: the other node.
+    local_path, remote_path: a file or folder; relative to the first entry of `files` of that node. A target that ends with `/` is
+    the folder in which the copy gets the source's name. overwrite: replace files that exist. wait_s: how long to wait until both
+    nodes have agreed, so that a refusal is the answer; later ones stand in the list. perms: copy modes exactly, also to files
+    that the target has already. outward_links: a download may make symbolic links that point out of the copy; for an upload the
+    other node's share decides. exclude: patterns of what is not to be copied, such as `*.log` or `/build/`. dry_run: change
+    nothing, and report `changes`. id: the id of the transfer; empty: a random one. While the node lists it, the same request
+    returns that transfer, and another one is a conflict."""
 
     direction: Direction
     peer: FunctionName
@@ -44,7 +45,10 @@ class TransferStartRequest(msgspec.Struct, frozen=True):
 
 
 class OmissionLine(msgspec.Struct, frozen=True):
-    """Something that a copy lacks. path: from the source's name on. is_error: it makes the transfer fail as `incomplete`."""
+    """Something that a copy lacks.
+
+    path: its path, from the source's name on. is_error: it makes the transfer fail as `incomplete`.
+    """
 
     path: str
     reason: str
@@ -52,8 +56,8 @@ class OmissionLine(msgspec.Struct, frozen=True):
 
 
 class ChangeLine(msgspec.Struct, frozen=True):
-    """What a dry run would do. path: from the source's name on. kind: `file`, `folder` or `link`. action: `create`, `replace`, or
-    `update` for only mode or time. size: bytes to send."""
+    """What a dry run would do. path: the path, from the source's name on. kind: `file`, `folder` or `link`. action: `create`,
+    `replace`, or `update` for only mode or time. size: bytes to send."""
 
     path: str
     kind: str
@@ -67,8 +71,9 @@ class TransferLine(msgspec.Struct, frozen=True):
     state: `queued`: eight others run; `waiting`: it has broken off, and goes on by itself. bytes, files: done so far, of
     `total_bytes` and `total_files`. skipped: files that the target had already. left_out: how many things the copy lacks.
     left_s: at the present rate; negative: not known. error, code: why it has failed or is waiting. started: RFC 3339.
-    folders, links: that the copy has. dry_run: nothing is changed. total_changes: that a dry run has found. omissions, changes:
-    the first 1,000 of `left_out` and of `total_changes`; only for a transfer that has ended and is asked for by its id.
+    folders, links: how many the copy has. dry_run: nothing is changed. total_changes: how many changes a dry run has found.
+    omissions, changes: the first 1,000 of `left_out` and of `total_changes`; only for a transfer that has ended and is asked for
+    by its id.
     """
 
     id: str
@@ -103,8 +108,8 @@ def failure_of(line: TransferLine) -> MajulaError:
 
 
 class TransfersRequest(msgspec.Struct, frozen=True):
-    """peer: only transfers with this node; empty: all. id: only this one. wait_s: answer at the next change, or after this time;
-    at once if `id` has ended."""
+    """A request for the operation `transfers.list`. peer: only transfers with this node; empty: all. id: only this one. wait_s:
+    answer at the next change, or after this time; at once if `id` has ended."""
 
     peer: ClientName = ""
     id: ClientName = ""
@@ -112,21 +117,24 @@ class TransfersRequest(msgspec.Struct, frozen=True):
 
 
 class TransfersAnswer(msgspec.Struct, frozen=True):
-    """The oldest first. Of those that have ended, the last 100 are kept."""
+    """The transfers, the oldest first. Of those that have ended, the last 100 are kept."""
 
     transfers: tuple[TransferLine, ...]
 
 
 class TransferCancelRequest(msgspec.Struct, frozen=True):
-    """id: of the transfer. peer: its other node; needed only by a token that is limited to some nodes."""
+    """A request for the operation `transfers.cancel`.
+
+    id: the id of the transfer. peer: its other node; needed only by a token that is limited to some nodes.
+    """
 
     id: FunctionName
     peer: ClientName = ""
 
 
 class FilesRequest(msgspec.Struct, frozen=True):
-    """peer: the other node. path: a folder or file in its `files`, relative to the first entry; empty: list the shares.
-    after: `next` of the page before. limit: most lines of the page."""
+    """A request for the operation `files.list`. peer: the other node. path: a folder or file in its `files`, relative to the
+    first entry; empty: list the shares. after: `next` of the page before. limit: most lines of the page."""
 
     peer: FunctionName
     path: PathText = ""
@@ -135,8 +143,9 @@ class FilesRequest(msgspec.Struct, frozen=True):
 
 
 class FileLine(msgspec.Struct, frozen=True):
-    """name: of a share, its path. kind: `other` cannot be copied: a special file, or a hard link that the share does not allow.
-    size: of a file, in bytes. mode: the permission bits. modified: RFC 3339. target: of a link. write: uploads are allowed."""
+    """A share, or an entry of a folder. name: its name, or the path of a share. kind: `other` cannot be copied: a special file,
+    or a hard link that the share does not allow. size: the size of a file, in bytes. mode: the permission bits. modified: RFC
+    3339. target: the target of a link. write: uploads are allowed."""
 
     name: str
     kind: Literal["share", "folder", "file", "link", "other"]

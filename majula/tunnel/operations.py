@@ -13,7 +13,7 @@ from majula.operations import ClientName, ConfigChangeAnswer, FunctionName, Oper
 from majula.tunnel.settings import Protocol
 
 AddressText = Annotated[str, msgspec.Meta(min_length=1, max_length=300)]
-"""`host:port`; the package `config` validates it."""
+"""An address, `host:port`; the package `config` validates it."""
 
 
 def split_protocol(target: str, protocol: Protocol) -> tuple[str, Protocol]:
@@ -33,18 +33,18 @@ def split_protocol(target: str, protocol: Protocol) -> tuple[str, Protocol]:
 
 
 class TunnelsRequest(msgspec.Struct, frozen=True):
-    """No parameters."""
+    """A request for `tunnels.list`. It has no parameters."""
 
 
 class TunnelLine(msgspec.Struct, frozen=True):
     """One tunnel of the node.
 
     listen: where programs connect to it. node: the node that connects to the service. target: address of the service.
-    connections: at present. opened: since the tunnel actor has started. sent_bytes, received_bytes: likewise, to and from the
-    service. error: why `node` is unreachable, else why the last failed connection failed. protocol: `tcp`, or `udp`, where each
-    client counts as a connection until it was silent for a minute. at: another node that listens, which also
-    counts the clients of a UDP service; empty: this one. state: `listening`, or `waiting` for its port or for the node `at`;
-    then `error` gives the reason.
+    connections: how many are open. opened: connections since the tunnel actor has started. sent_bytes, received_bytes: bytes
+    since then, to and from the service. error: why `node` is unreachable, else why the last failed connection failed. protocol:
+    `tcp`, or `udp`, where each client counts as a connection until it was silent for a minute. at: another node that listens,
+    which also counts the clients of a UDP service; empty: this one. state: `listening`, or `waiting` for its port or for the node
+    `at`; then `error` gives the reason.
     """
 
     name: str
@@ -62,16 +62,17 @@ class TunnelLine(msgspec.Struct, frozen=True):
 
 
 class TunnelsAnswer(msgspec.Struct, frozen=True):
-    """In the order of the file, then temporary ones."""
+    """The tunnels in the order of the file, then temporary ones."""
 
     tunnels: tuple[TunnelLine, ...]
 
 
 class TunnelAddRequest(msgspec.Struct, frozen=True):
-    """listen: `host:port` at this node, or a port of 127.0.0.1. target: the node that connects to the service, and the address
-    of the service as that node sees it: `garage:5432` or `garage:10.0.0.7:5432`. name: a new one; empty: made from the target.
-    proxy_protocol: tell the service the address of each program, by PROXY protocol version 2. protocol: of the service;
-    `garage:53/udp` says the same. at: another node that listens, for a service behind this one; empty: this one.
+    """A request for the operation `tunnels.add`. listen: `host:port` at this node, or a port of 127.0.0.1. target: the node that
+    connects to the service, and the address of the service as that node sees it: `garage:5432` or `garage:10.0.0.7:5432`. name: a
+    new one; empty: made from the target. proxy_protocol: tell the service the address of each program, by PROXY protocol version
+    2. protocol: the protocol of the service; `garage:53/udp` says the same. at: another node that listens, for a service behind
+    this one; empty: this one.
 
     dry_run: show the result without changing anything.
     """
@@ -93,7 +94,8 @@ class TunnelAddRequest(msgspec.Struct, frozen=True):
 
 
 class TunnelRemoveRequest(msgspec.Struct, frozen=True):
-    """name: of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or exposes something.
+    """A request for the operation `tunnels.remove`. name: the name of the tunnel, also of a temporary one. Its connections stay
+    while the node has other tunnels or exposes something.
 
     dry_run: show the result without changing anything.
     """
@@ -103,9 +105,10 @@ class TunnelRemoveRequest(msgspec.Struct, frozen=True):
 
 
 class ExposeRequest(msgspec.Struct, frozen=True):
-    """target: what tunnels may reach through this node, by TCP and by UDP: a port of 127.0.0.1, an address such as
-    `10.0.0.7:5432`, or a network and a range of ports, `10.0.0.0/8:8000-8100`. to: nodes whose tunnels may reach it, instead of
-    those before; `*` matches any text. remove: withdraw it from these nodes; by default from all.
+    """A request for the operation `tunnels.expose`. target: what tunnels may reach through this node, by TCP and by UDP: a port
+    of 127.0.0.1, an address such as `10.0.0.7:5432`, or a network and a range of ports, `10.0.0.0/8:8000-8100`. to: nodes whose
+    tunnels may reach it, instead of those before; `*` matches any text. remove: withdraw it from these nodes; by default from
+    all.
 
     dry_run: show the result without changing anything.
     """
@@ -117,12 +120,13 @@ class ExposeRequest(msgspec.Struct, frozen=True):
 
 
 class TunnelOpenRequest(msgspec.Struct, frozen=True):
-    """to: the node that connects to the service. target: address of the service as that node sees it, or a port of its 127.0.0.1.
-    listen: a port of 127.0.0.1 at this node, or `host:port` where its `tunnel.listen` allows that; port 0 or empty: a free one.
-    for_s: the port closes after this time, unless the same client repeats the request; 0 closes it now; null: it stays open until
-    it is removed or the node stops. name: of the tunnel; empty: `temporary-` and the port. proxy_protocol: tell the service the
-    address of each program, by PROXY protocol version 2. starts: false: the port stays closed until `tunnels.start`.
-    protocol: of the service; a target `53/udp` says the same.
+    """A request for the operation `tunnels.open`. to: the node that connects to the service. target: address of the service as
+    that node sees it, or a port of its 127.0.0.1. listen: a port of 127.0.0.1 at this node, or `host:port` where its
+    `tunnel.listen` allows that; port 0 or empty: a free one. for_s: the port closes after this time, unless the same client
+    repeats the request; 0 closes it now; null: it stays open until it is removed or the node stops. name: the name of the tunnel;
+    empty: `temporary-` and the port. proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
+    starts: false: the port stays closed until `tunnels.start`. protocol: the protocol of the service; a target `53/udp` says the
+    same.
     """
 
     to: FunctionName
@@ -136,41 +140,51 @@ class TunnelOpenRequest(msgspec.Struct, frozen=True):
 
 
 class TunnelOpenAnswer(msgspec.Struct, frozen=True):
-    """listen: where the tunnel listens, `host:port`. name: of the tunnel, for `tunnels.remove`."""
+    """The temporary tunnel. listen: where the tunnel listens, `host:port`. name: the name of the tunnel, for `tunnels.remove`."""
 
     listen: str
     name: str = ""
 
 
 class TunnelStartRequest(msgspec.Struct, frozen=True):
-    """name: of a tunnel that was registered by `tunnels.open` with `starts: false`, or the address where it will listen."""
+    """A request for the operation `tunnels.start`.
+
+    name: the name of a tunnel that was registered by `tunnels.open` with `starts: false`, or the address where it will listen.
+    """
 
     name: AddressText
 
 
 class TunnelCheckRequest(msgspec.Struct, frozen=True):
-    """name: of the tunnel."""
+    """A request for the operation `tunnels.check`. name: the name of the tunnel."""
 
     name: FunctionName
 
 
 class TunnelCheckAnswer(msgspec.Struct, frozen=True):
-    """error: the reason why the service cannot be reached; empty: it can. With `protocol: udp` that only means that nobody has
-    refused a datagram."""
+    """The result of connecting to a tunnel's service. error: the reason why the service cannot be reached; empty: it can. With
+    `protocol: udp` that only means that nobody has refused a datagram."""
 
     error: str = ""
     protocol: Protocol = "tcp"
 
 
 class OriginsRequest(msgspec.Struct, frozen=True):
-    """port: of a TCP service. source_port: only the connection that the service sees coming from this port; 0: all."""
+    """A request for the operation `tunnels.origins`.
+
+    port: the port of a TCP service. source_port: only the connection that the service sees coming from this port; 0: all.
+    """
 
     port: Annotated[int, msgspec.Meta(ge=1, le=65_535)]
     source_port: Annotated[int, msgspec.Meta(ge=0, le=65_535)] = 0
 
 
 class Origin(msgspec.Struct, frozen=True, order=True):
-    """node: whose tunnel has a connection to the service. target: what it asked for. address: the IP address that was dialled."""
+    """The origin of a connection to a service.
+
+    node: the node whose tunnel has a connection to the service. target: what it asked for. address: the IP address that was
+    dialled.
+    """
 
     node: str
     target: str
@@ -178,7 +192,10 @@ class Origin(msgspec.Struct, frozen=True, order=True):
 
 
 class OriginsAnswer(msgspec.Struct, frozen=True):
-    """origins: each once, however many connections it has. node: that has dialled them; empty: it has no tunnels."""
+    """The origins of the open connections to a port.
+
+    origins: each once, however many connections it has. node: the node that has dialled them; empty: it has no tunnels.
+    """
 
     origins: tuple[Origin, ...]
     node: str = ""

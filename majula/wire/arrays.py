@@ -29,7 +29,7 @@ _EMPTY_ITEMS = 1 << 24
 _EMPTY_BYTES = 1 << 28
 
 _PLAIN_TYPES = {"b": bool, "i": int, "u": int, "f": float, "U": str, "S": bytes}
-"""By the kind of a dtype."""
+"""The Python type of a scalar, by the kind of its dtype."""
 
 
 class _Array(msgspec.Struct, forbid_unknown_fields=True):
@@ -137,7 +137,7 @@ def _array(value: Any) -> Any:
 
 
 def _check_text(array: Any) -> None:
-    """numpy does not check code points, and Python's strings must not have invalid ones."""
+    """Check the strings of an array. numpy does not check code points, and Python's strings must not have invalid ones."""
     for name in array.dtype.names or ():
         _check_text(array[name])
     if array.dtype.kind == "U" and array.size:

@@ -28,7 +28,7 @@ _decode = msgspec.msgpack.Decoder(Draining).decode
 
 
 def read_draining(chunk: bytes, at: int, end: int) -> Draining | None:
-    """None: the body of the FORWARD, `chunk[at:end]`, has other frames or is malformed."""
+    """Decode the DRAINING in the body of a FORWARD, `chunk[at:end]`. None: it has other frames or is malformed."""
     type_at = at + PREFIX_BYTES + 1  # after the length of the header's array
     if type_at >= end or chunk[type_at] != DRAINING_TYPE:
         return None

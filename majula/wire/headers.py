@@ -82,7 +82,7 @@ class Hello(Header, frozen=True, array_like=True, tag=1):
 
     version: highest protocol version the client speaks.
     client_id: the id wanted, empty: the gateway makes one.
-    secret: from the WELCOME of the session that has `client_id`. It takes the id over.
+    secret: the secret from the WELCOME of the session that has `client_id`. It takes the id over.
     token: bearer token; empty if the gateway has `auth: none`.
     agent: free text for `status`, such as `majula-python/0.2.0`.
     """
@@ -94,12 +94,12 @@ class Hello(Header, frozen=True, array_like=True, tag=1):
     agent: str = ""
 
     def __repr__(self) -> str:
-        """Without secrets, for logs."""
+        """Leave out the secrets, for logs."""
         return f"Hello(version={self.version}, client_id={self.client_id!r}, agent={self.agent!r})"
 
 
 class Welcome(Header, frozen=True, array_like=True, tag=2):
-    """G>C, answer to HELLO. `limits`: of this gateway (`message_bytes`, `pending_calls` ...)."""
+    """G>C, answer to HELLO. `limits`: the limits of this gateway (`message_bytes`, `pending_calls` ...)."""
 
     version: int
     node_id: str
@@ -109,7 +109,7 @@ class Welcome(Header, frozen=True, array_like=True, tag=2):
     limits: dict[str, int] = {}
 
     def __repr__(self) -> str:
-        """Without secrets, for logs."""
+        """Leave out the secrets, for logs."""
         return (
             f"Welcome(version={self.version}, node_id={self.node_id!r}, client_id={self.client_id!r}, gateway={self.gateway!r})"
         )
@@ -121,7 +121,7 @@ class Publish(Header, frozen=True, array_like=True, tag=3):
     The body is a run: (u32 little-endian length, bytes) for each message.
     queue: set by the gateway if the run is for this client as a member of that queue group only.
     headers: application headers, common to the run.
-    version: of a retained value, set by gateways. Of two values of a topic, the later one has the greater text.
+    version: the version of a retained value, set by gateways. Of two values of a topic, the later one has the greater text.
     """
 
     topic: str
@@ -134,9 +134,9 @@ class Publish(Header, frozen=True, array_like=True, tag=3):
 
 
 class Subscribe(Header, frozen=True, array_like=True, tag=4):
-    """C>G. `pattern`: `*` and `>` are wildcards. `retained`: send matching retained values, and follow them. `sync`: ACK only
-    when every gateway of every reachable node knows the subscription. `removals`: with `retained`, send the remembered removals
-    too, as the client has values from an earlier connection."""
+    """C>G subscribe to a topic. `pattern`: `*` and `>` are wildcards. `retained`: send matching retained values, and follow them.
+    `sync`: ACK only when every gateway of every reachable node knows the subscription. `removals`: with `retained`, send the
+    remembered removals too, as the client has values from an earlier connection."""
 
     request: int
     topic: str
@@ -148,7 +148,7 @@ class Subscribe(Header, frozen=True, array_like=True, tag=4):
 
 
 class Unsubscribe(Header, frozen=True, array_like=True, tag=5):
-    """C>G. Ends the subscription of the same (topic, pattern, queue)."""
+    """C>G end the subscription of the same (topic, pattern, queue)."""
 
     request: int
     topic: str
@@ -165,7 +165,7 @@ class Parameter(msgspec.Struct, frozen=True):
 
 
 class Register(Header, frozen=True, array_like=True, tag=6):
-    """C>G. Offer a function; again with the same name replaces it. `sync` as in SUBSCRIBE."""
+    """C>G offer a function; again with the same name replaces it. `sync` as in SUBSCRIBE."""
 
     request: int
     function: str
@@ -177,7 +177,7 @@ class Register(Header, frozen=True, array_like=True, tag=6):
 
 
 class Unregister(Header, frozen=True, array_like=True, tag=7):
-    """C>G."""
+    """C>G stop offering a function."""
 
     request: int
     function: str
@@ -192,7 +192,7 @@ class Call(Header, frozen=True, array_like=True, tag=8):
     node: node id, empty: any. To a provider: `calls.MAY_DECLINE`, or empty.
     idempotent: the caller allows another provider to be tried after a failure.
     source: client id of the caller; what a client writes here is overwritten.
-    source_node: its node, likewise; empty: the node of the gateway that forwards the call.
+    source_node: the caller's node, which is overwritten too; empty: the node of the gateway that forwards the call.
     """
 
     call: int
@@ -220,14 +220,14 @@ class Fault(msgspec.Struct, array_like=True, frozen=True):
     retry_after_s: float = 0.0
 
     def cut(self) -> Fault:
-        """The same with texts cut to at most `FAULT_CHARACTERS`, so that it fits into any header and the caller gets its answer.
+        """A copy with texts cut to at most `FAULT_CHARACTERS`, so that it fits into any header and the caller gets its answer.
         An invalid `retry_after_s` (negative, not a number, over an hour) is left out."""
         retry_after_s = self.retry_after_s if 0.0 <= self.retry_after_s <= _RETRY_LIMIT_S else 0.0
         return Fault(self.code[:_NAME_CHARACTERS], self.message[:FAULT_CHARACTERS], self.type[:_NAME_CHARACTERS], retry_after_s)
 
 
 class Result(Header, frozen=True, array_like=True, tag=9):
-    """C>G from the provider, G>C to the caller. Body: the result if `fault` is None."""
+    """The answer to a CALL: C>G from the provider, G>C to the caller. Body: the result if `fault` is None."""
 
     call: int
     encoding: Encoding = 0
@@ -260,14 +260,17 @@ class Reply(Header, frozen=True, array_like=True, tag=12):
 
 
 class Ack(Header, frozen=True, array_like=True, tag=13):
-    """G>C. `guarantee`: where the change applies, `gateway` or `everywhere` (SUBSCRIBE, REGISTER), or `accepted` (PUBLISH)."""
+    """G>C confirms a request.
+
+    `guarantee`: where the change applies, `gateway` or `everywhere` (SUBSCRIBE, REGISTER), or `accepted` (PUBLISH).
+    """
 
     request: int
     guarantee: str = ""
 
 
 class Error(Header, frozen=True, array_like=True, tag=14):
-    """G>C. Refuses the request, or (request 0) a frame of type `method`. Before a close it contains the reason."""
+    """G>C refuses the request, or (request 0) a frame of type `method`. Before a close it contains the reason."""
 
     request: int
     code: str
@@ -277,13 +280,13 @@ class Error(Header, frozen=True, array_like=True, tag=14):
 
 
 class Ping(Header, frozen=True, array_like=True, tag=15):
-    """Both ways; answered by PONG with the same number."""
+    """A request for a sign of life, both ways; answered by PONG with the same number."""
 
     number: int = 0
 
 
 class Pong(Header, frozen=True, array_like=True, tag=16):
-    """Both ways."""
+    """The answer to a PING, both ways."""
 
     number: int = 0
 
@@ -296,7 +299,7 @@ class Slow(Header, frozen=True, array_like=True, tag=17):
 
 
 class Reconnect(Header, frozen=True, array_like=True, tag=18):
-    """G>C. The gateway is going to stop: finish open work, and connect again after `after_ms`.
+    """G>C the gateway is going to stop: finish open work, and connect again after `after_ms`.
 
     stay: handlers still run, and may call others. A provider that has no other gateway stays until this one closes.
     """
@@ -307,7 +310,7 @@ class Reconnect(Header, frozen=True, array_like=True, tag=18):
 
 
 class Bye(Header, frozen=True, array_like=True, tag=19):
-    """C>G. The session ends. Without BYE, its secret can take over the id for a while."""
+    """C>G the session ends. Without BYE, its secret can take over the id for a while."""
 
 
 class Send(Header, frozen=True, array_like=True, tag=20):
@@ -319,7 +322,7 @@ class Send(Header, frozen=True, array_like=True, tag=20):
 
     target, node: client id and node of the receiver; with an empty node the gateway finds the client, at the sender's node first.
     flow: drawn at random by the sender's session, from 1 to 2 ** 53 - 1; a new one begins at sequence 1.
-    sequence: of the first message of the run in (source, flow, target).
+    sequence: the number of the first message of the run in (source, flow, target).
     oldest: the lowest sequence that is still to be delivered. Messages below it are acknowledged or given up.
     ttl_ms: milliseconds left for the delivery.
     source, source_node: the sender. The gateway overwrites them.
@@ -341,9 +344,9 @@ class Send(Header, frozen=True, array_like=True, tag=20):
 
 
 class Receipt(Header, frozen=True, array_like=True, tag=21):
-    """Back from the receiver of a flow to its sender, C>G and G>C.
+    """An acknowledgement from the receiver of a flow to its sender, C>G and G>C.
 
-    target, node: client id and node of the flow's sender. flow, via: as in SEND.
+    target, node: client id and node of the flow's sender. flow, via: the values of the SEND.
     up_to: every message up to this sequence was received, in order, or is no longer wanted.
     received: received sequences after a gap beyond `up_to`.
     state: `delivered` (the receiver's SDK has them) or `written` (to the socket of a client that does not acknowledge).

@@ -35,7 +35,7 @@ SERVICE_HEAD_BYTES = 65_536
 class Head(msgspec.Struct, frozen=True):
     """The head of a request.
 
-    path: still percent-encoded. query: without the question mark.
+    path: the path, still percent-encoded. query: the query without the question mark.
     body_bytes: the announced length; None: chunks.
     raw: all bytes of the head with the empty line; its target is percent-encoded, however it came.
     """
@@ -61,7 +61,7 @@ class Head(msgspec.Struct, frozen=True):
 
 
 def parse_head(raw: bytes, is_unlimited: Callable[[Head], bool] = lambda head: False) -> Head:
-    """Parse the head in `raw`, which ends with its empty line. is_unlimited: see `RequestReader`.
+    """Parse the head in `raw`, which ends with its empty line. is_unlimited: the same as in `RequestReader`.
 
     Raises:
         InvalidRequest: it violates RFC 9112, or programs could read it differently.

@@ -113,7 +113,10 @@ def _structure(text: bytes) -> bytes:
 
 
 def _split_at_quotes(text: bytes) -> list[bytes]:
-    """`split` looks at each byte; `find` uses memchr, which is many times as fast where a long text has few strings."""
+    """Split a text at its quotes.
+
+    `split` looks at each byte; `find` uses memchr, which is many times as fast where a long text has few strings.
+    """
     if len(text) < 16 * _SEARCH_BYTES:
         return text.split(b'"')
     parts: list[bytes] = []

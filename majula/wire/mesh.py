@@ -65,7 +65,7 @@ _REST_OF = b"\x95"  # an array of five: the fields after the fixed part
 class ForwardHeader(msgspec.Struct, array_like=True, frozen=True):
     """The part of a FORWARD's header that repeats.
 
-    origin: the sending node. sender: the role there. life: of that role.
+    origin: the sending node. sender: the role there. life: the life of that role.
     destinations: node ids. role: the receiving role; empty: the node's ingress gateway.
     """
 
@@ -174,7 +174,7 @@ class Ask(Header, frozen=True, array_like=True, tag=ASK_TYPE):
     """In a FORWARD to a node's ingress gateway: a REQUEST of a client of the origin. REPLY, ACK or ERROR come back with the same
     number. Body: the parameters.
 
-    number: chosen by the sender. operation, encoding: as in REQUEST.
+    number: chosen by the sender. operation, encoding: the values of the REQUEST.
     source: id of the asking client.
     """
 
@@ -185,11 +185,14 @@ class Ask(Header, frozen=True, array_like=True, tag=ASK_TYPE):
 
 
 class Raft(Header, frozen=True, array_like=True, tag=RAFT_TYPE):
-    """In a FORWARD between two members of a Raft group. The body is a message of `majula.raft.messages`."""
+    """A Raft message, in a FORWARD between two members of a Raft group. The body is a message of `majula.raft.messages`."""
 
 
 class Snapshot(Header, frozen=True, array_like=True, tag=SNAPSHOT_TYPE):
-    """In a FORWARD between two members of a Raft group. The body is a message of `majula.raft.snapshots`."""
+    """A message about a snapshot, in a FORWARD between two members of a Raft group.
+
+    The body is a message of `majula.raft.snapshots`.
+    """
 
 
 class HelloLink(Header, frozen=True, array_like=True, tag=33):
@@ -224,7 +227,8 @@ class HelloLink(Header, frozen=True, array_like=True, tag=33):
 class Proof(Header, frozen=True, array_like=True, tag=34):
     """The second frame of each side: the proof of its HELLO over the transcript. See `majula.identity`.
 
-    mode: `token`, `pinned` or `authority`. signature: ed25519. mac: of the token. certificate: DER, of the authority.
+    mode: `token`, `pinned` or `authority`. signature: ed25519. mac: a MAC made with the token. certificate: DER, of the
+    authority.
     """
 
     mode: str
@@ -287,7 +291,7 @@ class Trace(Header, frozen=True, array_like=True, tag=39):
 class Returned(Header, frozen=True, array_like=True, tag=42):
     """A FORWARD for which a link on its path had no room, on its way back. The body is the whole frame.
 
-    hops_left: as in FORWARD. origin: of the FORWARD.
+    hops_left: the remaining hops, as in FORWARD. origin: the origin of the FORWARD.
     """
 
     hops_left: int
@@ -297,7 +301,8 @@ class Returned(Header, frozen=True, array_like=True, tag=42):
 class Addresses(Header, frozen=True, array_like=True, tag=54):
     """Where the sender may be reached by UDP; only in links through a signaling server.
 
-    key: for the hash of probes to the sender. nat: as in `majula netcheck`. is_answer: False: the receiver sends its own.
+    key: the key for the hash of probes to the sender. nat: the kind of NAT, as in `majula netcheck`. is_answer: False: the
+    receiver sends its own.
     """
 
     key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]

@@ -58,7 +58,7 @@ class Unfit(ValueError):
         self.errors = errors
 
     def within(self, place: Place) -> Unfit:
-        """The same, seen from a value that has the unfit one at `place`."""
+        """This error, seen from a value that has the unfit one at `place`."""
         errors = self.errors and [error | {"loc": [*place, *error["loc"]]} for error in self.errors]
         return Unfit(self.reason, (*place, *self.place), errors)
 
@@ -171,7 +171,7 @@ def _model_dumper(kind: Any) -> Callable[[Any], Any]:
         return _builtins(changed_serializer().to_python(model, **options))
 
     def dump_by_method(model: Any) -> Any:
-        """The class's own `model_dump` may leave fields out. It runs on a copy that has the changed serializer."""
+        """Dump a model by its own `model_dump`, which may leave fields out. It runs on a copy that has the changed serializer."""
         dump = changed_serializer().to_python
         twin = copy.copy(model)
         vars(twin)["__pydantic_serializer__"] = SimpleNamespace(to_python=lambda _, **given: dump(model, **given))
@@ -240,8 +240,10 @@ class ModelConverter:
         self._validators: dict[int, Any] = {}  # by the id of a part of the schema
 
     def __call__(self, value: Any) -> Any:
-        """Raises:
-        Unfit: with the list of errors, which has no values of the input.
+        """Validate a value, and return it as the type.
+
+        Raises:
+            Unfit: with the list of errors, which has no values of the input.
         """
         wrapped = self._restored(self._schema, [value], (), False) if self._needs_restoring else (value,)
         try:
@@ -352,7 +354,7 @@ class ModelConverter:
             raise Unfit(unfit.reason, unfit.place, errors).within(_place(place)) from None
 
     def _key(self, schema: Schema | None, key: Any) -> Any:
-        """JSON makes text of every key."""
+        """Restore the type of a map's key, because JSON makes text of every key."""
         schema = self._innermost(schema or {"type": "any"})
         if schema["type"] == "enum":
             return next((one for one in schema["members"] if key in (one.value, str(one.value))), key)
@@ -362,7 +364,7 @@ class ModelConverter:
         return key
 
     def _strict_dataclass(self, schema: Schema, fields: dict[str, Any], place: Place) -> Any:
-        """Its schema takes only an instance, but the schema of its arguments takes a map."""
+        """Make a strict dataclass of a map. Its schema takes only an instance, but the schema of its arguments takes a map."""
         try:
             self._validator(self._innermost(schema), schema.get("config")).validate_python(fields, **self._options)
             return self._validator(schema, schema.get("config")).validate_python(fields, strict=False, **self._options)
@@ -394,7 +396,7 @@ def _error(error: dict[str, Any], place: Place) -> dict[str, Any]:
 
 
 def _place(steps: tuple[Any, ...]) -> Place:
-    """Without the step into the tuple around the value."""
+    """The place of an error, without the step into the tuple around the value."""
     return tuple(step if isinstance(step, int) else str(step)[:_TEXT_CHARACTERS] for step in steps[1:])
 
 

@@ -11,5 +11,5 @@ def is_utf16(data: bytes) -> bool:
 
 
 def decode_saved(data: bytes, errors: str = "strict") -> str:
-    """The text without its byte order mark. errors: as for `bytes.decode`."""
+    """The text without its byte order mark. errors: the error handler, as for `bytes.decode`."""
     return data.decode("utf-16" if is_utf16(data) else "utf-8-sig", errors)

@@ -104,7 +104,7 @@ class _Rewriter:
         self._untyped = _wrapped(_ANY, self._serialize_untyped)
 
     def rewritten(self, part: Any, config: Schema) -> Any:
-        """A copy of a schema, or of a list or map of schemas. config: of the model around it."""
+        """A copy of a schema, or of a list or map of schemas. config: the configuration of the model around it."""
         if isinstance(part, list | tuple):
             return type(part)(self.rewritten(one, config) for one in part)
         if not isinstance(part, dict):
@@ -150,7 +150,10 @@ class _Rewriter:
         return handler(self._dump_models(value))
 
     def _serialize_items(self, value: Any, handler: Any) -> Any:
-        """In a union, the value may belong to another member. The handler refuses it then."""
+        """Serialize a list or map with its models dumped.
+
+        In a union, the value may belong to another member. The handler refuses it then.
+        """
         return handler(self._dump_models(value) if isinstance(value, list | dict) else value)
 
     def _with_serializer(self, schema: Schema, serializer: Schema, config: Schema) -> Schema:

@@ -11,8 +11,8 @@ MAX_MESSAGE_BYTES: Final = 64 << 20
 """The highest `limits.message_bytes` that a node can have."""
 
 SHARED_BYTES: Final = 16 << 20
-"""Of all retained values that one node sends to the others in pieces. They keep 64 MiB of its log, which has up to twice the size
-of its entries."""
+"""The size limit for all retained values that one node sends to the others in pieces. They keep 64 MiB of its log, which has up
+to twice the size of its entries."""
 
 STORE_ENVELOPE_BYTES: Final = 4 << 10
 """What the calls of a store and their results may have beside the largest message: its topic, headers and id."""

@@ -27,8 +27,8 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 class Epochs(Header, frozen=True, array_like=True, tag=_EPOCHS_TYPE):
     """The first frame of each body, and alone once a second while two nodes share streams.
 
-    own: which start of the sender's role; later ones are larger. other: likewise of the receiver, as far as the sender knows; 0:
-    unknown. A receiver whose own epoch is another ignores the frames that follow, and answers with its EPOCHS.
+    own: which start of the sender's role; later ones are larger. other: which start of the receiver's role, as far as the sender
+    knows; 0: unknown. A receiver whose own epoch is another ignores the frames that follow, and answers with its EPOCHS.
     """
 
     own: Count
@@ -46,7 +46,7 @@ class Open(Header, frozen=True, array_like=True, tag=44):
 
 
 class Opened(Header, frozen=True, array_like=True, tag=45):
-    """The stream is open both ways. limit: as in OPEN."""
+    """The stream is open both ways. limit: how many bytes the receiver may send, as in OPEN."""
 
     stream: Count
     limit: Count
@@ -67,7 +67,7 @@ class Data(Header, frozen=True, array_like=True, tag=46):
 class Ack(Header, frozen=True, array_like=True, tag=47):
     """All bytes before `received` have arrived.
 
-    limit: as in OPEN, raised while the program reads. has_gap: later bytes have arrived and were dropped.
+    limit: the credit, as in OPEN, raised while the program reads. has_gap: later bytes have arrived and were dropped.
     """
 
     stream: Count
@@ -86,8 +86,8 @@ class End(Header, frozen=True, array_like=True, tag=48):
 class Reset(Header, frozen=True, array_like=True, tag=49):
     """The stream is over, and what has not arrived is lost. It is repeated until it is answered.
 
-    reason: text for people. is_answer: to a RESET, or to a frame of a stream that the sender does not have; it is not answered.
-    code: the reason for programs; each role defines its own; empty: none.
+    reason: text for people. is_answer: it answers a RESET, or a frame of a stream that the sender does not have; it is not
+    answered. code: the reason for programs; each role defines its own; empty: none.
     """
 
     stream: Count

@@ -123,7 +123,7 @@ def refusal_json(fault: Fault, encoding: Encoding, body: bytes) -> bytes:
 
 
 def refusal_detail(fault: Fault, encoding: Encoding, body: bytes) -> dict[str, object]:
-    """The same as a part of the error's detail."""
+    """The data of a refusal, as a part of the error's detail."""
     try:
         return {"data": _decode_json(text)} if (text := refusal_json(fault, encoding, body)) else {}
     except msgspec.DecodeError:
@@ -133,7 +133,7 @@ def refusal_detail(fault: Fault, encoding: Encoding, body: bytes) -> dict[str, o
 BASE64, WRAPPED_MSGPACK = b'{"base64":"', b'{"msgpack":"'
 
 _LARGE_BYTES = 65_536
-"""From this size on, `avoid_base64` applies."""
+"""The payload size from which `avoid_base64` applies."""
 
 
 _PAYLOAD_NESTING = jsontext.NESTING - 4  # a package, its result, the list of messages and the message are around it

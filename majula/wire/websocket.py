@@ -17,7 +17,7 @@ from majula.rates import Bucket
 
 
 class Opcode(IntEnum):
-    """RFC 6455, 5.2."""
+    """The type of a frame (RFC 6455, 5.2)."""
 
     CONTINUATION = 0x0
     TEXT = 0x1
@@ -28,7 +28,7 @@ class Opcode(IntEnum):
 
 
 class CloseCode(IntEnum):
-    """RFC 6455, 7.4.1."""
+    """The status code of a close frame (RFC 6455, 7.4.1)."""
 
     NORMAL = 1000
     GOING_AWAY = 1001
@@ -56,7 +56,7 @@ class Closed(msgspec.Struct, frozen=True):
 
 
 class Pinged(msgspec.Struct, frozen=True):
-    """Answer with a pong that carries `payload`."""
+    """The client has sent a ping: answer with a pong that carries `payload`."""
 
     payload: bytes
 
