@@ -1,4 +1,4 @@
-"""The names of a node's roles, and the properties by which lower layers tell them apart.
+"""The roles of a node: their names, the table `KINDS` that says how each runs, and the properties that lower layers ask for.
 
 A name in the plural ends with a colon: it is the prefix of roles with several instances, as `gateway:` is of `gateway:18080`. The
 names are in logs, metrics and frames between nodes, so they never change.
@@ -6,7 +6,10 @@ names are in logs, metrics and frames between nodes, so they never change.
 
 from __future__ import annotations
 
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
+
+from majula.system import HAS_NGINX, needs_linux
 
 RUNNER: Final = "runner"
 """The main process. It is no actor, but has settings, events and lines in the log."""
@@ -37,6 +40,84 @@ RAFT_GROUPS: Final = "raft_group:"
 STORES: Final = "store:"
 STORE_CATALOG: Final = "stores"
 NATS: Final = "nats"
+
+LINKS_HOST: Final = "host:links"
+"""The process of the links and the tunnels, unless `mesh.links_in` says otherwise."""
+
+
+class Kind(NamedTuple):
+    """How a role runs, or all roles with one prefix. Code is named by text, so that a node imports only its own actors."""
+
+    actor: str
+    """The path of the actor's class."""
+    settings: str = ""
+    """The function of `majula.config.role_settings` that yields its instances; empty: there is one, without settings."""
+    supervisor: str = DATA_SUPERVISOR
+    is_optional: bool = False
+    """Its instances start and stop while the node runs, as `settings` yields them. The root supervisor has no such children."""
+    isolation: str = "process"
+    """Where it runs by default: in its own `process`, or with others in `host:NAME`."""
+    shutdown_s: float | None = None
+    """How long it may take to stop; None: the default of `ChildSpec`."""
+    is_vital: bool = False
+    """The node ends if no instance can be kept alive."""
+    metrics: str = ""
+    """The word after `majula_` in the names of its metrics; empty: the kind itself."""
+    hint: str = ""
+    """The end of the error "this node has no ROLE", which says how to get it."""
+
+
+# A node that stops waits for its roles one after the other, and may have many of these. A link needs the time to tell its peers.
+_optional = partial(Kind, is_optional=True, shutdown_s=2.0)
+_PROXY_HINT = "; `majula proxies enable` starts it for proxies, and `majula expose` for mapped paths"
+
+KINDS: Final = {
+    # Without it nobody could revoke a token or change the configuration. Its settings are the file itself, from the runner.
+    CONFIG: Kind("majula.actors.config.actor.ConfigActor", supervisor=ROOT_SUPERVISOR, is_vital=True),
+    TELEMETRY: Kind("majula.actors.telemetry.TelemetryActor", "telemetry", ROOT_SUPERVISOR),
+    ROUTER: Kind("majula.actors.router.RouterActor", "router", CONTROL_SUPERVISOR, metrics="routing"),
+    TOPIC_MANAGER: Kind("majula.actors.topic_manager.TopicManagerActor", "topic_manager", CONTROL_SUPERVISOR, metrics="topics"),
+    RPC_BROKER: Kind("majula.actors.rpc_broker.RpcBrokerActor", supervisor=CONTROL_SUPERVISOR, metrics="rpc"),
+    ELECTION_GROUP: Kind("majula.actors.election_group.ElectionGroupActor", "elections", CONTROL_SUPERVISOR, metrics="election"),
+    IDENTITY: _optional(
+        "majula.actors.identity.actor.IdentityActor",
+        "identity",
+        CONTROL_SUPERVISOR,
+        shutdown_s=None,
+        hint="; only a node with channels has it",
+    ),
+    GATEWAYS: Kind("majula.actors.gateway.actor.GatewayActor", "gateways", is_vital=True),
+    TUNNEL: _optional("majula.actors.tunnel.actor.TunnelActor", "tunnel", isolation=LINKS_HOST),
+    PROXY_MANAGER: _optional(
+        "majula.actors.proxy.actor.ProxyManagerActor",
+        "proxy_manager",
+        metrics="proxy",
+        hint=_PROXY_HINT if HAS_NGINX else f": {needs_linux('a proxy or a mapped path')}",
+    ),
+    RAFT_GROUPS: _optional("majula.actors.raft.actor.RaftGroupActor", "raft_groups", isolation="host:groups", metrics="raft"),
+    STORES: _optional("majula.actors.store.actor.StoreActor", "stores", shutdown_s=None, isolation="host:stores"),
+    STORE_CATALOG: _optional("majula.actors.stores.StoreCatalogActor", "store_catalog", isolation="host:stores", metrics="store"),
+    NATS: _optional("majula.actors.nats.actor.NatsActor", "nats"),
+    SIGNALING: _optional(
+        "majula.actors.signaling.server.SignalingActor",
+        "signaling",
+        shutdown_s=None,
+        hint="; ask a public node, or a signaling server at its Unix socket",
+    ),
+    TRANSFER: _optional("majula.actors.transfer.actor.TransferActor", "transfer", hint="; only a node with channels has it"),
+    LINKS: _optional("majula.actors.link.actor.LinkActor", "links", isolation=LINKS_HOST),
+    SIGNALING_LINK: _optional(
+        "majula.actors.signaling.link.SignalingLinkActor",
+        "signaling_link",
+        isolation=LINKS_HOST,
+        hint="; signaling_server.enabled starts it",
+    ),
+    AUTO_LINK: _optional("majula.actors.link.actor.LinkActor", "auto_link", isolation=LINKS_HOST),
+}
+"""Every role but the supervisors, by its name or prefix. CONTRIBUTING.md shows how to add one.
+
+The children of a supervisor start in this order, and stop in reverse. Optional ones are last, so clients do not wait for links.
+"""
 
 MOST_RAFT_GROUPS: Final = 100
 """Raft groups of one node. The registry of all roles goes to each actor at each change, so the costs grow with their square."""

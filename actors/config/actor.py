@@ -41,7 +41,8 @@ from majula.config.changes.entries import changed_entries, named_entries
 from majula.config.changes.live import LiveConfiguration, UnstoredRevision, open_live
 from majula.config.changes.outcome import Outcome, confirmed_except
 from majula.config.changes.temporary import TemporaryTunnels
-from majula.config.children import VARYING, ChildChange, child_changes, remote_policy
+from majula.config.children import remote_policy
+from majula.config.derive import VARYING, ChildChange, child_changes
 from majula.config.offers import offers_of
 from majula.errors import ConfigError, MajulaError
 from majula.findings import Finding

@@ -1,10 +1,13 @@
-"""Actors and sockets that depend on the configured channels, tunnels and groups, and so start and stop while a node runs."""
+"""The settings of each role, and the sockets that follow from them.
+
+A row of `roles.KINDS` names one of the functions here. That yields an `Instance` for each role of its kind that the configuration
+needs, and nothing if the node does without it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Iterator
 from hashlib import blake2b
-from typing import Any, Literal
 
 import msgspec
 
@@ -14,39 +17,32 @@ from majula.config.channels import AUTO, has_links, listens_at
 from majula.config.checks.rules import is_loopback_host, signaling_host
 from majula.config.families import listening_hosts, usable_address
 from majula.config.files import has_certificate
+from majula.config.issuers import issuers_of
 from majula.config.moving import former_listeners
-from majula.config.nats import bridge_settings
-from majula.config.schema.node import Channel, NodeConfig, RaftGroup, Tls
-from majula.config.schema.signaling_server import server_of, server_settings
-from majula.config.stores import store_roles
+from majula.config.nats import bridge_settings, connection_settings
+from majula.config.schema.node import Channel, Gateway, NodeConfig, Tls
+from majula.config.schema.signaling_server import ServerNode, server_of, server_settings
+from majula.config.stores import store_names, with_dead_letters
 from majula.config.values import split_address, split_ports
+from majula.election.core import ElectionSettings
+from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.identity.settings import IdentityRoleSettings, IdentitySettings
 from majula.link.settings import SIGNALING, KnownServer, LinkSettings, SignalingClientSettings
 from majula.messages.base import Role
 from majula.messages.config import Listening
-from majula.messages.supervision import SHUTDOWN_S, Children, ChildSpec
 from majula.proxy.settings import AcmeSettings, ProxySettings
 from majula.raft.settings import RaftGroupSettings
 from majula.routing.settings import PUBLIC_CHANNEL, KnownPeer, RouterSettings
+from majula.store.settings import CatalogSettings, StoreRoleSettings
 from majula.system import HAS_NGINX
+from majula.telemetry.settings import TelemetrySettings
+from majula.topics.retained import RetainedSettings
 from majula.transfer.settings import Share, TransferSettings
 from majula.tunnel.settings import Exposed, OwnPort, Rule, TunnelSettings
 from majula.wire.addresses import join_address
 
-LINKS_HOST = "host:links"
-"""Isolation of the links and the tunnels, unless `mesh.links_in` says otherwise."""
-
-_WITH_GATEWAY = "host:data"
-"""Isolation of the links, the tunnels and the first gateway if they share a process."""
-
-_GROUPS = "host:groups"
-"""Isolation of the groups: they share a process."""
-
-_STORES = "host:stores"
-"""Isolation of the stores: they share a process."""
-
-# Time for a link to tell its peers. A node that stops waits for its links one after the other.
-_FAREWELL_S = 2.0
+GATEWAY_HOST = "host:data"
+"""The process of the links, the tunnels and the first gateway, if they share one."""
 
 # Settings that a running link can change. Any other change needs a new socket or a new authentication, so the link restarts.
 _LIVE = {
@@ -65,153 +61,226 @@ _LIVE = {
 }
 
 
-class _Kind(msgspec.Struct, frozen=True):
-    """How the children of one kind run. The functions take the settings of the child."""
+class NodeStart(msgspec.Struct, frozen=True):
+    """What settings depend on beside the configuration."""
 
-    actor: str | Callable[[Any], str]
-    """Path of the class."""
-    supervisor: Role = roles.DATA_SUPERVISOR
-    isolation: str = "process"
-    """With the default settings."""
-    shutdown_s: float = _FAREWELL_S
-    sockets: Callable[[Any], Iterable[str]] = lambda _: ()
-    """Names of its listening sockets."""
-    fixed: Callable[[Any], msgspec.Struct] | None = None
-    """The settings that it cannot apply while it runs, so that a change of them restarts it. None: it applies all."""
+    transports: tuple[str, ...] = ()
+    """The transports of the gateways, as `module:Class`."""
+    version: str = ""
+    """The version of Majula."""
+    boot_epoch: int = 0
+    """The number of this start of the node."""
+    own_paths: tuple[str, ...] = ()
+    """Files and folders that no share may serve."""
 
 
-def _link_actor(link: LinkSettings) -> str:
-    return "majula.actors.link.actor.LinkActor" if link.signaling is None else "majula.actors.signaling.link.SignalingLinkActor"
+class Instance(msgspec.Struct):
+    """One role that a node has."""
+
+    role: Role
+    settings: msgspec.Struct | None = None
+    version: str | None = None
+    """A `digest` of the settings whose change restarts the role; None: it applies all changes in `on_settings`."""
+    sockets: Iterable[str] = ()
+    """The names of its listening sockets."""
+    isolation: str = ""
+    """Where it runs, if not where its kind does."""
 
 
-def _fixed_of_link(link: LinkSettings) -> LinkSettings:
-    """A running link can change its certificate, but not whether it has one."""
-    given = "file" if link.cert_file else ""
-    return msgspec.structs.replace(link, cert_file=given, key_file=given, **_LIVE)
+def digest(settings: msgspec.Struct) -> str:
+    """Return a short text that changes whenever these settings do."""
+    return blake2b(msgspec.msgpack.encode(settings), digest_size=12).hexdigest()
 
 
-_KINDS: Mapping[str, _Kind] = {
-    roles.IDENTITY: _Kind(
-        "majula.actors.identity.actor.IdentityActor",
-        roles.CONTROL_SUPERVISOR,
-        shutdown_s=SHUTDOWN_S,
-        fixed=lambda identity: identity,
-    ),
-    roles.SIGNALING: _Kind(
-        "majula.actors.signaling.server.SignalingActor",
-        shutdown_s=SHUTDOWN_S,
-        sockets=lambda server: server.sockets,
-        fixed=lambda server: server,
-    ),
-    roles.kind_of(roles.LINKS): _Kind(_link_actor, isolation=LINKS_HOST, sockets=lambda link: link.sockets, fixed=_fixed_of_link),
-    roles.TUNNEL: _Kind(
-        "majula.actors.tunnel.actor.TunnelActor",
-        isolation=LINKS_HOST,
-        sockets=lambda tunnel: [rule.socket for rule in tunnel.rules if not rule.at],
-    ),
-    roles.TRANSFER: _Kind("majula.actors.transfer.actor.TransferActor"),
-    roles.kind_of(roles.RAFT_GROUPS): _Kind(
-        "majula.actors.raft.actor.RaftGroupActor",
-        isolation=_GROUPS,
-        fixed=lambda group: msgspec.structs.replace(
-            group, peers=(), is_learner=False, limit_bytes=0, remote_policy=(), has_links=False
-        ),
-    ),
-    roles.kind_of(roles.STORES): _Kind(
-        "majula.actors.store.actor.StoreActor", isolation=_STORES, shutdown_s=SHUTDOWN_S, fixed=lambda store: store
-    ),
-    roles.STORE_CATALOG: _Kind("majula.actors.stores.StoreCatalogActor", isolation=_STORES),
-    roles.NATS: _Kind("majula.actors.nats.actor.NatsActor", fixed=lambda bridge: bridge),
-    roles.PROXY_MANAGER: _Kind(
-        "majula.actors.proxy.actor.ProxyManagerActor",
-        sockets=lambda proxy: proxy.sockets,
-        fixed=lambda proxy: ProxySettings(data_dir="", http=proxy.http, https=proxy.https),  # nginx inherits at its start only
-    ),
-}
-
-VARYING: Mapping[Role, tuple[str, ...]] = {
-    supervisor: tuple(name for name, kind in _KINDS.items() if kind.supervisor == supervisor)
-    for supervisor in (roles.CONTROL_SUPERVISOR, roles.DATA_SUPERVISOR)
-}
-"""Kinds of children that start and stop with the configuration, by supervisor. The kind of `link:east` is `link`."""
+# --- the functions that `roles.KINDS` names, in its order
 
 
-def mesh_settings(
-    config: NodeConfig, *, boot_epoch: int, version: str, own_paths: Iterable[str] = ()
-) -> dict[Role, msgspec.Struct]:
-    """The settings of the router and of the roles that only nodes with channels, tunnels or groups have.
-
-    Args:
-        boot_epoch: the number of this start of the node. version: of Majula.
-        own_paths: files and folders that no share may serve.
-    """
-    # An authority invites before it has a channel.
-    is_certified = config.mesh.auth == "authority" and has_certificate(config.data_dir)
-    identity = _identity(config) if has_links(config) or is_certified else None
-    found: dict[Role, msgspec.Struct] = {roles.ROUTER: _router(config, identity, boot_epoch, version)}
-    if has_tunnels(config):
-        tunnel = found[roles.TUNNEL] = _tunnel(config, boot_epoch)
-        if HAS_NGINX:
-            dialling = TunnelSettings(node_id=tunnel.node_id, boot_epoch=0, expose=tunnel.expose, own_ports=tunnel.own_ports)
-            found[roles.PROXY_MANAGER] = msgspec.structs.replace(_proxy(config), tunnel=dialling)
-    for group in config.raft:
-        found[roles.RAFT_GROUPS + group.group] = _raft_group(group, config, boot_epoch)
-    found |= store_roles(config, own_socket(config))
-    if config.nats is not None:
-        found[roles.NATS] = bridge_settings(config.nats, own_socket(config))
-    if server := server_of(config):
-        found[roles.SIGNALING] = server_settings(server, _identity(config), public=config.public)
-    if identity is None:
-        return found
-    found[roles.IDENTITY] = IdentityRoleSettings(
-        **msgspec.structs.asdict(identity),
-        certificate_s=config.mesh.certificate_s,
-        public_address=config.public.address if config.public is not None else "",
-        former_addresses=config.public.former if config.public is not None else (),
-        signaling_url=config.signaling_server.url if config.signaling_server.enabled else "",
+def telemetry(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    settings = TelemetrySettings(
+        version=start.version, data_dir=config.data_dir, level=config.log.level, levels=config.log.levels
     )
-    if not has_links(config):
-        return found
-    found[roles.TRANSFER] = TransferSettings(
+    yield Instance(roles.TELEMETRY, settings)
+
+
+def router(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    mesh = config.mesh
+    settings = RouterSettings(
         node_id=config.node_id,
-        boot_epoch=boot_epoch,
-        data_dir=config.data_dir,
-        shares=msgspec.convert(config.files, tuple[Share, ...], from_attributes=True),
-        give_up_s=config.transfer.give_up_s,
-        own_paths=tuple(sorted(set(own_paths))),
-        remote_policy=remote_policy(config),
+        boot_epoch=start.boot_epoch,
+        version=start.version,
+        identity=_identity(config) if _has_identity(config) else None,
+        auto_connect=mesh.auto_connect,
+        peers=tuple(KnownPeer(peer.id, peer.addresses) for peer in mesh.peers),
+        has_signaling=config.signaling_server.enabled,
+        public_node=config.signaling_server.peer_id if _public_channel(config, "client") else "",
+        max_links=mesh.max_links,
+        advertise=mesh.advertise,
+        max_nodes=mesh.max_nodes,
     )
-    for channel in config.channels:
-        found[link_role(channel)] = _link(channel, config, identity, boot_epoch)
-    if config.signaling_server.enabled or takes_relayed_links(config):
-        found[roles.SIGNALING_LINK] = _signaling_link(config, identity, boot_epoch)
-    if config.mesh.auto_connect in ("listed", "all") or (config.mesh.auto_connect == "traffic" and config.mesh.peers):
-        found[roles.AUTO_LINK] = _auto(config, identity, boot_epoch)
-    return found
-
-
-def children_of(settings: Mapping[Role, msgspec.Struct], config: NodeConfig) -> dict[Role, Children]:
-    """The children that depend on the configuration, by supervisor. settings: of all roles."""
-    specs: dict[Role, list[ChildSpec]] = {supervisor: [] for supervisor in VARYING}
-    for role, found in settings.items():
-        kind = _KINDS.get(roles.kind_of(role))
-        if kind is None:
-            continue
-        spec = ChildSpec(
-            role=role,
-            actor=kind.actor if isinstance(kind.actor, str) else kind.actor(found),
-            isolation=isolation_of(config, kind.supervisor, kind.isolation),
-            config=msgspec.msgpack.encode(found),
-            shutdown_s=kind.shutdown_s,
-            sockets=tuple(kind.sockets(found)),
-            version=_version(kind.fixed(found)) if kind.fixed else "",
-        )
-        specs[kind.supervisor].append(spec)
-    router = settings.get(roles.ROUTER)
-    trust = _version(router.identity) if isinstance(router, RouterSettings) and router.identity is not None else ""
     # The router restarts if the way to authenticate changes: its announcements and those of other nodes are void then.
-    versions: dict[Role, dict[Role, str]] = {roles.CONTROL_SUPERVISOR: {roles.ROUTER: trust}}
-    return {supervisor: Children(tuple(found), versions.get(supervisor, {})) for supervisor, found in specs.items()}
+    yield Instance(roles.ROUTER, settings, digest(settings.identity) if settings.identity else "")
+
+
+def topic_manager(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    policy = tuple((rule.nodes, rule.allow, rule.deny) for rule in config.mesh.remote_policy)
+    yield Instance(roles.TOPIC_MANAGER, RetainedSettings(limit_bytes=config.limits.retained_bytes, remote_policy=policy))
+
+
+def elections(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    yield Instance(roles.ELECTION_GROUP, ElectionSettings(has_channels=has_links(config), remote_policy=remote_policy(config)))
+
+
+def identity(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    if _has_identity(config):
+        settings = IdentityRoleSettings(
+            **msgspec.structs.asdict(_identity(config)),
+            certificate_s=config.mesh.certificate_s,
+            public_address=config.public.address if config.public is not None else "",
+            former_addresses=config.public.former if config.public is not None else (),
+            signaling_url=config.signaling_server.url if config.signaling_server.enabled else "",
+        )
+        yield Instance(roles.IDENTITY, settings, digest(settings))
+
+
+def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    names = tuple(map(gateway_role, config.majula_servers))
+    for role, entry in zip(names, config.majula_servers, strict=True):
+        settings = GatewaySettings(
+            port=entry.port,
+            bind=entry.bind,
+            transports=start.transports,
+            proxy_ca_file=config.proxy.ca_file,
+            http_socket=f"http-{entry.port}",
+            native_socket=f"native-unix-{entry.port}" if entry.native.unix_path is not None else "",
+            native_tcp_socket=f"native-tcp-{entry.port}" if entry.native.tcp_address is not None else "",
+            hosts=entry.hosts,
+            origins=entry.origins,
+            gateways=names,
+            limits=_limits(entry, len(names)),
+            version=start.version,
+            auth=entry.auth,
+            token_issuers=issuers_of(config) if entry.auth == "token" else (),
+            cert_file=entry.tls.cert_file if entry.tls is not None else "",
+            key_file=entry.tls.key_file if entry.tls is not None else "",
+            is_metrics_port=isinstance(config, ServerNode),
+            ip_allow=entry.ip_allow,
+            boot_epoch=start.boot_epoch,
+            remote_policy=remote_policy(config),
+            stores=store_names(config),
+        )
+        sockets = [name for name in (settings.http_socket, settings.native_socket, settings.native_tcp_socket) if name]
+        hosts_links = role == names[0] and config.mesh.links_in == "gateway"
+        yield Instance(role, settings, sockets=sockets, isolation=GATEWAY_HOST if hosts_links else "")
+
+
+def tunnel(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    if has_tunnels(config):
+        settings = _tunnel(config, start.boot_epoch)
+        yield Instance(roles.TUNNEL, settings, sockets=[rule.socket for rule in settings.rules if not rule.at])
+
+
+def proxy_manager(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    if has_tunnels(config) and HAS_NGINX:
+        tunnels = _tunnel(config, start.boot_epoch)
+        dialling = TunnelSettings(node_id=tunnels.node_id, boot_epoch=0, expose=tunnels.expose, own_ports=tunnels.own_ports)
+        settings = msgspec.structs.replace(_proxy(config), tunnel=dialling)
+        fixed = ProxySettings(data_dir="", http=settings.http, https=settings.https)  # nginx inherits sockets at its start only
+        yield Instance(roles.PROXY_MANAGER, settings, digest(fixed), settings.sockets)
+
+
+def raft_groups(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    for group in config.raft:
+        settings = RaftGroupSettings(
+            node_id=config.node_id,
+            boot_epoch=start.boot_epoch,
+            group=group.group,
+            peers=group.peers,
+            path=group.dbpath,
+            data_dir=config.data_dir,
+            is_learner=group.learner,
+            heartbeat_s=group.heartbeat_s,
+            election_s=group.election_s,
+            limit_bytes=group.limit_bytes,
+            remote_policy=remote_policy(config),
+            has_links=has_links(config),
+        )
+        fixed = msgspec.structs.replace(settings, peers=(), is_learner=False, limit_bytes=0, remote_policy=(), has_links=False)
+        yield Instance(roles.RAFT_GROUPS + group.group, settings, digest(fixed))
+
+
+def stores(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    for store in with_dead_letters(config.stores):
+        needs_nats = store.engine == "nats" or store.forward
+        settings = StoreRoleSettings(
+            store=store,
+            data_dir=config.data_dir,
+            socket=own_socket(config),
+            message_bytes=min(entry.limits.message_bytes for entry in config.majula_servers),
+            has_links=has_links(config),
+            nats=connection_settings(config.nats) if config.nats and needs_nats else None,
+        )
+        yield Instance(roles.STORES + store.name, settings, digest(settings))
+
+
+def store_catalog(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    if config.stores:
+        yield Instance(roles.STORE_CATALOG, CatalogSettings(with_dead_letters(config.stores)))
+
+
+def nats(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    if config.nats is not None:
+        settings = bridge_settings(config.nats, own_socket(config))
+        yield Instance(roles.NATS, settings, digest(settings))
+
+
+def signaling(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    if server := server_of(config):
+        settings = server_settings(server, _identity(config), public=config.public)
+        yield Instance(roles.SIGNALING, settings, digest(settings), settings.sockets)
+
+
+def transfer(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    if has_links(config):
+        settings = TransferSettings(
+            node_id=config.node_id,
+            boot_epoch=start.boot_epoch,
+            data_dir=config.data_dir,
+            shares=msgspec.convert(config.files, tuple[Share, ...], from_attributes=True),
+            give_up_s=config.transfer.give_up_s,
+            own_paths=tuple(sorted(set(start.own_paths))),
+            remote_policy=remote_policy(config),
+        )
+        yield Instance(roles.TRANSFER, settings)
+
+
+def links(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    for channel in config.channels:
+        yield _link_instance(_link(channel, config, _identity(config), start.boot_epoch))
+
+
+def signaling_link(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    if config.signaling_server.enabled or takes_relayed_links(config):
+        yield _link_instance(_signaling_link(config, _identity(config), start.boot_epoch))
+
+
+def auto_link(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    mesh = config.mesh
+    if has_links(config) and (mesh.auto_connect in ("listed", "all") or (mesh.auto_connect == "traffic" and mesh.peers)):
+        yield _link_instance(_auto(config, _identity(config), start.boot_epoch))
+
+
+# --- their parts
+
+
+def _link_instance(link: LinkSettings) -> Instance:
+    given = "file" if link.cert_file else ""  # a running link can change its certificate, but not whether it has one
+    fixed = msgspec.structs.replace(link, cert_file=given, key_file=given, **_LIVE)
+    return Instance(roles.LINKS + link.name, link, digest(fixed), link.sockets)
+
+
+def _has_identity(config: NodeConfig) -> bool:
+    # An authority invites before it has a channel.
+    return has_links(config) or (config.mesh.auth == "authority" and has_certificate(config.data_dir))
 
 
 def has_tunnels(config: NodeConfig) -> bool:
@@ -222,26 +291,6 @@ def has_tunnels(config: NodeConfig) -> bool:
 def own_socket(config: NodeConfig) -> str:
     """The Unix socket at which roles connect as clients of their node; empty: no gateway has one."""
     return next((path for entry in config.majula_servers if (path := entry.native.unix_path)), "")
-
-
-def isolation_of(config: NodeConfig, supervisor: Role, usual: str = "process") -> str:
-    """Isolation of a child of this supervisor.
-
-    Args:
-        usual: with the default settings.
-    """
-    if config.processes == "single":
-        return "host:node"
-    if config.processes == "compact":
-        return "host:" + supervisor.removeprefix(roles.SUPERVISORS)
-    if usual == LINKS_HOST:
-        return {"tunnel": LINKS_HOST, "process": "process", "gateway": _WITH_GATEWAY}[config.mesh.links_in]
-    return usual
-
-
-def isolation_of_first_gateway(config: NodeConfig) -> str:
-    """Only this gateway can share the process of the links."""
-    return isolation_of(config, roles.DATA_SUPERVISOR, _WITH_GATEWAY if config.mesh.links_in == "gateway" else "process")
 
 
 def listening_of(config: NodeConfig) -> tuple[Listening, ...]:
@@ -269,30 +318,37 @@ def link_role(channel: Channel) -> Role:
     return roles.LINKS + channel.name
 
 
-ChildChange = Literal["started", "stopped", "restarted"]
+def gateway_role(entry: Gateway) -> Role:
+    """The role of the gateway that an entry of `majula_servers` describes."""
+    return f"{roles.GATEWAYS}{entry.port}"
 
 
-def child_changes(before: bytes | None, after: bytes | None) -> dict[Role, ChildChange]:
-    """What a supervisor does with its children when its settings (`Children`) change. None: it had no settings."""
-    old, new = _versions(before), _versions(after)
-    found: dict[Role, ChildChange] = {role: "stopped" for role in old if role not in new}
-    for role, version in new.items():
-        if role not in old:
-            found[role] = "started"
-        elif old[role] != version:
-            found[role] = "restarted"
-    return found
-
-
-def _versions(encoded: bytes | None) -> dict[Role, str]:
-    if encoded is None:
-        return {}
-    found = msgspec.msgpack.decode(encoded, type=Children)
-    return {**found.versions, **{spec.role: spec.version for spec in found.children}}
-
-
-def _version(settings: msgspec.Struct) -> str:
-    return blake2b(msgspec.msgpack.encode(settings), digest_size=12).hexdigest()
+def _limits(entry: Gateway, gateways: int) -> GatewayLimits:
+    given, slow = entry.limits, entry.limits.slow_consumer
+    return GatewayLimits(
+        message_bytes=given.message_bytes,
+        subscriptions=given.subscriptions_per_client,
+        registrations=given.registrations_per_client,
+        pending_calls=given.pending_calls_per_client,
+        connections=given.connections,
+        header_s=given.header_s,
+        header_bytes=given.header_bytes,
+        body_s=given.body_stall_s,
+        nesting=given.nesting_depth,
+        queue_bytes=slow.limit_bytes,
+        queue_messages=slow.limit_messages,
+        queue_age_s=slow.age_s,
+        slow_policy=slow.policy,
+        silent_s=slow.stalled_s,
+        messages_per_s=given.messages_per_s,
+        bytes_per_s=given.bytes_per_s,
+        controls_per_s=given.controls_per_s,
+        # Each gateway counts alone: a common count would cost a message between actors for each message of a client.
+        gateway_messages_per_s=given.node_messages_per_s / gateways,
+        gateway_bytes_per_s=given.node_bytes_per_s / gateways,
+        loop_lag_ms=given.loop_lag_ms,
+        memory_bytes=given.memory_bytes,
+    )
 
 
 def _identity(config: NodeConfig) -> IdentitySettings:
@@ -305,23 +361,6 @@ def _identity(config: NodeConfig) -> IdentitySettings:
     )
 
 
-def _router(config: NodeConfig, identity: IdentitySettings | None, boot_epoch: int, version: str) -> RouterSettings:
-    mesh = config.mesh
-    return RouterSettings(
-        node_id=config.node_id,
-        boot_epoch=boot_epoch,
-        version=version,
-        identity=identity,
-        auto_connect=mesh.auto_connect,
-        peers=tuple(KnownPeer(peer.id, peer.addresses) for peer in mesh.peers),
-        has_signaling=config.signaling_server.enabled,
-        public_node=config.signaling_server.peer_id if _public_channel(config, "client") else "",
-        max_links=mesh.max_links,
-        advertise=mesh.advertise,
-        max_nodes=mesh.max_nodes,
-    )
-
-
 def busy_s(config: NodeConfig) -> float:
     """How much longer than with the default limit one message may occupy a gateway. 64 MiB by HTTP take 1.2 s of CPU; this
     allows six times as much, for a busy machine."""
@@ -331,7 +370,7 @@ def busy_s(config: NodeConfig) -> float:
 
 def _dead_after_s(configured_s: float, config: NodeConfig) -> float:
     """A link sends no heartbeat while its process works on a message. Without a gateway, that only copies and encrypts."""
-    has_gateway = isolation_of_first_gateway(config) != "process"
+    has_gateway = config.processes != "separate" or config.mesh.links_in == "gateway"
     return configured_s + busy_s(config) / (1 if has_gateway else 4)
 
 
@@ -453,26 +492,9 @@ def _proxy(config: NodeConfig) -> ProxySettings:
 
 
 def _public_hosts(config: NodeConfig) -> tuple[str, ...]:
-    """As nginx compares them."""
+    """The present and former hosts of a public node, in the spelling by which nginx compares them."""
     addresses = () if config.public is None else (config.public.address, *config.public.former)
     return tuple(dict.fromkeys(split_address(address)[0].lower().removesuffix(".") for address in addresses))
-
-
-def _raft_group(group: RaftGroup, config: NodeConfig, boot_epoch: int) -> RaftGroupSettings:
-    return RaftGroupSettings(
-        node_id=config.node_id,
-        boot_epoch=boot_epoch,
-        group=group.group,
-        peers=group.peers,
-        path=group.dbpath,
-        data_dir=config.data_dir,
-        is_learner=group.learner,
-        heartbeat_s=group.heartbeat_s,
-        election_s=group.election_s,
-        limit_bytes=group.limit_bytes,
-        remote_policy=remote_policy(config),
-        has_links=has_links(config),
-    )
 
 
 def remote_policy(config: NodeConfig) -> tuple[RemoteRule, ...]:

@@ -1,128 +1,104 @@
-"""Derive the typed settings of each role from the configuration, for its start and for changes while it runs. One function does
-both, so that they cannot differ.
+"""Derive the roles of a node from its configuration and `roles.KINDS`. The start and each later change use the same function, so
+that they cannot differ.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any, Literal
+
 import msgspec
 
 from majula import roles
-from majula.config.channels import has_links
-from majula.config.children import children_of, has_tunnels, mesh_settings, remote_policy, takes_relayed_links
-from majula.config.issuers import issuers_of
-from majula.config.schema.node import Gateway, NodeConfig
-from majula.config.schema.signaling_server import ServerNode, server_of
-from majula.config.stores import store_names
-from majula.election.core import ElectionSettings
-from majula.gateway.settings import GatewayLimits, GatewaySettings
+from majula.config import children as role_settings
+from majula.config.children import GATEWAY_HOST, Instance, NodeStart
+from majula.config.schema.node import NodeConfig
+from majula.gateway.settings import GatewaySettings
 from majula.messages.base import Role
-from majula.system import HAS_NGINX
-from majula.telemetry.settings import TelemetrySettings
-from majula.topics.retained import RetainedSettings
+from majula.messages.supervision import SHUTDOWN_S, Children, ChildSpec
+
+VARYING: Mapping[Role, set[str]] = {
+    supervisor: {roles.kind_of(name) for name, kind in roles.KINDS.items() if kind.is_optional and kind.supervisor == supervisor}
+    for supervisor in (roles.CONTROL_SUPERVISOR, roles.DATA_SUPERVISOR)
+}
+"""Kinds of children that start and stop with the configuration, by supervisor. The kind of `link:east` is `link`."""
 
 
-def settings_of(
-    config: NodeConfig,
-    *,
-    transports: tuple[str, ...] = (),
-    version: str = "",
-    boot_epoch: int = 0,
-    own_paths: tuple[str, ...] = (),
-) -> dict[Role, msgspec.Struct]:
-    """The settings of every role that has any. Those of a supervisor are its children that depend on the configuration.
+def roles_of(config: NodeConfig, start: NodeStart) -> list[tuple[roles.Kind, Instance]]:
+    """The roles of a node, apart from its supervisors, in the order of their start."""
+    needed: list[tuple[roles.Kind, Instance]] = []
+    unused = []
+    for name, kind in sorted(roles.KINDS.items(), key=lambda row: row[1].is_optional):
+        instances = list(getattr(role_settings, kind.settings)(config, start)) if kind.settings else [Instance(name)]
+        needed += [(kind, instance) for instance in instances]
+        if not instances and not name.endswith(":"):
+            unused.append(name)
+    for _, instance in needed:
+        if isinstance(instance.settings, GatewaySettings):
+            instance.settings = msgspec.structs.replace(instance.settings, unused_roles=tuple(unused))
+    return needed
+
+
+def settings_of(config: NodeConfig, **start: Any) -> dict[Role, msgspec.Struct]:
+    """The settings of every role that has any. Those of a supervisor are its optional children.
 
     Args:
-        transports: of gateways, `module:Class`. Needed for a start only: a running gateway keeps its own.
-        version: of Majula, likewise.
-        boot_epoch: the number of this start of the node.
-        own_paths: files and folders that no share may serve.
+        start: the fields of `NodeStart`.
     """
-    found: dict[Role, msgspec.Struct] = {
-        roles.TELEMETRY: TelemetrySettings(
-            version=version, data_dir=config.data_dir, level=config.log.level, levels=config.log.levels
-        ),
-        roles.TOPIC_MANAGER: RetainedSettings(
-            limit_bytes=config.limits.retained_bytes,
-            remote_policy=tuple((rule.nodes, rule.allow, rule.deny) for rule in config.mesh.remote_policy),
-        ),
-        roles.ELECTION_GROUP: ElectionSettings(has_channels=has_links(config), remote_policy=remote_policy(config)),
-    }
-    for entry in config.majula_servers:
-        found[gateway_role(entry)] = _gateway(entry, config, transports, version, boot_epoch)
-    found |= mesh_settings(config, boot_epoch=boot_epoch, version=version, own_paths=own_paths)
-    return {**found, **children_of(found, config)}
+    needed = roles_of(config, NodeStart(**start))
+    settings = {instance.role: instance.settings for _, instance in needed if instance.settings is not None}
+    for supervisor in VARYING:
+        below = [(kind, instance) for kind, instance in needed if kind.supervisor == supervisor]
+        optional = tuple(child_spec(kind, instance, config) for kind, instance in below if kind.is_optional)
+        versions = {one.role: one.version for kind, one in below if not kind.is_optional and one.version is not None}
+        settings[supervisor] = Children(optional, versions)
+    return settings
 
 
-def gateway_role(entry: Gateway) -> Role:
-    """The role of the gateway that an entry of `majula_servers` describes."""
-    return f"{roles.GATEWAYS}{entry.port}"
-
-
-def _gateway(entry: Gateway, config: NodeConfig, transports: tuple[str, ...], version: str, boot_epoch: int) -> GatewaySettings:
-    gateways = tuple(gateway_role(other) for other in config.majula_servers)
-    return GatewaySettings(
-        port=entry.port,
-        bind=entry.bind,
-        transports=transports,
-        proxy_ca_file=config.proxy.ca_file,
-        http_socket=f"http-{entry.port}",
-        native_socket=f"native-unix-{entry.port}" if entry.native.unix_path is not None else "",
-        native_tcp_socket=f"native-tcp-{entry.port}" if entry.native.tcp_address is not None else "",
-        hosts=entry.hosts,
-        origins=entry.origins,
-        gateways=gateways,
-        limits=_limits(entry, len(gateways)),
-        version=version,
-        auth=entry.auth,
-        token_issuers=issuers_of(config) if entry.auth == "token" else (),
-        cert_file=entry.tls.cert_file if entry.tls is not None else "",
-        key_file=entry.tls.key_file if entry.tls is not None else "",
-        is_metrics_port=isinstance(config, ServerNode),
-        ip_allow=entry.ip_allow,
-        boot_epoch=boot_epoch,
-        remote_policy=remote_policy(config),
-        unused_roles=_unused_roles(config),
-        stores=store_names(config),
+def child_spec(kind: roles.Kind, instance: Instance, config: NodeConfig) -> ChildSpec:
+    """What a supervisor needs to start this role."""
+    has_siblings = roles.is_instance(instance.role)
+    return ChildSpec(
+        role=instance.role,
+        actor=kind.actor,
+        config=msgspec.msgpack.encode(instance.settings or {}),
+        isolation=_isolation(config, kind.supervisor, instance.isolation or kind.isolation),
+        vital=kind.is_vital and not has_siblings,
+        vital_group=f"{roles.kind_of(instance.role)}s" if kind.is_vital and has_siblings else "",
+        shutdown_s=kind.shutdown_s or SHUTDOWN_S,
+        sockets=tuple(instance.sockets),
+        version=instance.version or "",
     )
 
 
-def _unused_roles(config: NodeConfig) -> tuple[Role, ...]:
-    used = {
-        roles.TUNNEL: has_tunnels(config),
-        roles.PROXY_MANAGER: has_tunnels(config) and HAS_NGINX,
-        roles.STORE_CATALOG: bool(config.stores),
-        roles.TRANSFER: has_links(config),
-        roles.IDENTITY: has_links(config) or config.mesh.auth == "authority",
-        roles.NATS: config.nats is not None,
-        roles.SIGNALING_LINK: config.signaling_server.enabled or takes_relayed_links(config),
-        roles.SIGNALING: server_of(config) is not None,
-    }
-    return tuple(role for role, is_used in used.items() if not is_used)
+def _isolation(config: NodeConfig, supervisor: Role, usual: str) -> str:
+    """Where a child of this supervisor runs. usual: where it would with the default settings."""
+    if config.processes == "single":
+        return "host:node"
+    if config.processes == "compact":
+        return "host:" + supervisor.removeprefix(roles.SUPERVISORS)
+    if usual == roles.LINKS_HOST:
+        return {"tunnel": usual, "process": "process", "gateway": GATEWAY_HOST}[config.mesh.links_in]
+    return usual
 
 
-def _limits(entry: Gateway, gateways: int) -> GatewayLimits:
-    given, slow = entry.limits, entry.limits.slow_consumer
-    return GatewayLimits(
-        message_bytes=given.message_bytes,
-        subscriptions=given.subscriptions_per_client,
-        registrations=given.registrations_per_client,
-        pending_calls=given.pending_calls_per_client,
-        connections=given.connections,
-        header_s=given.header_s,
-        header_bytes=given.header_bytes,
-        body_s=given.body_stall_s,
-        nesting=given.nesting_depth,
-        queue_bytes=slow.limit_bytes,
-        queue_messages=slow.limit_messages,
-        queue_age_s=slow.age_s,
-        slow_policy=slow.policy,
-        silent_s=slow.stalled_s,
-        messages_per_s=given.messages_per_s,
-        bytes_per_s=given.bytes_per_s,
-        controls_per_s=given.controls_per_s,
-        # Each gateway counts alone: a common count would cost a message between actors for each message of a client.
-        gateway_messages_per_s=given.node_messages_per_s / gateways,
-        gateway_bytes_per_s=given.node_bytes_per_s / gateways,
-        loop_lag_ms=given.loop_lag_ms,
-        memory_bytes=given.memory_bytes,
-    )
+ChildChange = Literal["started", "stopped", "restarted"]
+
+
+def child_changes(before: bytes | None, after: bytes | None) -> dict[Role, ChildChange]:
+    """What a supervisor does with its children when its settings (`Children`) change. None: it had no settings."""
+    old, new = _versions(before), _versions(after)
+    found: dict[Role, ChildChange] = {role: "stopped" for role in old if role not in new}
+    for role, version in new.items():
+        if role not in old:
+            found[role] = "started"
+        elif old[role] != version:
+            found[role] = "restarted"
+    return found
+
+
+def _versions(encoded: bytes | None) -> dict[Role, str]:
+    if encoded is None:
+        return {}
+    found = msgspec.msgpack.decode(encoded, type=Children)
+    return {**found.versions, **{spec.role: spec.version for spec in found.children}}

@@ -1,4 +1,4 @@
-"""Check the entries of `stores`, and derive the settings of their roles."""
+"""Check the entries of `stores`, and add the queues of dead letters."""
 
 from __future__ import annotations
 
@@ -6,17 +6,14 @@ from collections.abc import Iterator
 
 import msgspec
 
-from majula import roles
 from majula.auth.scopes import overlaps
-from majula.config.channels import has_links
 from majula.config.decode import Places
 from majula.config.document import Problems, quote
-from majula.config.nats import MOST_PATTERNS, connection_settings
+from majula.config.nats import MOST_PATTERNS
 from majula.config.schema.node import NodeConfig
 from majula.config.schema.stores import Store
-from majula.messages.base import Role
 from majula.store.operations import DEAD
-from majula.store.settings import CatalogSettings, StoreRoleSettings, StoreSettings
+from majula.store.settings import StoreSettings
 
 MOST_STORES = 50
 """Of one node, without those for dead letters. Each is a role; see `roles.MOST_RAFT_GROUPS`."""
@@ -59,28 +56,8 @@ def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
                 yield "capture", f"{quote(pattern)} overlaps {quote(other)}, so messages would be stored twice: keep one of them"
 
 
-def store_roles(config: NodeConfig, socket: str) -> dict[Role, msgspec.Struct]:
-    """The settings of each store and of their catalog; empty without stores. socket: see `own_socket`."""
-    stores = with_dead_letters(config.stores)
-    if not stores:
-        return {}
-    settings: dict[Role, msgspec.Struct] = {}
-    for store in stores:
-        needs_nats = store.engine == "nats" or store.forward
-        settings[roles.STORES + store.name] = StoreRoleSettings(
-            store=store,
-            data_dir=config.data_dir,
-            socket=socket,
-            message_bytes=min(entry.limits.message_bytes for entry in config.majula_servers),
-            has_links=has_links(config),
-            nats=connection_settings(config.nats) if config.nats and needs_nats else None,
-        )
-    settings[roles.STORE_CATALOG] = CatalogSettings(stores)
-    return settings
-
-
 def store_names(config: NodeConfig) -> tuple[str, ...]:
-    """Of the node's stores, with its queues of dead letters."""
+    """The names of the node's stores, with its queues of dead letters."""
     return tuple(store.name for store in with_dead_letters(config.stores))
 
 

@@ -39,7 +39,6 @@ from majula.messages.base import Role
 from majula.messages.operations import Caller, OperationRequest, OperationResponse
 from majula.operations import Operation, all_operations
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
-from majula.system import HAS_NGINX, needs_linux
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, RAW, Ack, Encoding, Error, Reply, Request
 
@@ -88,18 +87,8 @@ class _Asked(msgspec.Struct):
     """What to send if that actor dies; None: nothing, as the request might be carried out twice."""
 
 
-_ONLY_SOME = {
-    roles.IDENTITY: "; only a node with channels has it",
-    roles.PROXY_MANAGER: (
-        "; `majula proxies enable` starts it for proxies, and `majula expose` for mapped paths"
-        if HAS_NGINX
-        else f": {needs_linux('a proxy or a mapped path')}"
-    ),
-    roles.TRANSFER: "; only a node with channels has it",
-    roles.SIGNALING_LINK: "; signaling_server.enabled starts it",
-    roles.SIGNALING: "; ask a public node, or a signaling server at its Unix socket",
-}
-"""A hint for roles that not every node has."""
+def _hint(role: Role) -> str:
+    return roles.KINDS[role].hint if role in roles.KINDS else ""
 
 
 class LocalRequests:
@@ -189,7 +178,7 @@ class LocalRequests:
             raise NotFound(f"this node has no store {store}; ask the node that offers it", store=store)
         if role in self.unused_roles:
             if operation.idle is None:
-                raise NotFound(f"this node has no {role}{_ONLY_SOME.get(role, '')}", role=role)
+                raise NotFound(f"this node has no {role}{_hint(role)}", role=role)
             self.answer(session, header.request, encoding, operation.idle, now)
             return
         if len(self._pending) >= _OPEN:
@@ -365,7 +354,7 @@ class LocalRequests:
 
     def _refuse_away(self, pending: PendingCall[Session, Role], now: float) -> None:
         role = pending.target
-        more = _ONLY_SOME.get(role, "")
+        more = _hint(role)
         self._refuse(pending, Unavailable(f"{role} is not available at the moment{more}", retry_after_s=1.0, role=role), now)
 
     def _refuse(self, pending: PendingCall[Session, Role], error: MajulaError, now: float) -> None:

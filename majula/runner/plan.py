@@ -1,23 +1,16 @@
 """Plan the tree of a node from its configuration: supervisors, actors with their settings, and listening sockets.
 
-    supervisor:root (one_for_one)
-    ├── config
-    ├── telemetry
-    ├── supervisor:control (one_for_one)   router, topic_manager, rpc_broker; identity, if the node has channels
-    └── supervisor:data (one_for_one)      one gateway for each `majula_servers` entry; then one link for each channel,
-                                       and `tunnel` if that is configured
-
+The root supervisor has `supervisor:control` and `supervisor:data` below it; `roles.KINDS` says which of the three has a role.
 With `processes: compact` the tree is the same, and the actors below each supervisor share a host process. So do the two
 lower supervisors. With `single` all share the runner's process.
 
-`majula.config.derive` makes the settings of each actor. Links, identity and the tunnel actor start and stop while
-the node runs, with the configured channels and tunnels: see `Plan.changed`.
+`majula.config.derive` makes the settings of each actor. Optional roles start and stop while the node runs: see `Plan.changed`.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 
 import msgspec
@@ -26,19 +19,11 @@ from majula import __version__, roles
 from majula.api import folders
 from majula.config import Gateway, LoadedConfig, NodeConfig
 from majula.config.actor import ConfigActorSettings, config_settings
-from majula.config.children import (
-    LINKS_HOST,
-    VARYING,
-    busy_s,
-    children_of,
-    isolation_of,
-    isolation_of_first_gateway,
-    listening_of,
-)
-from majula.config.derive import gateway_role, settings_of
+from majula.config.children import NodeStart, busy_s, gateway_role, listening_of
+from majula.config.derive import VARYING, child_spec, roles_of
 from majula.messages.base import Role
 from majula.messages.config import Listening, Settings
-from majula.messages.supervision import Children, ChildSpec
+from majula.messages.supervision import ChildSpec
 from majula.runner.listeners import Listener
 from majula.supervision import PingSettings, SupervisorSettings, shutdown_s, with_settings
 from majula.supervision.drain import DrainStage
@@ -48,20 +33,6 @@ _HEADING_OF_UP = b"# The node of `majula up`."
 
 # The transports of gateways. They are named here, because actors must not import them.
 TRANSPORTS = ("majula.api.native:NativeTransport", "majula.api.http:HttpTransport")
-
-GATEWAY = "majula.actors.gateway.actor.GatewayActor"
-CONTROL: Mapping[Role, str] = {
-    roles.ROUTER: "majula.actors.router.RouterActor",
-    roles.TOPIC_MANAGER: "majula.actors.topic_manager.TopicManagerActor",
-    roles.RPC_BROKER: "majula.actors.rpc_broker.RpcBrokerActor",
-    roles.ELECTION_GROUP: "majula.actors.election_group.ElectionGroupActor",
-}
-
-KEEPING: Mapping[Role, str] = {roles.CONFIG: "majula.actors.config.actor.ConfigActor"}
-"""Starts first, and is vital: without it nobody could revoke a token or change the configuration."""
-
-OBSERVING: Mapping[Role, str] = {roles.TELEMETRY: "majula.actors.telemetry.TelemetryActor"}
-"""Starts before the actors that it observes. The node works without it."""
 
 DATA_DRAIN = (
     # Visitors and calls from NATS. The programs that serve them may need all the rest.
@@ -84,19 +55,16 @@ _COMPACT_PINGS = PingSettings(interval_s=1.0, misses=3, is_aligned=True)
 # Not with `config` and `telemetry`: these have threads, and supervisors fork.
 _SUPERVISORS_HOST = "host:supervisors"
 
-_NOTHING = b"\x80"
-"""An empty map in MessagePack: the settings of an actor that has none."""
-
 
 class Plan(msgspec.Struct, frozen=True):
     """What the main process starts."""
 
     root: SupervisorSettings
-    """Of the root supervisor, including the settings of the whole tree."""
+    """The settings of the root supervisor, which contain those of the whole tree."""
     listeners: tuple[Listener, ...]
     """Sockets to bind before the first fork."""
     modules: tuple[str, ...]
-    """To import before the first fork, so that children need not."""
+    """Modules to import before the first fork, so that children need not."""
 
     @property
     def roles(self) -> tuple[Role, ...]:
@@ -116,65 +84,36 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 def make_plan(
-    config: NodeConfig,
-    *,
-    keeping: Mapping[Role, str] = KEEPING,
-    observing: Mapping[Role, str] = OBSERVING,
-    control: Mapping[Role, str] = CONTROL,
-    gateway: str = GATEWAY,
-    transports: tuple[str, ...] = TRANSPORTS,
-    loaded: LoadedConfig | None = None,
-    boot_epoch: int = 0,
+    config: NodeConfig, *, transports: tuple[str, ...] = TRANSPORTS, loaded: LoadedConfig | None = None, boot_epoch: int = 0
 ) -> Plan:
-    """The tree of `config`.
+    """Plan the tree of a node.
 
     Args:
-        keeping, observing, control: class path of each actor, by role; see the constants.
-        gateway: class path of the gateways.
-        transports: of the gateways, `module:Class`.
+        transports: the transports of the gateways, as `module:Class`.
         loaded: the source of `config`; the configuration of a running node can only change with it.
         boot_epoch: the number of this start of the node.
     """
-    gateways = tuple(gateway_role(entry) for entry in config.majula_servers)
-    listeners = _all_listeners(config)
-    own_paths = () if loaded is None else loaded.own_paths
-    typed = settings_of(config, transports=transports, version=__version__, boot_epoch=boot_epoch, own_paths=own_paths)
-    varying = children_of(typed, config)
-    settings = {role: msgspec.msgpack.encode(of_role) for role, of_role in typed.items()}
     if loaded is None:
-        keeper = ConfigActorSettings(data_dir=config.data_dir)
+        source = ConfigActorSettings(data_dir=config.data_dir)
     else:
-        keeper = config_settings(
+        source = config_settings(
             loaded, transports=transports, version=__version__, boot_epoch=boot_epoch, is_managed_node=is_managed_node(loaded)
         )
-    versions = varying[roles.CONTROL_SUPERVISOR].versions
-
-    def child(role: Role, actor: str, supervisor: Role) -> ChildSpec:
-        isolation = isolation_of(config, supervisor)
-        return ChildSpec(
-            role=role, actor=actor, config=settings.get(role, _NOTHING), isolation=isolation, version=versions.get(role, "")
-        )
-
-    kept = tuple(
-        msgspec.structs.replace(child(role, actor, roles.ROOT_SUPERVISOR), config=msgspec.msgpack.encode(keeper), vital=True)
-        for role, actor in keeping.items()
-    )
-    looking_on = tuple(child(role, actor, roles.ROOT_SUPERVISOR) for role, actor in observing.items())
-    decided = tuple(child(role, actor, roles.CONTROL_SUPERVISOR) for role, actor in control.items())
-    served = [_gateway(child(role, gateway, roles.DATA_SUPERVISOR), listeners) for role in gateways]
-    served[0] = msgspec.structs.replace(served[0], isolation=isolation_of_first_gateway(config))
+    needed = roles_of(config, NodeStart(transports, __version__, boot_epoch, () if loaded is None else loaded.own_paths))
+    below: dict[Role, list[ChildSpec]] = {supervisor: [] for supervisor in (roles.ROOT_SUPERVISOR, *VARYING)}
+    for kind, instance in needed:
+        if instance.role == roles.CONFIG:
+            instance.settings = source
+        below[kind.supervisor].append(child_spec(kind, instance, config))
     is_compact = config.processes != "separate"
     pings = _pings(config, is_compact=is_compact)
     host = _SUPERVISORS_HOST if is_compact else "process"
-    supervisors = (
-        _supervisor(roles.CONTROL_SUPERVISOR, decided, varying, pings, host),
-        _supervisor(roles.DATA_SUPERVISOR, tuple(served), varying, pings, host),
-    )
-    fixed_actors = [SUPERVISOR, *keeping.values(), *observing.values(), *control.values(), gateway]
+    children = (*below[roles.ROOT_SUPERVISOR], *(_supervisor(role, tuple(below[role]), pings, host) for role in VARYING))
+    actors = dict.fromkeys((SUPERVISOR, *(kind.actor for kind, _ in needed)))
     return Plan(
-        root=SupervisorSettings(children=(*kept, *looking_on, *supervisors), is_root=True, pings=pings, drain_stages=_ROOT_DRAIN),
-        listeners=listeners,
-        modules=_modules(fixed_actors, varying, transports),
+        root=SupervisorSettings(children, is_root=True, pings=pings, drain_stages=_ROOT_DRAIN),
+        listeners=_all_listeners(config),
+        modules=(*(actor.rpartition(".")[0] for actor in actors), *(transport.partition(":")[0] for transport in transports)),
     )
 
 
@@ -190,14 +129,6 @@ def _pings(config: NodeConfig, *, is_compact: bool) -> PingSettings:
     usual = _COMPACT_PINGS if is_compact else PingSettings()
     missed_while_busy = int(busy_s(config) / usual.interval_s)
     return msgspec.structs.replace(usual, misses=usual.misses + missed_while_busy)
-
-
-def _modules(fixed_actors: list[str], varying: Mapping[Role, Children], transports: tuple[str, ...]) -> tuple[str, ...]:
-    """The modules of all actors and transports. An actor is named `module.Class`, a transport `module:Class`."""
-    varying_actors = dict.fromkeys(child.actor for of_supervisor in varying.values() for child in of_supervisor.children)
-    of_actors = [actor.rpartition(".")[0] for actor in (*fixed_actors, *varying_actors)]
-    of_transports = [transport.partition(":")[0] for transport in transports]
-    return (*of_actors, *of_transports)
 
 
 def is_managed_node(loaded: LoadedConfig) -> bool:
@@ -225,13 +156,10 @@ def listener_of(found: Listening) -> Listener:
     )
 
 
-def _supervisor(
-    role: Role, stays: tuple[ChildSpec, ...], varying: Mapping[Role, Children], pings: PingSettings, isolation: str
-) -> ChildSpec:
-    """Children that depend on the channels start last, so that clients do not wait for links, and stop first."""
-    children = (*stays, *varying[role].children)
+def _supervisor(role: Role, children: tuple[ChildSpec, ...], pings: PingSettings, isolation: str) -> ChildSpec:
     stages = DATA_DRAIN if role == roles.DATA_SUPERVISOR else ()
-    settings = SupervisorSettings(children, varying=VARYING[role], drain_stages=stages, pings=pings, optional_host=LINKS_HOST)
+    varying = tuple(sorted(VARYING[role]))
+    settings = SupervisorSettings(children, varying=varying, drain_stages=stages, pings=pings, optional_host=roles.LINKS_HOST)
     return ChildSpec(
         role=role,
         actor=SUPERVISOR,
@@ -249,11 +177,6 @@ def _roles(children: tuple[ChildSpec, ...]) -> list[Role]:
         if child.actor == SUPERVISOR:
             found += _roles(msgspec.msgpack.decode(child.config, type=SupervisorSettings).children)
     return found
-
-
-def _gateway(spec: ChildSpec, listeners: tuple[Listener, ...]) -> ChildSpec:
-    names = tuple(listener.name for listener in listeners if listener.role == spec.role)
-    return msgspec.structs.replace(spec, vital_group="gateways", sockets=names)
 
 
 def _listeners(entry: Gateway) -> list[Listener]:

@@ -17,24 +17,8 @@ from majula import roles
 Kind = Literal["counter", "gauge"]
 
 GROUPS: Final[Mapping[str, str]] = {
-    roles.CONFIG: "config",
-    roles.kind_of(roles.GATEWAYS): "gateway",
-    roles.IDENTITY: "identity",
-    roles.kind_of(roles.LINKS): "link",
-    roles.NATS: "nats",
-    roles.PROXY_MANAGER: "proxy",
-    roles.kind_of(roles.RAFT_GROUPS): "raft",
-    roles.ROUTER: "routing",
-    roles.ELECTION_GROUP: "election",
-    roles.RPC_BROKER: "rpc",
-    roles.SIGNALING: "signaling",
-    roles.kind_of(roles.STORES): "store",
-    roles.STORE_CATALOG: "store",
     roles.kind_of(roles.SUPERVISORS): "supervision",
-    roles.TELEMETRY: "telemetry",
-    roles.TOPIC_MANAGER: "topics",
-    roles.TRANSFER: "transfer",
-    roles.TUNNEL: "tunnel",
+    **{roles.kind_of(name): kind.metrics or roles.kind_of(name) for name, kind in roles.KINDS.items()},
 }
 """Kind of role -> the group in the names of its metrics."""
 

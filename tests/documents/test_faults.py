@@ -14,8 +14,7 @@ _FIGURE = re.compile(r" \*\*[\d.]+ m?s\*\*")
 
 
 def test_every_role_of_a_node_has_its_row() -> None:
-    names = {value for key, value in vars(roles).items() if key.isupper() and isinstance(value, str)}
-    rows = {name.removesuffix(":") for name in names if name == roles.SUPERVISORS or not name.startswith(roles.SUPERVISORS)}
+    rows = {name.removesuffix(":") for name in (*roles.KINDS, roles.RUNNER, roles.SUPERVISORS)}
     assert rows | {"root supervisor", "Thespian's admin", "Thespian's logger"} <= MATRIX.keys()
 
 

@@ -81,7 +81,7 @@ async def test_nodes_without_addresses_find_each_other_at_their_server(tmp_path:
 
 
 def test_the_tree_has_every_kind_of_role() -> None:
-    kinds = {roles.kind_of(value) for key, value in vars(roles).items() if key.isupper() and isinstance(value, str)}
+    kinds = {roles.kind_of(name) for name in (*roles.KINDS, roles.RUNNER, roles.SUPERVISORS)}
     names = [re.split(" {2,}", line.lstrip(" │├└─"))[0] for line in TREE.text.splitlines()]
     assert {roles.kind_of(name) for line in names for name in line.split(", ")} == kinds
 

@@ -34,10 +34,7 @@ REPOSITORY = Path(__file__).parents[2]
 _PRELOADED = """
     runner.__main__ runner.forked_node runner.single api.sdk.client
     admin.commands admin.machine.commands admin.backup.create admin.backup.restore
-    actors.supervisor actors.config.actor actors.telemetry actors.router actors.topic_manager actors.rpc_broker
-    actors.election_group actors.identity.actor actors.gateway.actor actors.link.actor actors.tunnel.actor actors.proxy.actor
-    actors.transfer.actor actors.signaling.link actors.signaling.server actors.raft.actor actors.store.actor actors.stores
-    actors.nats.actor actors.store.jetstream"""
+    actors.supervisor actors.store.jetstream"""
 _LOADED_LATE = ("uvloop", "cryptography.hazmat.backends.openssl", "encodings.idna", "encodings.utf_8_sig", "ruamel.yaml")
 
 _READ_AT_START = re.compile(r"PYTHON(?!PATH$|UNBUFFERED$)|LD_|LC_ALL$|LANG$|TZ$|SSL_|THESP")
@@ -92,12 +89,14 @@ def _preload() -> None:
         return real([*stand_in.COMMAND, *command[3:]], **options)
 
     programs.hand_over, programs.start_detached = hand_over, start_detached
+    from majula.roles import KINDS  # noqa: PLC0415
     from majula.runner.plan import TRANSPORTS  # noqa: PLC0415
     from majula.runner.process import without_authorities  # noqa: PLC0415
 
     with without_authorities():
         commands = [f"api.cli.{file.stem}" for file in (REPOSITORY / "api/cli").glob("[a-z]*.py")]
-        for name in (*(f"majula.{name}" for name in (*_PRELOADED.split(), *commands)), *TRANSPORTS, *_LOADED_LATE):
+        actors = [kind.actor.rpartition(".")[0] for kind in KINDS.values()]
+        for name in (*(f"majula.{name}" for name in (*_PRELOADED.split(), *commands)), *actors, *TRANSPORTS, *_LOADED_LATE):
             importlib.import_module(name.partition(":")[0])
     _fill_caches()
     gc.freeze()

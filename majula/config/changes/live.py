@@ -42,9 +42,9 @@ from majula.config.channels import ChannelChange, change_of, channels_of
 from majula.config.checks.check import Certificate, certificates_of, unusable_certificates
 from majula.config.checks.reach import reachable
 from majula.config.checks.rules import refuse_start
-from majula.config.children import listening_of
+from majula.config.children import gateway_role, listening_of
 from majula.config.decode import Places
-from majula.config.derive import gateway_role, settings_of
+from majula.config.derive import settings_of
 from majula.config.document import Problems, by_key
 from majula.config.files import file_signature, has_members, replace_file
 from majula.config.load import LoadedConfig, read_node_config, read_regular_file

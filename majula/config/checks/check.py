@@ -9,8 +9,7 @@ from typing import Literal
 from msgspec import Struct
 
 from majula.config.checks.reach import reachable
-from majula.config.children import link_role
-from majula.config.derive import gateway_role
+from majula.config.children import gateway_role, link_role
 from majula.config.load import LoadedConfig, load_node_config, read_file
 from majula.config.plain import given_values
 from majula.config.schema.node import NodeConfig, Tls

@@ -6,10 +6,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from majula.config.children import child_changes, children_of, listening_of
-from majula.config.derive import settings_of
+from majula.config.children import listening_of
+from majula.config.derive import VARYING, child_changes, settings_of
 from majula.config.schema.node import Channel, Gateway, MeshOptions, MeshPeer, NodeConfig, RaftGroup, RemoteRule, TcpOptions
 from majula.gateway.settings import GatewaySettings
+from majula.identity.settings import NODE_CERTIFICATE
 from majula.link.settings import LinkSettings
 from majula.messages.supervision import ChildSpec
 from majula.routing.settings import RouterSettings
@@ -25,7 +26,7 @@ def settings(config: NodeConfig) -> dict[str, msgspec.Struct]:
 
 
 def children(config: NodeConfig) -> dict[str, ChildSpec]:
-    return {spec.role: spec for found in children_of(settings(config), config).values() for spec in found.children}
+    return {spec.role: spec for supervisor in VARYING for spec in settings(config)[supervisor].children}
 
 
 def moved(before: NodeConfig, after: NodeConfig) -> dict[str, str]:
@@ -46,9 +47,12 @@ def test_node_without_channels_has_neither_links_nor_identity() -> None:
     assert isinstance(router, RouterSettings) and router.identity is None
 
 
-def test_gateway_knows_whether_to_wait_for_an_identity() -> None:
-    configs = (ALONE, LINKED, replace(ALONE, mesh=MeshOptions(auth="authority")))
-    assert ["identity" in settings(config)["gateway:1"].unused_roles for config in configs] == [True, False, False]
+def test_gateway_knows_whether_to_wait_for_an_identity(tmp_path) -> None:
+    (tmp_path / NODE_CERTIFICATE).parent.mkdir()
+    (tmp_path / NODE_CERTIFICATE).touch()
+    uncertified = replace(ALONE, mesh=MeshOptions(auth="authority"))
+    configs = (ALONE, LINKED, uncertified, replace(uncertified, data_dir=str(tmp_path)))
+    assert ["identity" in settings(config)["gateway:1"].unused_roles for config in configs] == [True, False, True, False]
 
 
 def test_every_channel_has_a_link_and_the_node_an_identity() -> None:

@@ -4,7 +4,8 @@ import pytest
 
 from majula import roles
 from majula.admin.machine.machine_file import as_public
-from majula.config.children import listening_of, mesh_settings
+from majula.config.children import listening_of
+from majula.config.derive import settings_of
 from majula.errors import ConfigError
 
 PROXY = "proxy: {http: '[::]:80', https: '[0::0]:443'}"
@@ -26,7 +27,7 @@ def test_proxy_listens_on_each_family_of_the_machine(files, hosts):
 
 
 def test_tunnels_reach_the_proxy_by_no_family(files, hosts):
-    own = mesh_settings(files.load(PROXY).config, boot_epoch=1, version="")[roles.TUNNEL].own_ports
+    own = settings_of(files.load(PROXY).config, boot_epoch=1, version="")[roles.TUNNEL].own_ports
     assert {one.host for one in own if one.port == 80} == hosts
 
 

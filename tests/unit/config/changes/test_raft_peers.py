@@ -7,7 +7,7 @@ import pytest
 
 from majula import roles
 from majula.config.changes.outcome import Outcome
-from majula.config.children import child_changes
+from majula.config.derive import child_changes
 from majula.errors import ConfigError, Conflict, NotFound
 from majula.messages.config import Voters
 from majula.raft.member_operations import ConfigureRequest

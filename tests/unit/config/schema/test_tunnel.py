@@ -8,8 +8,8 @@ import pytest
 from majula.config import NodeConfig
 from majula.config.changes.compare import active_config
 from majula.config.checks.reach import reachable
-from majula.config.children import child_changes, children_of, listening_of
-from majula.config.derive import settings_of
+from majula.config.children import listening_of
+from majula.config.derive import child_changes, settings_of
 from majula.errors import ConfigError
 from majula.tunnel.settings import Exposed, OwnPort, TunnelSettings
 from tests.unit.config.files import Files
@@ -41,7 +41,7 @@ def test_rule_listens_by_a_socket_that_the_main_process_holds(files: Files) -> N
     config = files.load(NODE + TUNNEL).config
     (rule,) = tunnel_settings(config).rules
     (held,) = (found for found in listening_of(config) if found.role == "tunnel")
-    (child,) = (one for one in children_of(settings_of(config), config)["supervisor:data"].children if one.role == "tunnel")
+    (child,) = (one for one in settings_of(config)["supervisor:data"].children if one.role == "tunnel")
     assert (held.name, held.host, held.port) == (rule.socket, "127.0.0.1", 15432)
     assert child.sockets == (rule.socket,)
 
@@ -79,7 +79,7 @@ def test_changed_rule_reaches_the_running_actor(files: Files) -> None:
 def test_rule_of_another_nodes_port_opens_none_here(files: Files) -> None:
     loaded = files.load(NODE + TUNNEL.replace("15432", "18080").replace("node: b", "node: a, at: c"))
     (rule,) = tunnel_settings(loaded.config).rules
-    children = children_of(settings_of(loaded.config), loaded.config)["supervisor:data"].children
+    children = settings_of(loaded.config)["supervisor:data"].children
     (child,) = (found for found in children if found.role == "tunnel")
     assert (rule.at, child.sockets, [found.role for found in listening_of(loaded.config)]) == ("c", (), ["link:server-29090"])
     assert "tunnel db: node c listens on 127.0.0.1:18080 and reaches db.internal:5432 here" in reachable(loaded.config)
