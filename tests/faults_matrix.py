@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from majula.roles import KINDS
+
 COLUMNS = ("SIGKILL", "SIGSTOP", "exception", "slow consumer", "disk full", "other")
 
 
@@ -63,6 +65,12 @@ _LOST = f"{_CUTS}::test_reliable_messages_survive_a_lost_link_of_a_triangle_once
 _SILENT = f"{_CUTS}::test_topics_and_calls_take_another_way_when_a_link_falls_silent"
 _NO_CONSUMER = Cell("sends no data to clients")
 _NO_DISK = Cell("writes nothing to disk")
+
+
+def _first_row(role: str) -> dict[str, Cell]:
+    """The row of an actor that has none of its own yet. It demands the test that CONTRIBUTING.md shows."""
+    replaced = Cell("it is replaced, and answers again", f"tests/cluster/faults/test_{role}.py::test_{role}_answers_again")
+    return dict.fromkeys(COLUMNS, Cell("not tested")) | {"SIGKILL": replaced, "SIGSTOP": replaced}
 
 
 def _control(role: str, slow: Cell, other: Cell) -> dict[str, Cell]:
@@ -625,6 +633,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
     },
 }
+MATRIX |= {role: _first_row(role) for name in KINDS if (role := name.removesuffix(":")) not in MATRIX}
 
 
 @dataclass(frozen=True)

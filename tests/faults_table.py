@@ -8,6 +8,7 @@ Each test of a fault leaves its figure in tests/results; a cell without a figure
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 from tests.faults_matrix import COLUMNS as FAULTS
@@ -15,6 +16,7 @@ from tests.faults_matrix import EVERY_ACTOR, MATRIX, Cell
 
 REPOSITORY = Path(__file__).parents[1]
 RESULTS = REPOSITORY / "tests" / "results"
+FIGURE = re.compile(r" \*\*[\d.]+ m?s\*\*")
 PAGE = REPOSITORY / "docs" / "operations" / "faults.md"
 BEGIN, END = "<!-- figures: python -m tests.faults_table -->\n", "<!-- end of the figures -->\n"
 MATRIX_BEGIN, MATRIX_END = "<!-- matrix: python -m tests.faults_table -->\n", "<!-- end of the matrix -->\n"
@@ -90,6 +92,14 @@ def drawn(page: str, begin: str, end: str, content: str) -> str:
     before, _, rest = page.partition(begin)
     _, _, after = rest.partition(end)
     return before + begin + content + end + after
+
+
+def with_present_rows() -> str:
+    """The page with the rows of `MATRIX`, without a new measurement. Rows that have not changed keep their figures."""
+    page = PAGE.read_text()
+    measured = {FIGURE.sub("", line): line for line in page.splitlines(keepends=True)}
+    rows = [measured.get(line, line) for line in matrix({}).splitlines(keepends=True)]
+    return drawn(page, MATRIX_BEGIN, MATRIX_END, "".join(rows))
 
 
 def main() -> None:

@@ -33,6 +33,7 @@ PAGES: Mapping[str, Callable[[], str]] = {
     "cluster_configs/templates/node.yaml": _page("majula.config.template", "node_template"),
     "cluster_configs/templates/signaling-server.yaml": _page("majula.config.template", "signaling_template"),
     "docs/guides/configuration.md": _configuration_guide,
+    "docs/operations/faults.md": _page("tests.faults_table", "with_present_rows"),
     "docs/reference/cli.md": _page("majula.api.cli.reference"),
     "docs/reference/configuration.md": _page("majula.config.reference"),
     "docs/reference/errors.md": _page("majula.api.http.reference", "errors"),

@@ -7,10 +7,8 @@ import re
 from majula import roles
 from tests.faults import by_actor, main
 from tests.faults_matrix import COLUMNS, EVERY_ACTOR, MATRIX, named_tests
-from tests.faults_table import MATRIX_BEGIN, MATRIX_END, PAGE, matrix
+from tests.faults_table import FIGURE, MATRIX_BEGIN, MATRIX_END, PAGE, matrix
 from tests.named import missing
-
-_FIGURE = re.compile(r" \*\*[\d.]+ m?s\*\*")
 
 
 def test_every_role_of_a_node_has_its_row() -> None:
@@ -45,4 +43,4 @@ def test_every_test_that_the_table_names_is_there() -> None:
 def test_the_page_shows_the_table_as_it_is() -> None:
     """`python -m tests.faults_table` draws it; figures may be of another day."""
     shown = PAGE.read_text().partition(MATRIX_BEGIN)[2].partition(MATRIX_END)[0]
-    assert _FIGURE.sub("", shown) == _FIGURE.sub("", matrix({}))
+    assert FIGURE.sub("", shown) == FIGURE.sub("", matrix({}))

@@ -24,7 +24,7 @@ import pytest_asyncio
 from majula.errors import ConnectionLost, Draining, MajulaError, ProviderLost
 from tests.blocking import VARIABLE, found_in
 from tests.cluster.rigs.node_clients import GUARD_S, Clients, Load
-from tests.cluster.rigs.node_rig import NodeRig, children, descendants, is_alive, record_recovery
+from tests.cluster.rigs.node_rig import NodeRig, always_below, children, descendants, is_alive, record_recovery
 from tests.patience import POLL_S
 
 on_the_nodes_loop = pytest.mark.asyncio(loop_scope="module")
@@ -34,7 +34,10 @@ ACTORS = ("config", "telemetry", "router", "topic_manager", "rpc_broker")
 GATEWAYS = ("near gateway", "far gateway")
 SUPERVISORS = ("supervisor:control", "supervisor:data")
 TREE = ("supervisor:root", "admin")
-BELOW = {"supervisor:control": ("router", "topic_manager", "rpc_broker", "election_group"), "supervisor:data": GATEWAYS}
+BELOW = {
+    "supervisor:control": always_below("supervisor:control"),
+    "supervisor:data": (*GATEWAYS, *always_below("supervisor:data")),
+}
 """Who dies with whom. With one of `TREE` everybody does."""
 CONTROL = {*ACTORS, "supervisor:control", "logger"}
 """Whose death clients do not notice."""

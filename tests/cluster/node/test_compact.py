@@ -12,11 +12,12 @@ from majula.errors import Unavailable
 from tests.cluster.rigs.mesh_load import CLEAR, Stream, ends
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.node_clients import Load
+from tests.cluster.rigs.node_rig import always_below
 from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-CONTROL = {"router", "topic_manager", "rpc_broker", "election_group", "identity"}
+CONTROL = {*always_below("supervisor:control"), "identity"}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from majula.roles import KINDS
 from majula.testing.node import Node
 from majula.testing.processes import children, descendants, free_ports, is_alive
 
@@ -91,3 +92,9 @@ def read_files(*folders: Path) -> dict[Path, bytes]:
             with suppress(FileNotFoundError):  # a temporary file that has been renamed since
                 found[path] = path.read_bytes()
     return found
+
+
+def always_below(supervisor: str) -> tuple[str, ...]:
+    """The roles that each node has below this supervisor, apart from its gateways."""
+    kinds = {name: kind for name, kind in KINDS.items() if not kind.is_optional and ":" not in name}
+    return tuple(name for name, kind in kinds.items() if kind.supervisor == supervisor)
