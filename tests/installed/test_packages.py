@@ -5,6 +5,7 @@ import os
 import re
 import secrets
 import shutil
+import signal
 import subprocess
 import sys
 import sysconfig
@@ -20,8 +21,11 @@ import pytest
 import yaml
 
 import majula
+from benchmarks.before import unpack
 from majula.admin.commands import check
+from majula.admin.machine.machine_file import first_text
 from majula.api.http.javascript_client import join_modules
+from tests.cluster.rigs.homes import Home, public_address
 from tests.cluster.rigs.node_rig import REPOSITORY, free_ports
 from tests.patience import PATIENCE_S
 
@@ -102,6 +106,15 @@ def wheel(tmp_path_factory, sdist):
     return build("wheel", source)
 
 
+def install(wheel, environment):
+    """Install it by pip, which first removes the files of an earlier installation."""
+    (packages,) = environment.glob("lib/*/site-packages")
+    pip = [sys.executable, "-I", "-m", "pip", "--python", environment / "bin/python"]
+    run(*pip, "install", "--no-index", "--no-deps", "--no-compile", "--force-reinstall", wheel, cwd=environment)
+    # The dependencies are those of this run. Python does not read the `.pth` files there, which lead to the checkout.
+    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+
+
 @pytest.fixture(scope="module")
 def installation(tmp_path_factory, wheel):
     """An environment with the wheel, and with packages `api` and `actors` of somebody else."""
@@ -111,10 +124,7 @@ def installation(tmp_path_factory, wheel):
     for name in ("api", "actors"):
         (packages / name).mkdir()
         (packages / name / "__init__.py").write_text("OWNER = 'foreign'\n")
-    pip = [sys.executable, "-I", "-m", "pip", "--python", folder / "bin/python"]
-    run(*pip, "install", "--no-index", "--no-deps", "--no-compile", "--ignore-installed", wheel, cwd=folder)
-    # The dependencies are those of this run. Python does not read the `.pth` files there, which lead to the checkout.
-    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    install(wheel, folder)
     return folder
 
 
@@ -178,6 +188,47 @@ def up_and_down():
 def test_node_of_the_machine_runs_from_the_wheel(installed, wheel):
     assert wheel.name.startswith(f"majula-{majula.__version__}-")
     up_and_down()
+
+
+@pytest.fixture(scope="module")
+def released_wheel(tmp_path_factory):
+    unpack("be5c357e", source := tmp_path_factory.mktemp("release"))
+    return build("wheel", source)
+
+
+@pytest.mark.parametrize("layout", ["separate", "compact", "single"])
+def test_released_node_outlasts_an_update_by_pip_and_comes_back_by_restart(layout, released_wheel, wheel, tmp_path_factory):
+    venv.create(environment := tmp_path_factory.mktemp("venv"), symlinks=True)
+    install(released_wheel, environment)
+    (moved,) = environment.glob("lib/*/site-packages/majula/actorsystem/forking.py")
+    with closing(Home(tmp_path_factory.mktemp("h"))) as home:
+        home.variables = {name: value for name, value in home.variables.items() if name.startswith(("XDG_", "MAJULA_RUN"))}
+        home.variables["PATH"] = f"{environment}/bin:{os.defpath}"
+        home.file.parent.mkdir(parents=True)
+        more = f"processes: {layout}\nstores: [{{name: jobs}}]\nraft: [{{group: g, peers: [vps]}}]\n"
+        home.file.write_bytes(first_text("vps", home.data_dir) + more.encode())
+        home.run(f"majula up --port {home.port} --public {public_address()}")
+        home.run("majula raft put g key before")
+        former = home.pid
+
+        def gateway_pid():
+            """None unless the node is ready."""
+            said = subprocess.run(["majula", "status", "--json"], env=home.variables, capture_output=True).stdout
+            status = json.loads(said or "{}")
+            if status.get("state") != "serving":
+                return None
+            return next(role["pid"] for role in status["roles"] if role["role"].startswith("gateway:"))
+
+        install(wheel, environment)
+        assert not moved.exists()
+        os.kill(killed := gateway_pid(), signal.SIGKILL)  # its successor must not need a module that has gone
+        until(lambda: gateway_pid() not in (None, killed))
+        assert home.pid == former
+
+        home.run("majula restart")
+        assert home.pid not in (None, former)
+        assert "before" in home.run("majula raft get g key")
+        assert json.loads(home.run("majula status --json"))["problem"] == ""
 
 
 @pytest.mark.long
