@@ -152,6 +152,7 @@ def _type(kind: Any, imports: set[str]) -> str:
 def _docstring(operation: Operation) -> str:
     """The summary, the docstring of the request, the first paragraph of the answer's, and the declared errors."""
     opening, notes = read_docstring(operation.request)
+    opening = opening.removeprefix(f"A request for the operation `{operation.name}`.").lstrip()  # the summary says more
     lines = [operation.summary]
     if opening and operation.request.__struct_fields__:
         lines += ["", *textwrap.wrap(opening, _WIDTH - 8)]

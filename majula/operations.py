@@ -35,7 +35,7 @@ ClientName = Annotated[str, msgspec.Meta(max_length=128, pattern=f"^{NO_CONTROL}
 """Name of a client, function or provider: at most 128 bytes of UTF-8 without control characters. It may be empty."""
 
 FunctionName = Annotated[str, msgspec.Meta(min_length=1, max_length=128, pattern=f"^{NO_CONTROL}+{END}")]
-"""The same, but not empty."""
+"""A name like `ClientName` that must not be empty."""
 
 TopicName = Annotated[
     str,
@@ -87,7 +87,7 @@ _RESOURCE_FIELDS: dict[str, tuple[Resource, ...]] = {
     "elections": (("elect", "group"), ("raft", "backed_by")),
     "stores": (("store", "name"),),
 }
-"""By the subject of an operation: the kinds of resources that its request may name, each with the field of the name."""
+"""The kinds of resources that a request may name, each with the field of the name, by the operation's subject."""
 
 _DERIVED: Any = None
 """Default of fields that `Operation.__post_init__` derives from the others."""
@@ -224,8 +224,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConfigItem(msgspec.Struct, frozen=True):
-    """One changed key. path: as `majula_servers[0].limits.connections`. effect: `applied`; `restart` if it needs one;
-    `pending` if it is stored, but a role has not confirmed the change in time."""
+    """One changed key. path: its place, such as `majula_servers[0].limits.connections`. effect: `applied`; `restart` if it
+    needs one; `pending` if it is stored, but a role has not confirmed the change in time."""
 
     path: str
     old: Any

@@ -54,13 +54,13 @@ class Kind(NamedTuple):
     """The function of `majula.config.role_settings` that yields its instances; empty: there is one, without settings."""
     supervisor: str = DATA_SUPERVISOR
     is_optional: bool = False
-    """Its instances start and stop while the node runs, as `settings` yields them. The root supervisor has no such children."""
+    """Whether its instances start and stop with changes of the configuration. The root supervisor has no such children."""
     isolation: str = "process"
     """Where it runs by default: in its own `process`, or with others in `host:NAME`."""
     shutdown_s: float | None = None
     """How long it may take to stop; None: the default of `ChildSpec`."""
     is_vital: bool = False
-    """The node ends if no instance can be kept alive."""
+    """Whether the node ends if no instance can be kept alive."""
     metrics: str = ""
     """The word after `majula_` in the names of its metrics; empty: the kind itself."""
     hint: str = ""

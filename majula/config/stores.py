@@ -16,7 +16,7 @@ from majula.store.operations import DEAD
 from majula.store.settings import StoreSettings
 
 MOST_STORES = 50
-"""Of one node, without those for dead letters. Each is a role; see `roles.MOST_RAFT_GROUPS`."""
+"""The most stores of one node, without those for dead letters. Each is a role; see `roles.MOST_RAFT_GROUPS`."""
 
 
 def check_stores(config: NodeConfig, places: Places, problems: Problems) -> None:

@@ -66,14 +66,14 @@ _decode_json = msgspec.json.Decoder().decode
 _decode_msgpack = msgspec.msgpack.Decoder().decode
 
 AnsweringLater = Callable[[Session, Request, Any, bytes, float], None]
-"""The same for an answer that is sent later: takes the session, header, typed request, body and time."""
+"""Begins an operation whose answer is sent later: takes the session, header, typed request, body and time."""
 
 
 OnAnswer = Callable[[Reply | Ack | Error, bytes, float], None]
 """Called once with the answer of another node, its body, and the time. If none comes, with an ERROR that gives the reason."""
 
 AskNode = Callable[[str, Request, bytes, str, float, float, OnAnswer], None]
-"""`OutgoingRequests.ask`."""
+"""Sends a request to another node, as `OutgoingRequests.ask` does."""
 
 
 class _Asked(msgspec.Struct):
@@ -97,7 +97,7 @@ class LocalRequests:
     Args:
         here: operations that this gateway answers at once, by name.
         later: operations that it answers later.
-        role: of this gateway.
+        role: the role of this gateway.
         unused_roles, stores: see `GatewaySettings`.
         ask_node: None: there are no other nodes.
         groups: the requests to Raft groups.
@@ -143,7 +143,7 @@ class LocalRequests:
         self._held_bytes = 0
 
     def request(self, session: Session, header: Request, body: bytes, now: float) -> None:
-        """Raises the error for the client."""
+        """Answer a client's REQUEST or pass it on, or raise the error that the client gets."""
         if header.operation in GROUP_OPERATIONS:
             self._groups.request(session, header, body, now)
             return

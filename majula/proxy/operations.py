@@ -65,7 +65,7 @@ class Proxy(_ProxyKeywords, frozen=True):
 
 
 class ProxySetRequest(Proxy, frozen=True):
-    __doc__ = f"""{Proxy.__doc__} dry_run: check everything, and change nothing. password: for visitors, as `user`, or else as
+    __doc__ = f"""{Proxy.__doc__} dry_run: check everything, and change nothing. password: what visitors must enter, as `user`, or else as
     `guest`. Only its hash is stored. Empty with a `user`: the present one stays."""
 
     dry_run: bool = False

@@ -29,8 +29,8 @@ class Metric(Struct, frozen=True):
     description: str
     kind: Kind = "gauge"
     labels: tuple[str, ...] = ()
-    """Beside `role`. In `statistics()` their values follow the name, each after `|`. The bare name may hold their sum, which is
-    not exported."""
+    """Its labels beside `role`. In `statistics()` their values follow the name, each after `|`. The bare name may hold their
+    sum, which is not exported."""
 
 
 def _count(description: str, *labels: str) -> Metric:
@@ -46,7 +46,7 @@ ACTOR: Final[Mapping[str, Metric]] = {
     "batches_lost": _count("Batches of frames that were lost between this process and others."),
     "tasks": Metric("Tasks of the actor."),
 }
-"""Of every actor: `majula_actor_<name>`."""
+"""The metrics of every actor: `majula_actor_<name>`."""
 
 TABLE: Final[Mapping[str, Metric]] = {
     "entries": Metric("Entries of the table."),
@@ -56,7 +56,7 @@ TABLE: Final[Mapping[str, Metric]] = {
     "behind": Metric("Holders that have not acknowledged the newest version."),
     "tokens": Metric("Requests that wait until all holders have acknowledged a change."),
 }
-"""Of every table that an actor publishes or holds: `majula_table_<name>`, with the label `table`."""
+"""The metrics of every table that an actor publishes or holds: `majula_table_<name>`, with the label `table`."""
 
 _STREAMS: Final[Mapping[str, Metric]] = {
     "streams": Metric("Open byte streams with other nodes."),
@@ -375,7 +375,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "questions": Metric("Requests to other roles that wait for their response."),
     },
 }
-"""By group: name -> metric. It is exported as `majula_<group>_<name>`."""
+"""The metrics of the roles, by group and name. Each is exported as `majula_<group>_<name>`."""
 
 PEER: Final[Mapping[str, Metric]] = {
     "rtt_seconds": Metric("Round trip of heartbeats, smoothed."),
@@ -389,7 +389,7 @@ PEER: Final[Mapping[str, Metric]] = {
     "received_frames_total": _count("Frames received from the peer since the link has opened."),
     "dropped_frames_total": _count("Frames to the peer that were dropped because it did not read."),
 }
-"""Of every link: `majula_peer_<name>`, with the labels `channel` and `peer`."""
+"""The metrics of every link: `majula_peer_<name>`, with the labels `channel` and `peer`."""
 
 ROLE: Final[Mapping[str, Metric]] = {
     "running": Metric("1 if the role runs."),
@@ -399,7 +399,7 @@ ROLE: Final[Mapping[str, Metric]] = {
     "memory_bytes": Metric("Resident memory of its process."),
     "cpu_seconds_total": _count("Processor time of its process."),
 }
-"""Of every role, from its supervisor and the kernel: `majula_role_<name>`."""
+"""The metrics of every role, from its supervisor and the kernel: `majula_role_<name>`."""
 
 NODE: Final[Mapping[str, Metric]] = {
     "up_seconds": Metric("Seconds since the node was started."),
@@ -407,7 +407,7 @@ NODE: Final[Mapping[str, Metric]] = {
     "insecure_listeners": Metric("Listeners without the protection that they could have."),
     "trees_total": _count("Starts of the whole tree of actors."),
 }
-"""Of the node: `majula_node_<name>`, without labels."""
+"""The metrics of the node: `majula_node_<name>`, without labels."""
 
 FINDING_NAME: Final = "majula_finding"
 FINDING: Final = Metric("1 for each code that a role has among its findings; absent otherwise.", labels=("role", "code", "level"))

@@ -49,7 +49,7 @@ both such a counter and a metric below, so select by `role` before you sum them.
 
 
 def events() -> str:
-    """docs/reference/events.md."""
+    """Render docs/reference/events.md."""
     lines = [_EVENTS_HEAD, "| event | level | meaning | fields |", "|---|---|---|---|"]
     for name, event in EVENTS.items():
         fields = "; ".join(f"`{field}`: {meaning}" for field, meaning in event.fields.items())
@@ -59,13 +59,13 @@ def events() -> str:
 
 
 def findings() -> str:
-    """docs/reference/findings.md."""
+    """Render docs/reference/findings.md."""
     rows = [f"| `{code.name}` | {code.level} | {code.meaning} | {code.next_step} |" for code in CODES.values()]
     return "\n".join([_FINDINGS_HEAD, "| code | level | meaning | next step |", "|---|---|---|---|", *rows, ""])
 
 
 def metrics() -> str:
-    """docs/reference/metrics.md."""
+    """Render docs/reference/metrics.md."""
     roles = {group: kind for kind, group in GROUPS.items()}
     lines = [_METRICS_HEAD]
     lines += _section("The node", "node", NODE)
