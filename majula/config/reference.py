@@ -110,6 +110,7 @@ def render_server() -> str:
 
 def _section(kind: inspect.Type, title: str, sections: list[str], seen: set[type]) -> None:
     assert isinstance(kind, inspect.StructType)
+    is_top = not seen
     seen.add(kind.cls)
     rows = [f"## {title}", "", (kind.cls.__doc__ or "").strip(), "", "| key | type | default | meaning |", "|---|---|---|---|"]
     deeper: list[tuple[str, inspect.StructType]] = []
@@ -120,7 +121,7 @@ def _section(kind: inspect.Type, title: str, sections: list[str], seen: set[type
                 seen.add(struct.cls)
                 is_list = isinstance(inner, inspect.VarTupleType)
                 name = f"{field.encode_name}[]" if is_list else field.encode_name
-                deeper.append((f"`{name}`" if title.startswith("The ") else f"{title[:-1]}.{name}`", struct))
+                deeper.append((f"`{name}`" if is_top else f"{title[:-1]}.{name}`", struct))
         if extra.get("inactive"):
             meaning += " *Not active yet.*"
         rows.append(f"| `{field.encode_name}` | {shown_type(inner, extra)} | {_default(field, extra)} | {meaning} |")

@@ -3,22 +3,33 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from majula.rpc.operations import Service
 from majula.store.settings import StoreSettings
 
 _SHARED: Final = "nats"
+_SEPARATOR: Final = " in "
+
+
+class _Note(NamedTuple):
+    kind: str
+    engine: str
 
 
 def note_of(store: StoreSettings) -> str:
-    """The note of a store's functions in `majula services`. Other nodes read the engine from it."""
-    return f"{store.kind} in {store.engine}"
+    """The note of a store's functions. `KIND in ENGINE` is a wire format: nodes of every release read both fields from it."""
+    return _SEPARATOR.join((store.kind, store.engine))
+
+
+def _fields(offer: Service) -> _Note:
+    kind, _, engine = offer.note.partition(_SEPARATOR)
+    return _Note(kind, engine)
 
 
 def is_log(offer: Service) -> bool:
     """Whether a function of a store is that of a log."""
-    return offer.note.startswith("log ")
+    return _fields(offer).kind == "log"
 
 
 def conflict(store: StoreSettings, node: str, offers: Iterable[Service]) -> str:
@@ -27,9 +38,7 @@ def conflict(store: StoreSettings, node: str, offers: Iterable[Service]) -> str:
     Args:
         offers: of one of the store's functions, in the whole mesh.
     """
-    others = {
-        offer.node for offer in offers if offer.node != node and not (store.engine == _SHARED and offer.note.endswith(_SHARED))
-    }
+    others = {offer.node for offer in offers if offer.node != node and not store.engine == _fields(offer).engine == _SHARED}
     if not others:
         return ""
     nodes = " and ".join(sorted({node, *sorted(others)[:4]}))
