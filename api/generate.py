@@ -10,6 +10,7 @@ Nothing here imports the client, because the client may not be importable before
 from __future__ import annotations
 
 import ast
+import re
 import runpy
 import subprocess
 import sys
@@ -152,7 +153,7 @@ def _type(kind: Any, imports: set[str]) -> str:
 def _docstring(operation: Operation) -> str:
     """The summary, the docstring of the request, the first paragraph of the answer's, and the declared errors."""
     opening, notes = read_docstring(operation.request)
-    opening = opening.removeprefix(f"A request for the operation `{operation.name}`.").lstrip()  # the summary says more
+    opening = re.sub(r"^A request for the operation .*?`\.( |$)", "", opening)  # the summary says more
     lines = [operation.summary]
     if opening and operation.request.__struct_fields__:
         lines += ["", *textwrap.wrap(opening, _WIDTH - 8)]

@@ -54,7 +54,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by topic; `of` is how many there are.
+            The topics and patterns, ordered by topic; `of` is how many there are.
         """
         found: TopicsAnswer = await self.ask(
             topics_operations.LIST,
@@ -71,12 +71,12 @@ class Operations(Requests):
 
         Args:
             client: only this one; empty: all.
-            node: whose clients; empty: those of the node that is asked.
+            node: the node whose clients are listed; empty: those of the node that is asked.
             offset: lines to leave out first.
             limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by client id; `of` is how many there are.
+            The connected clients, ordered by client id; `of` is how many there are.
         """
         found: ClientsAnswer = await self.ask(
             routing_operations.CLIENTS,
@@ -90,7 +90,7 @@ class Operations(Requests):
         """End the session of a client.
 
         Args:
-            client: whose session is ended. It may connect again; revoke its token to keep it out.
+            client: the client whose session is ended. It may connect again; revoke its token to keep it out.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         """
@@ -116,6 +116,8 @@ class Operations(Requests):
             wait_s: seconds that it may take, at most 8.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of a ping.
         Raises:
             NoSuchNode: the node is unknown or unreachable; `majula nodes` lists the reachable ones.
             DeadlineExceeded: the deadline passed before the answer arrived; the request may have been executed.
@@ -133,6 +135,8 @@ class Operations(Requests):
             wait_s: seconds that it may take, at most 8.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The path to a node, with its times.
         Raises:
             NoSuchNode: the node is unknown or unreachable; `majula nodes` lists the reachable ones.
             DeadlineExceeded: the deadline passed before the answer arrived; the request may have been executed.
@@ -149,10 +153,12 @@ class Operations(Requests):
         """Say in words how one node reaches another, or what is missing and how to mend it.
 
         Args:
-            target: to this node.
-            source: from this one; empty: from the one that answers.
+            target: the node to reach.
+            source: the node at which the path begins; empty: the one that answers.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            An explanation of how one node reaches another.
         """
         found: WhyAnswer = await self.ask(
             routing_operations.WHY, routing_operations.WhyRequest(target=target, source=source), node=node, timeout_s=timeout_s
@@ -170,7 +176,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by id.
+            The registered nodes, ordered by id.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -271,7 +277,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by time of creation.
+            The tokens, ordered by time of creation.
         """
         found: TokensAnswer = await self.ask(
             auth_operations.LIST, auth_operations.TokensRequest(offset=offset, limit=limit), node=node, timeout_s=timeout_s
@@ -282,7 +288,7 @@ class Operations(Requests):
         """Show one token, without its secret.
 
         Args:
-            token: its id.
+            token: the id of the token.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
@@ -297,7 +303,7 @@ class Operations(Requests):
         """Revoke a token. Its sessions, temporary tunnels, transfers, mapped paths and candidates at this node end.
 
         Args:
-            token: its id.
+            token: the id of the token.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
@@ -317,7 +323,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Who a node is.
+            The identity of a node.
         """
         found: IdentityAnswer = await self.ask(
             identity_operations.IDENTITY, identity_operations.IdentityRequest(), node=node, timeout_s=timeout_s
@@ -371,6 +377,8 @@ class Operations(Requests):
             uses: how many nodes may join with it.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The new invite.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
@@ -393,7 +401,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by time of creation.
+            The open invites, ordered by time of creation.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
         """
@@ -409,7 +417,7 @@ class Operations(Requests):
         """Revoke an invite. The nodes that have joined with it stay members.
 
         Args:
-            invite: its id.
+            invite: the id of the invite.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
@@ -437,6 +445,8 @@ class Operations(Requests):
             unexpired: also every member whose certificate has not expired.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of confirming members.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -558,9 +568,11 @@ class Operations(Requests):
         """Let the node go on without a file that has vanished.
 
         Args:
-            file: as the finding `file_lost` names it, such as `auth/tokens.json`.
+            file: the file as the finding `file_lost` names it, such as `auth/tokens.json`.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of accepting the loss of a file.
         Raises:
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
         """
@@ -591,7 +603,7 @@ class Operations(Requests):
             name: a new one; empty: made from the address.
             peer_id: the only peer that a client channel accepts; empty: any.
             weight: factor for the cost of paths over it.
-            connections: to one peer; all but the first carry bulk traffic.
+            connections: the number of connections to one peer; all but the first carry bulk traffic.
             options: further keys, as in the file.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
@@ -626,7 +638,7 @@ class Operations(Requests):
         """Change a channel, as a change of the configuration. A new address restarts its links.
 
         Args:
-            name: of an existing channel, else NotFound.
+            name: the name of an existing channel, else NotFound.
             change: the keys to set, as in the file, nested; null removes a key.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
@@ -652,7 +664,7 @@ class Operations(Requests):
         """Remove a channel, as a change of the configuration. Its links end.
 
         Args:
-            name: of the channel. Its links end.
+            name: the name of the channel. Its links end.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -734,7 +746,7 @@ class Operations(Requests):
 
         Args:
             to: the node whose clients get the scopes; `*` matches any text.
-            scopes: as those of tokens; the node keeps its others.
+            scopes: the scopes, written like those of tokens; the node keeps its others.
             remove: withdraw these scopes.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
@@ -769,7 +781,7 @@ class Operations(Requests):
 
         Args:
             to: the node that is denied the scopes; `*` matches any text.
-            scopes: as those of tokens; the node keeps its others.
+            scopes: the scopes, written like those of tokens; the node keeps its others.
             remove: lift these denials.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
@@ -797,7 +809,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            In the order of the file.
+            The exposed services and shared folders, in the order of the file.
         """
         found: OffersAnswer = await self.ask(
             config_operations.OFFERS, config_operations.OffersRequest(), node=node, timeout_s=timeout_s
@@ -826,7 +838,7 @@ class Operations(Requests):
             name: a new one; empty: made from the target.
             proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
             dry_run: show the result without changing anything.
-            protocol: of the service; `garage:53/udp` says the same.
+            protocol: the protocol of the service; `garage:53/udp` says the same.
             at: another node that listens, for a service behind this one; empty: this one.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -853,8 +865,8 @@ class Operations(Requests):
         """Remove a tunnel, as a change of the configuration.
 
         Args:
-            name: of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or exposes
-                something.
+            name: the name of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or
+                exposes something.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -933,12 +945,14 @@ class Operations(Requests):
                 free one.
             for_s: the port closes after this time, unless the same client repeats the request; 0 closes it now; null: it stays
                 open until it is removed or the node stops.
-            name: of the tunnel; empty: `temporary-` and the port.
+            name: the name of the tunnel; empty: `temporary-` and the port.
             proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
             starts: false: the port stays closed until `tunnels.start`.
-            protocol: of the service; a target `53/udp` says the same.
+            protocol: the protocol of the service; a target `53/udp` says the same.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The temporary tunnel.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             LimitReached: the client has reached a limit; `limit` in the detail names it.
@@ -972,7 +986,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            The oldest first. Of those that have ended, the last 100 are kept.
+            The transfers, the oldest first. Of those that have ended, the last 100 are kept.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -988,7 +1002,7 @@ class Operations(Requests):
         """Cancel a file transfer, and remove its partial files.
 
         Args:
-            id: of the transfer.
+            id: the id of the transfer.
             peer: its other node; needed only by a token that is limited to some nodes.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -1039,7 +1053,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by name.
+            The proxies, ordered by name.
         """
         found: ProxiesAnswer = await self.ask(
             proxy_operations.LIST, proxy_operations.ProxiesRequest(), node=node, timeout_s=timeout_s
@@ -1050,7 +1064,7 @@ class Operations(Requests):
         """Remove a proxy.
 
         Args:
-            name: of the proxy.
+            name: the name of the proxy.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Raises:
@@ -1067,6 +1081,8 @@ class Operations(Requests):
         Args:
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The configuration of nginx.
         Raises:
             NotFound: the name or id in the request does not exist.
             Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
@@ -1084,7 +1100,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            In the order of the configuration; then the automatic ones, by host.
+            The configured certificates, in the order of the configuration; then the automatic ones, by host.
         """
         found: CertificatesAnswer = await self.ask(
             proxy_operations.CERTIFICATES, proxy_operations.ProxiesRequest(), node=node, timeout_s=timeout_s
@@ -1098,7 +1114,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by name.
+            The Raft groups, ordered by name.
         """
         found: GroupsAnswer = await self.ask(
             raft_operations.LIST, raft_operations.GroupsRequest(), node=node, timeout_s=timeout_s
@@ -1117,7 +1133,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            By group, then in the order in which they get duty.
+            The candidates by group, then in the order in which they get duty.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -1149,10 +1165,12 @@ class Operations(Requests):
         """Let a store go on without the messages that its file or stream has lost.
 
         Args:
-            name: of the store.
+            name: the name of the store.
             wait_s: how long the copy of a damaged file may take; it goes on after that.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The loss that was accepted.
         Raises:
             NotFound: the name or id in the request does not exist.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
@@ -1171,10 +1189,12 @@ class Operations(Requests):
         """Delete all messages of a store.
 
         Args:
-            name: of the store; its dead letters are another store.
+            name: the name of the store; its dead letters are another store.
             dry_run: only count.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of a purge.
         Raises:
             NotFound: the name or id in the request does not exist.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
@@ -1206,6 +1226,8 @@ class Operations(Requests):
         Args:
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The state of a node, its roles and its problems.
         """
         found: StatusAnswer = await self.ask(
             telemetry_operations.STATUS, telemetry_operations.StatusRequest(), node=node, timeout_s=timeout_s

@@ -54,7 +54,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Add a proxy, or replace it as a whole. Returns when it is served.
 
         Args:
-            name: of the proxy.
+            name: the name of the proxy.
             hosts: its host names; `*.example.org` too.
             targets: the services: `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
                 `majula.proxy.operations`.
@@ -62,15 +62,15 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             strip: the service gets the path without this prefix.
             strategy: how a target is chosen; `client` keeps one address at one target.
             check: a path that must answer with a status below 400; empty: connecting suffices.
-            check_interval_s: between the checks of a target.
-            check_timeout_s: of one check.
+            check_interval_s: seconds between the checks of a target.
+            check_timeout_s: seconds that one check may take.
             check_failures: so many failed checks in a row take a target out.
             idle_timeout_s: silence after which a request or WebSocket is cut; `timeout_s` of the entry.
-            networks: that may use it; empty: all.
-            verify: the certificate of `https` targets.
+            networks: the networks that may use it; empty: all.
+            verify: check the certificate of `https` targets.
             tls_name: the name in that certificate; empty: their host.
             user: the name that visitors give with the password; empty: `guest`.
-            password: that visitors need. Empty: none, or with a `user` the present one.
+            password: the password that visitors need. Empty: none, or with a `user` the present one.
             grpc: the targets speak gRPC.
             dry_run: check everything, and change nothing.
             node: the node of the proxy; empty: this client's.
@@ -118,7 +118,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """A store of messages, at any node of the mesh. `stores` lists those of a node.
 
         Args:
-            name: of the store, as the configuration of its node has it.
+            name: the name of the store, as the configuration of its node has it.
         """
         return Store(self._thread.call(self._async.store, name), self._thread)
 
@@ -187,8 +187,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Move dead letters back to their store, with the ids of their jobs. If it is interrupted, nothing is lost: repeat it.
 
         Args:
-            name: of the store, or of its dead letters.
-            sequences: of the dead letters; None: all that exist now.
+            name: the name of the store, or of its dead letters.
+            sequences: the sequence numbers of the dead letters; None: all that exist now.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its requests.
         Returns:
@@ -204,8 +204,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         unchanged.
 
         Args:
-            name: of the store; its dead letters are another store.
-            file: only its owner may read it. One that exists is replaced.
+            name: the name of the store; its dead letters are another store.
+            file: the path of the copy. Only its owner may read it. One that exists is replaced.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its requests.
         Raises:

@@ -41,7 +41,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by topic; `of` is how many there are.
+            The topics and patterns, ordered by topic; `of` is how many there are.
         """
         return self._thread.wait(self._async.topics(pattern, offset=offset, limit=limit, node=node, timeout_s=timeout_s))
 
@@ -52,12 +52,12 @@ class Operations(Requests):
 
         Args:
             client: only this one; empty: all.
-            node: whose clients; empty: those of the node that is asked.
+            node: the node whose clients are listed; empty: those of the node that is asked.
             offset: lines to leave out first.
             limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by client id; `of` is how many there are.
+            The connected clients, ordered by client id; `of` is how many there are.
         """
         return self._thread.wait(self._async.clients(client, node=node, offset=offset, limit=limit, timeout_s=timeout_s))
 
@@ -65,7 +65,7 @@ class Operations(Requests):
         """End the session of a client.
 
         Args:
-            client: whose session is ended. It may connect again; revoke its token to keep it out.
+            client: the client whose session is ended. It may connect again; revoke its token to keep it out.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         """
@@ -89,6 +89,8 @@ class Operations(Requests):
             wait_s: seconds that it may take, at most 8.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of a ping.
         Raises:
             NoSuchNode: the node is unknown or unreachable; `majula nodes` lists the reachable ones.
             DeadlineExceeded: the deadline passed before the answer arrived; the request may have been executed.
@@ -103,6 +105,8 @@ class Operations(Requests):
             wait_s: seconds that it may take, at most 8.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The path to a node, with its times.
         Raises:
             NoSuchNode: the node is unknown or unreachable; `majula nodes` lists the reachable ones.
             DeadlineExceeded: the deadline passed before the answer arrived; the request may have been executed.
@@ -113,10 +117,12 @@ class Operations(Requests):
         """Say in words how one node reaches another, or what is missing and how to mend it.
 
         Args:
-            target: to this node.
-            source: from this one; empty: from the one that answers.
+            target: the node to reach.
+            source: the node at which the path begins; empty: the one that answers.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            An explanation of how one node reaches another.
         """
         return self._thread.wait(self._async.why(target, source, node=node, timeout_s=timeout_s))
 
@@ -131,7 +137,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by id.
+            The registered nodes, ordered by id.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -218,7 +224,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by time of creation.
+            The tokens, ordered by time of creation.
         """
         return self._thread.wait(self._async.tokens(offset, limit=limit, node=node, timeout_s=timeout_s))
 
@@ -226,7 +232,7 @@ class Operations(Requests):
         """Show one token, without its secret.
 
         Args:
-            token: its id.
+            token: the id of the token.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
@@ -238,7 +244,7 @@ class Operations(Requests):
         """Revoke a token. Its sessions, temporary tunnels, transfers, mapped paths and candidates at this node end.
 
         Args:
-            token: its id.
+            token: the id of the token.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
@@ -255,7 +261,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Who a node is.
+            The identity of a node.
         """
         return self._thread.wait(self._async.identity(node=node, timeout_s=timeout_s))
 
@@ -301,6 +307,8 @@ class Operations(Requests):
             uses: how many nodes may join with it.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The new invite.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
@@ -317,7 +325,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by time of creation.
+            The open invites, ordered by time of creation.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
         """
@@ -327,7 +335,7 @@ class Operations(Requests):
         """Revoke an invite. The nodes that have joined with it stay members.
 
         Args:
-            invite: its id.
+            invite: the id of the invite.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
@@ -349,6 +357,8 @@ class Operations(Requests):
             unexpired: also every member whose certificate has not expired.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of confirming members.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -443,9 +453,11 @@ class Operations(Requests):
         """Let the node go on without a file that has vanished.
 
         Args:
-            file: as the finding `file_lost` names it, such as `auth/tokens.json`.
+            file: the file as the finding `file_lost` names it, such as `auth/tokens.json`.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of accepting the loss of a file.
         Raises:
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
         """
@@ -473,7 +485,7 @@ class Operations(Requests):
             name: a new one; empty: made from the address.
             peer_id: the only peer that a client channel accepts; empty: any.
             weight: factor for the cost of paths over it.
-            connections: to one peer; all but the first carry bulk traffic.
+            connections: the number of connections to one peer; all but the first carry bulk traffic.
             options: further keys, as in the file.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
@@ -506,7 +518,7 @@ class Operations(Requests):
         """Change a channel, as a change of the configuration. A new address restarts its links.
 
         Args:
-            name: of an existing channel, else NotFound.
+            name: the name of an existing channel, else NotFound.
             change: the keys to set, as in the file, nested; null removes a key.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
@@ -524,7 +536,7 @@ class Operations(Requests):
         """Remove a channel, as a change of the configuration. Its links end.
 
         Args:
-            name: of the channel. Its links end.
+            name: the name of the channel. Its links end.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -598,7 +610,7 @@ class Operations(Requests):
 
         Args:
             to: the node whose clients get the scopes; `*` matches any text.
-            scopes: as those of tokens; the node keeps its others.
+            scopes: the scopes, written like those of tokens; the node keeps its others.
             remove: withdraw these scopes.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
@@ -627,7 +639,7 @@ class Operations(Requests):
 
         Args:
             to: the node that is denied the scopes; `*` matches any text.
-            scopes: as those of tokens; the node keeps its others.
+            scopes: the scopes, written like those of tokens; the node keeps its others.
             remove: lift these denials.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
@@ -649,7 +661,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            In the order of the file.
+            The exposed services and shared folders, in the order of the file.
         """
         return self._thread.wait(self._async.offers(node=node, timeout_s=timeout_s))
 
@@ -675,7 +687,7 @@ class Operations(Requests):
             name: a new one; empty: made from the target.
             proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
             dry_run: show the result without changing anything.
-            protocol: of the service; `garage:53/udp` says the same.
+            protocol: the protocol of the service; `garage:53/udp` says the same.
             at: another node that listens, for a service behind this one; empty: this one.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -704,8 +716,8 @@ class Operations(Requests):
         """Remove a tunnel, as a change of the configuration.
 
         Args:
-            name: of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or exposes
-                something.
+            name: the name of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or
+                exposes something.
             dry_run: show the result without changing anything.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -772,12 +784,14 @@ class Operations(Requests):
                 free one.
             for_s: the port closes after this time, unless the same client repeats the request; 0 closes it now; null: it stays
                 open until it is removed or the node stops.
-            name: of the tunnel; empty: `temporary-` and the port.
+            name: the name of the tunnel; empty: `temporary-` and the port.
             proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
             starts: false: the port stays closed until `tunnels.start`.
-            protocol: of the service; a target `53/udp` says the same.
+            protocol: the protocol of the service; a target `53/udp` says the same.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The temporary tunnel.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             LimitReached: the client has reached a limit; `limit` in the detail names it.
@@ -809,7 +823,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            The oldest first. Of those that have ended, the last 100 are kept.
+            The transfers, the oldest first. Of those that have ended, the last 100 are kept.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -819,7 +833,7 @@ class Operations(Requests):
         """Cancel a file transfer, and remove its partial files.
 
         Args:
-            id: of the transfer.
+            id: the id of the transfer.
             peer: its other node; needed only by a token that is limited to some nodes.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -858,7 +872,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by name.
+            The proxies, ordered by name.
         """
         return self._thread.wait(self._async.proxies(node=node, timeout_s=timeout_s))
 
@@ -866,7 +880,7 @@ class Operations(Requests):
         """Remove a proxy.
 
         Args:
-            name: of the proxy.
+            name: the name of the proxy.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Raises:
@@ -883,6 +897,8 @@ class Operations(Requests):
         Args:
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The configuration of nginx.
         Raises:
             NotFound: the name or id in the request does not exist.
             Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
@@ -897,7 +913,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            In the order of the configuration; then the automatic ones, by host.
+            The configured certificates, in the order of the configuration; then the automatic ones, by host.
         """
         return self._thread.wait(self._async.certificates(node=node, timeout_s=timeout_s))
 
@@ -908,7 +924,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            Ordered by name.
+            The Raft groups, ordered by name.
         """
         return self._thread.wait(self._async.raft_groups(node=node, timeout_s=timeout_s))
 
@@ -924,7 +940,7 @@ class Operations(Requests):
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
-            By group, then in the order in which they get duty.
+            The candidates by group, then in the order in which they get duty.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -947,10 +963,12 @@ class Operations(Requests):
         """Let a store go on without the messages that its file or stream has lost.
 
         Args:
-            name: of the store.
+            name: the name of the store.
             wait_s: how long the copy of a damaged file may take; it goes on after that.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The loss that was accepted.
         Raises:
             NotFound: the name or id in the request does not exist.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
@@ -963,10 +981,12 @@ class Operations(Requests):
         """Delete all messages of a store.
 
         Args:
-            name: of the store; its dead letters are another store.
+            name: the name of the store; its dead letters are another store.
             dry_run: only count.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of a purge.
         Raises:
             NotFound: the name or id in the request does not exist.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
@@ -994,6 +1014,8 @@ class Operations(Requests):
         Args:
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
+        Returns:
+            The state of a node, its roles and its problems.
         """
         return self._thread.wait(self._async.status(node=node, timeout_s=timeout_s))
 

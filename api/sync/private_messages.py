@@ -89,8 +89,8 @@ class PrivateMessages(Requests):
         """Send a private message to every other client of a node, or of all nodes.
 
         Args:
-            payload, ttl_s, headers: as `send`.
-            node: empty: all nodes.
+            payload, ttl_s, headers: the same as in `send`.
+            node: the node whose clients get it; empty: all nodes.
             wait_s: seconds to wait for acknowledgements.
         Returns:
             How many of `of` clients have the message (`delivered`), or had it written to their sockets (`written`).

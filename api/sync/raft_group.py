@@ -88,7 +88,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         """Let the TTL of a key begin again. Its value and revision stay, and watches see nothing.
 
         Args:
-            key: one that was written with `ttl_s`.
+            key: a key that was written with `ttl_s`.
             expected: the revision of that write, so as not to renew the key of another program.
             timeout_s: seconds to wait for the answer.
         Raises:
@@ -105,7 +105,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         Args:
             key: 1 to 1,024 bytes of UTF-8.
             expected: delete only if the key has this revision.
-            duty: as in `put`.
+            duty: delete only if no other duty has followed this one, as in `put`.
             timeout_s: seconds to wait for the answer.
         Raises:
             Conflict, NotFound, Unavailable, DeadlineExceeded: as `put`.
@@ -120,7 +120,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         Args:
             prefix: 1 to 1,024 bytes of UTF-8.
             expected: revisions that any keys must have at each of these writes.
-            duty: as in `put`.
+            duty: delete only if no other duty has followed this one, as in `put`.
             timeout_s: seconds to wait for each write.
         Returns:
             The `revision` of the last write, and how many keys were `deleted` in all.
@@ -146,8 +146,8 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
             put: keys with their new values.
             delete: keys to delete.
             expected: revisions that these or any other keys must have; 0: the key must not exist.
-            ttl_s: as in `put`, for each key that is set.
-            duty: as in `put`.
+            ttl_s: the TTL of each key that is set, as in `put`.
+            duty: write only if no other duty has followed this one, as in `put`.
             timeout_s: seconds to wait for the answer.
         Raises:
             Conflict: a key has another revision than expected, and nothing was changed; `key` and `revision` in the detail tell.
@@ -167,7 +167,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         is lost: give it to writes as `duty`, and its fencing `token` to other resources.
 
         Args:
-            name: of the lock.
+            name: the name of the lock.
             base_overtime_ms: silence after which a holder loses the lock; the same for all that want it.
             wait_s: seconds to wait at most; 0: only try; None: without end.
         Raises:
@@ -196,7 +196,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
 
         Args:
             prefix: only keys that begin with it.
-            local, type: as in `get`.
+            local, type: read from the nearest member, and convert the values, as in `get`.
             timeout_s: seconds to wait for each 1,000 keys.
         Raises:
             Compacted: that revision is not kept any more, after a pause of a minute or a change of the leader. Begin again.
@@ -224,9 +224,9 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
 
         Args:
             prefix: only keys that begin with it.
-            present: False: begin with the next change.
+            present: begin with the present values. False: begin with the next change.
             after: begin with the first change after this revision, in place of the present values, and leave none out.
-            type: as in `get`. The value of a deleted key is None.
+            type: convert the values to this type, as in `get`. The value of a deleted key is None.
         Raises:
             Compacted: only with `after`: keys with the prefix may have had changes that are not kept any more, or the
                 group was founded anew.
@@ -343,7 +343,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         It can be repeated.
 
         Args:
-            node: only at this one.
+            node: take it down only at this node.
             dry_run: only find out what each node has.
             timeout_s: seconds to wait for the nodes.
         Returns:

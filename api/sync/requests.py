@@ -29,7 +29,7 @@ class Requests(Session):
         """Perform any declared operation. The other methods for operations call this one.
 
         Args:
-            operation: from `majula.<package>.operations`; one that travels as a REQUEST.
+            operation: an operation from `majula.<package>.operations`; one that travels as a REQUEST.
             request: an instance of the operation's `request` type.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -158,7 +158,7 @@ class Requests(Session):
         """Connect to the service of a tunnel once.
 
         Args:
-            name: of the tunnel.
+            name: the name of the tunnel.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:

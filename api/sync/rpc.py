@@ -160,7 +160,7 @@ class Rpc(Session):
         """Stop offering a function, and return when its running calls are answered. An unknown name is ignored.
 
         Args:
-            name: as registered.
+            name: the name under which it was registered.
             timeout_s: seconds to wait for the calls.
         Raises:
             DeadlineExceeded: some still run, and go on.

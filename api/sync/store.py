@@ -128,7 +128,7 @@ class Store(Wrapper[asynchronous.Store]):
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
 
         Args:
-            consumer, start: as for `consume`.
+            consumer, start: the consumer's name, and where a new one begins, as for `consume`.
             limit: most messages, 1 to 256.
             wait_s: seconds to wait for the first one, at most 60.
             worker: a random name. With it, the program promises to settle a message that has `alone` as `alone` before it runs
@@ -169,12 +169,12 @@ class Store(Wrapper[asynchronous.Store]):
         """Tell the store what became of fetched messages. The first verdict on a delivery stands, also within `consume`.
 
         Args:
-            consumer: that fetched them.
-            messages: at most 1,000.
+            consumer: the consumer that fetched them.
+            messages: the messages to settle, at most 1,000.
             how: a verdict: `done`; `retry`: they have failed, deliver them again after `delay_s`; `postpone`: the same without
                 a failure; `give_up`: make them dead letters. Or `working`: their `ack_s` starts anew; `alone`: the same, and the
                 program now runs this message and no other; `beside`: the same, and that has ended.
-            delay_s: for `retry` and `postpone`, at most a day.
+            delay_s: the delay for `retry` and `postpone`, at most a day.
             error: for `retry` and `give_up`, why they failed. A dead letter keeps the first 1,000 characters.
             worker: the fetch with this name returns now, if one waits. `messages` may be empty then.
             timeout_s: seconds to keep trying.

@@ -105,7 +105,7 @@ class Topics(Session):
         clients that are connected now.
 
         Args:
-            callback: as for `subscribe`; None: iterate.
+            callback: called with each `Message`, as for `subscribe`; None: iterate.
         """
         return self._subscribed(self._thread.wait(self._async.presence(self._in_runs(callback))))
 
@@ -115,6 +115,6 @@ class Topics(Session):
         that are known now.
 
         Args:
-            callback: as for `subscribe`; None: iterate.
+            callback: called with each `Message`, as for `subscribe`; None: iterate.
         """
         return self._subscribed(self._thread.wait(self._async.node_events(self._in_runs(callback))))

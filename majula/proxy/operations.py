@@ -65,8 +65,8 @@ class Proxy(_ProxyKeywords, frozen=True):
 
 
 class ProxySetRequest(Proxy, frozen=True):
-    __doc__ = f"""{Proxy.__doc__} dry_run: check everything, and change nothing. password: what visitors must enter, as `user`, or else as
-    `guest`. Only its hash is stored. Empty with a `user`: the present one stays."""
+    __doc__ = f"""{Proxy.__doc__} dry_run: check everything, and change nothing. password: what visitors must enter, as `user`,
+    or else as `guest`. Only its hash is stored. Empty with a `user`: the present one stays."""
 
     dry_run: bool = False
     password: Annotated[str, msgspec.Meta(max_length=512, extra_json_schema={"format": "password"})] = ""
