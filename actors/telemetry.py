@@ -21,7 +21,7 @@ import msgspec
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
-from majula.errors import NotFound, Unavailable
+from majula.errors import DeadlineExceeded, NotFound, Unavailable
 from majula.findings import Finding, announcement, joined, sentences
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import Measured
@@ -108,7 +108,6 @@ class TelemetryActor(MajulaActor):
         self._events = EventRing(first=int(time.time()) * 1_000)
         self._history = StatisticsHistory()
         self._levels = LogLevels(config.level, config.levels)
-        self._inspections: dict[int, tuple[Role, asyncio.Future[bytes]]] = {}  # by number; limited by INSPECTIONS
         self._names: dict[Address, Role] = {}
         self._last_request = 0
         self._first_of_state = 0  # the first request to the supervisors since the node's state has changed
@@ -142,9 +141,7 @@ class TelemetryActor(MajulaActor):
             self._links.role_gone(role)
         if role.startswith(roles.SUPERVISORS):
             self._role_states.keep({name for name in self.roles() if name.startswith(roles.SUPERVISORS)})
-        if address is None:
-            self._role_ended(role)
-        elif self._needs_level(role):
+        if address is not None and self._needs_level(role):
             self._send_levels([role])
         # A role has started or ended: request new status reports soon, one for all changes until then.
         self._tick_at = min(self._tick_at, self.loop.time() + SOON_S)
@@ -165,9 +162,6 @@ class TelemetryActor(MajulaActor):
             case Status():
                 self._role_states.update(message, self.loop.time())
                 self._has_report.set()
-            case Looked(number=number, answer=answer):
-                if number in self._inspections and not (response := self._inspections[number][1]).done():
-                    response.set_result(answer)
             case NodeFacts():
                 if message.state != self._facts.state:
                     self._first_of_state = self._ask_supervisors()
@@ -201,7 +195,7 @@ class TelemetryActor(MajulaActor):
             "clients": len(self._clients),
             "flights_total": self._recordings,
             "flights_failed_total": self._recordings_failed,
-            "questions": len(self._inspections),
+            "questions": self.pending_asks(),
         }
 
     def _arm(self) -> None:
@@ -310,29 +304,16 @@ class TelemetryActor(MajulaActor):
             Unavailable: the role is restarting, ends meanwhile, or hangs.
         """
         self._check_role(role)
-        self._last_request += 1
-        number, response = self._last_request, self.loop.create_future()
-        self._inspections[number] = (role, response)
         try:
-            if not self.send_role(role, Look(number, what, listens_s, limit)):
-                raise Unavailable(f"{role} is restarting", retry_after_s=1.0, role=role)
-            async with asyncio.timeout(listens_s + INSPECTION_S):
-                return msgspec.msgpack.decode(await response, type=answer)
-        except TimeoutError:
+            looked = await self.ask(role, lambda number: Look(number, what, listens_s, limit), Looked, listens_s + INSPECTION_S)
+        except DeadlineExceeded:
             raise Unavailable(
                 f"{role} did not respond within {INSPECTION_S:g} s: its event loop is blocked."
                 " The supervisor kills a role that hangs within 5 s; then `majula status` shows it",
                 retry_after_s=1.0,
                 role=role,
             ) from None
-        finally:
-            del self._inspections[number]
-
-    def _role_ended(self, role: Role) -> None:
-        error = Unavailable(f"{role} has ended meanwhile; `majula status` says why", retry_after_s=1.0, role=role)
-        for inspected, response in self._inspections.values():
-            if inspected == role and not response.done():
-                response.set_exception(error)
+        return msgspec.msgpack.decode(looked.answer, type=answer)
 
     def _check_role(self, role: Role) -> None:
         if role not in self.roles():

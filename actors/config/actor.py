@@ -25,7 +25,6 @@ from msgspec.structs import asdict, replace
 
 from majula import findings, roles
 from majula.actors.config.disk import ConfigDisk
-from majula.actors.config.engines import StoreCounter
 from majula.actors.config.losses import Losses
 from majula.actors.config.temporary import TemporaryPorts, audit_notes
 from majula.actors.config.tokens import TokenWriter
@@ -44,7 +43,7 @@ from majula.config.changes.temporary import TemporaryTunnels
 from majula.config.children import remote_policy
 from majula.config.derive import VARYING, ChildChange, child_changes
 from majula.config.offers import offers_of
-from majula.errors import ConfigError, MajulaError
+from majula.errors import ConfigError, MajulaError, NotNow
 from majula.findings import Finding
 from majula.inbound.certificates import why_unusable
 from majula.messages.auth import Unstored, Withdrawn
@@ -52,6 +51,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.config import (
     Attach,
     ClosedListeners,
+    CountWaiting,
     Listening,
     Prepare,
     Prepared,
@@ -81,6 +81,8 @@ START_S = 8.0
 
 # How often the configuration file is checked for changes: an operator who saves it expects no faster answer.
 CHECK_FILE_S = 1.0
+
+_COUNT_S = 4.0  # a store gives its engine less
 
 # Changes run one at a time; these are the ones that may wait.
 CHANGING = Bound(64, "too many changes of the configuration wait")
@@ -118,9 +120,6 @@ class ConfigActor(MajulaActor):
         self._changing, self._reloads = asyncio.Lock(), asyncio.Queue[str](1)
         self._awaited: dict[Role, Awaited] = {}
         self._all_applied = asyncio.Event()
-        self._preparing: dict[int, asyncio.Future[str]] = {}
-        self._prepared = 0
-        self._stores = StoreCounter(self)
         self._live = await asyncio.to_thread(self._open, config)
         self._losses = Losses(Path(config.data_dir))
         await self._losses.follow(self._live.config)
@@ -151,13 +150,8 @@ class ConfigActor(MajulaActor):
         match message:
             case SettingsApplied():
                 self._settings_applied(message, sender)
-            case Prepared():
-                if (answer := self._preparing.pop(message.number, None)) is not None and not answer.done():
-                    answer.set_result(message.problem)
-            case WaitingCounted():
-                self._stores.answered(message)
             case Withdrawn():
-                self._withdrawals.confirmed(message)
+                pass  # nobody waits for that of a role that has just started
             case TrustChanged():
                 self.spawn(self._end_removed(message, sender), name="config.removed_nodes")
             case SessionRenewed():
@@ -282,21 +276,23 @@ class ConfigActor(MajulaActor):
 
     def _count_waiting(self, names: Sequence[str]) -> list[WaitingCounted]:
         """In the thread that changes the configuration."""
-        return asyncio.run_coroutine_threadsafe(self._stores.count(names), self.loop).result()
+        counts = [asyncio.run_coroutine_threadsafe(self._ask_store(name), self.loop) for name in names]
+        return [count.result() for count in counts]
+
+    async def _ask_store(self, name: str) -> WaitingCounted:
+        try:
+            return await self.ask(roles.STORES + name, CountWaiting, WaitingCounted, _COUNT_S)
+        except NotNow as error:
+            return WaitingCounted(0, problem=error.message)
 
     async def _ask_runner(self, listening: tuple[Listening, ...]) -> str:
-        self._prepared += 1
-        number, answer = self._prepared, self.loop.create_future()
-        self._preparing[number] = answer
+        request = partial(Prepare, listening=listening)
         try:
             async with asyncio.timeout(APPLY_S):
                 await self._attached.wait()  # this actor may have just restarted
-                self._send_runner(Prepare(number, listening))
-                return str(await answer)
-        except TimeoutError:
+                return (await self.ask(roles.RUNNER, request, Prepared, APPLY_S, address=self._runner)).problem
+        except (TimeoutError, NotNow):
             return f"the node's main process did not confirm the listening sockets within {APPLY_S:g} s"
-        finally:
-            self._preparing.pop(number, None)
 
     @serves(operations.SHOW, bound=CHANGING)
     async def show_config(self, request: operations.ConfigShowRequest, caller: Caller) -> operations.ConfigDocument:

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from itertools import count
 
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.auth.remote_policy import RemoteRule
 from majula.auth.withdrawal import Withdrawals
+from majula.errors import DeadlineExceeded
 from majula.messages.auth import Withdraw, Withdrawn
 from majula.messages.base import Role
 from majula.operations import all_operations
@@ -38,8 +38,6 @@ class WithdrawalSender:
         self._rules = rules
         self._roles = sorted({one.role for one in all_operations() if one.outlasts_request} - {roles.CONFIG} | {roles.TUNNEL})
         self.removed_nodes: frozenset[str] = frozenset()
-        self._numbers = count(1)
-        self._awaited: dict[int, asyncio.Future[None]] = {}
 
     def current(self) -> Withdrawals:
         """What is withdrawn now."""
@@ -47,11 +45,7 @@ class WithdrawalSender:
 
     def role_started(self, role: Role) -> None:
         if role in self._roles:
-            self._send(role, 0)
-
-    def confirmed(self, message: Withdrawn) -> None:
-        if (answer := self._awaited.pop(message.number, None)) is not None and not answer.done():
-            answer.set_result(None)
+            self._actor.send_role(role, self._message(0))
 
     async def send(self) -> set[Role]:
         """Wait until the running roles have ended what depended on withdrawn rights. Returns those that did not answer."""
@@ -60,13 +54,12 @@ class WithdrawalSender:
         return {role for role, has_answered in zip(running, answers, strict=True) if not has_answered}
 
     async def _confirm(self, role: Role) -> bool:
-        number = next(self._numbers)
-        answer = self._awaited[number] = self._actor.loop.create_future()
-        self._send(role, number)
-        await asyncio.wait([answer], timeout=_CONFIRM_S)
-        self._awaited.pop(number, None)
-        return answer.done()
+        try:
+            await self._actor.ask(role, self._message, Withdrawn, _CONFIRM_S, across_restarts=True)
+        except DeadlineExceeded:
+            return False
+        return True
 
-    def _send(self, role: Role, number: int) -> None:
+    def _message(self, number: int) -> Withdraw:
         rules = tuple((rule.nodes, rule.allow, rule.deny) for rule in self._rules())
-        self._actor.send_role(role, Withdraw(number, self._tokens(), rules, self.removed_nodes))
+        return Withdraw(number, self._tokens(), rules, self.removed_nodes)

@@ -13,10 +13,10 @@ import importlib
 import logging
 import secrets
 import time
-from collections.abc import Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from math import inf
-from typing import Any, assert_never
+from typing import assert_never
 
 from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
@@ -261,7 +261,7 @@ class GatewayActor(MajulaActor):
         else:
             match message:
                 case _ if isinstance(message, AdmissionMessage):
-                    self._admission.receive(message)
+                    self._admission.receive(message, sender)
                 case tables.Retained(number=number, code=code):
                     self.switch.session_changes.retained_settled(number, code, now)
                 case operations.NodeRequest():
@@ -361,9 +361,6 @@ class GatewayActor(MajulaActor):
         if not self._is_awake:
             self._is_awake = True
             self.loop.call_soon(self._flush_safely)
-
-    def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]:
-        return super().spawn(coroutine, name=name)
 
     def health(self) -> dict[str, object]:
         running = dict.fromkeys(sorted(self.roles()), "running")

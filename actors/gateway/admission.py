@@ -11,8 +11,9 @@ import asyncio
 import hashlib
 import secrets
 import time
-from collections.abc import Coroutine, Iterable, Mapping
-from typing import Any, Protocol, assert_never
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, assert_never
 
 from msgspec.structs import replace
 
@@ -21,9 +22,11 @@ from majula.auth.book import RANDOM_CHARACTERS
 from majula.errors import (
     Conflict,
     ConnectionLost,
+    DeadlineExceeded,
     Draining,
     InvalidRequest,
     MajulaError,
+    NotNow,
     Overloaded,
     PermissionDenied,
     Unauthorized,
@@ -33,10 +36,8 @@ from majula.errors import (
 from majula.gateway.accounts import ANYBODY, Identity, refusal
 from majula.gateway.rpc.builtin import PROVIDER
 from majula.gateway.session import Connection, ConnectRequest, Session
-from majula.gateway.settings import GatewaySettings
-from majula.gateway.switch import Switch
 from majula.messages import auth, routing
-from majula.messages.base import Message, Role
+from majula.messages.base import Address, Role
 from majula.messages.operations import SessionRenewed
 from majula.operations import rfc3339
 from majula.raft.groups import PROVIDER as RAFT
@@ -45,6 +46,9 @@ from majula.routing.id_claims import Admitted, AskRouter, Close, IdClaims, Rejec
 from majula.routing.sessions import SESSIONS, SessionRecord
 from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.headers import check_name
+
+if TYPE_CHECKING:
+    from majula.actors.gateway.actor import GatewayActor
 
 # Seconds for spending a single-use token. It is written to disk in some 10 ms, and a restarted config actor is back within two
 # seconds.
@@ -56,45 +60,17 @@ _ANSWER_S = 3.0
 _RESERVED = frozenset((PROVIDER, RAFT))
 
 
-AdmissionMessage = (
-    routing.Granted | routing.Refused | routing.CloseSession | routing.CheckSession | routing.SessionChecked | auth.Spent
-)
+AdmissionMessage = routing.Granted | routing.Refused | routing.CloseSession | routing.CheckSession
 """The messages to the gateway actor that `SessionAdmission.receive` handles."""
-
-
-class Gateway(Protocol):
-    """What the session admission uses of the gateway actor."""
-
-    role: Role
-    incarnation: int
-    settings: GatewaySettings
-    switch: Switch
-
-    @property
-    def loop(self) -> asyncio.AbstractEventLoop: ...
-
-    def send_role(self, role: Role, message: Message) -> bool: ...
-
-    def put(self, table: str, key: str, value: bytes | None) -> None: ...
-
-    def arm_at(self, deadline: float) -> None: ...
-
-    def wake(self) -> None: ...
-
-    def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]: ...
 
 
 class SessionAdmission:
     """Admits the sessions of one gateway."""
 
-    def __init__(self, gateway: Gateway) -> None:
+    def __init__(self, gateway: GatewayActor) -> None:
         self._gateway = gateway
         self._claims = IdClaims(gateway.role)
         self._decisions: dict[int, asyncio.Future[SessionRecord | None]] = {}  # None: admitted; else the session that has the id
-        self._spending: dict[int, tuple[auth.Spend, asyncio.Future[auth.Spent]]] = {}
-        self._last_spend = 0
-        self._checks: dict[int, asyncio.Future[bool]] = {}  # by other gateways, of their clients
-        self._last_check = 0
         self._pings: dict[str, asyncio.Task[bool]] = {}  # of clients of this gateway, by the session's name
         self._used: dict[str, float] = {}  # ids of tokens used since the last report
         self._sessions: dict[str, Session] = {}
@@ -108,27 +84,15 @@ class SessionAdmission:
             self._carry_out(self._claims.router_changed(False))
             if is_here:
                 self._carry_out(self._claims.router_changed(True))
-        elif role == roles.CONFIG and is_here:
-            for spend, _ in self._spending.values():
-                self._gateway.send_role(roles.CONFIG, spend)
         elif role.startswith(roles.GATEWAYS) and not is_here:
             self._claims.gateway_gone(role)
 
-    def receive(self, message: AdmissionMessage) -> None:
-        """An answer, an order of the router to close a session, or another gateway's question."""
-        match message:
-            case auth.Spent():
-                spending = self._spending.get(message.number)
-                if spending is not None and not spending[1].done():
-                    spending[1].set_result(message)
-            case routing.SessionChecked(number=number, is_alive=is_alive):
-                check = self._checks.get(number)
-                if check is not None and not check.done():
-                    check.set_result(is_alive)
-            case routing.CheckSession():
-                self._gateway.spawn(self._answer_check(message), name="gateway.check")
-            case _:
-                self._carry_out(self._claims.receive(message))
+    def receive(self, message: AdmissionMessage, sender: Address) -> None:
+        """Handle an answer of the router, its order to close a session, or another gateway's question."""
+        if isinstance(message, routing.CheckSession):
+            self._gateway.spawn(self._answer_check(message, sender), name="gateway.check")
+        else:
+            self._carry_out(self._claims.receive(message))
 
     def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
         """The table `clients` has changed."""
@@ -255,24 +219,15 @@ class SessionAdmission:
         """Whether the client that has an id gives a sign of life. If not, its session ends."""
         if holder.gateway == self._gateway.role:
             return await self._is_alive_here(holder.client_id, holder.session)
-        self._last_check += 1
-        number = self._last_check
-        answer: asyncio.Future[bool] = self._gateway.loop.create_future()
-        self._checks[number] = answer
+        question = partial(routing.CheckSession, client_id=holder.client_id, session=holder.session)
         try:
-            question = routing.CheckSession(number, self._gateway.role, holder.client_id, holder.session)
-            if not self._gateway.send_role(holder.gateway, question):
-                return True
-            async with asyncio.timeout(_ANSWER_S + 1.0):
-                return await answer
-        except TimeoutError:
-            return True  # that gateway hangs, which says nothing about its clients
-        finally:
-            del self._checks[number]
+            return (await self._gateway.ask(holder.gateway, question, routing.SessionChecked, _ANSWER_S + 1.0)).is_alive
+        except NotNow:
+            return True  # that gateway hangs or restarts, which says nothing about its clients
 
-    async def _answer_check(self, question: routing.CheckSession) -> None:
+    async def _answer_check(self, question: routing.CheckSession, sender: Address) -> None:
         is_alive = await self._is_alive_here(question.client_id, question.session)
-        self._gateway.send_role(question.gateway, routing.SessionChecked(question.number, is_alive))
+        self._gateway.send(sender, routing.SessionChecked(question.number, is_alive))
 
     async def _is_alive_here(self, client_id: str, name: str) -> bool:
         """As `_is_alive`, for a session at this gateway. The ping goes on if the caller is cancelled, so a client that gives up
@@ -328,18 +283,11 @@ class SessionAdmission:
         owner = claimant.secret_hash.hex() or claimant.session
         if token.used_by == owner:
             return
-        self._last_spend += 1
-        spend = auth.Spend(self._last_spend, token.id, owner, claimant.client_id)
-        answer: asyncio.Future[auth.Spent] = self._gateway.loop.create_future()
-        self._spending[spend.number] = (spend, answer)
+        spend = partial(auth.Spend, token=token.id, claimant=owner, client_id=claimant.client_id)
         try:
-            self._gateway.send_role(roles.CONFIG, spend)
-            async with asyncio.timeout(_SPEND_S):
-                spent = await answer
-        except TimeoutError:
+            spent = await self._gateway.ask(roles.CONFIG, spend, auth.Spent, _SPEND_S, across_restarts=True)
+        except DeadlineExceeded:
             raise Unavailable("a single-use token cannot be checked at the moment", retry_after_s=1.0) from None
-        finally:
-            del self._spending[spend.number]
         if spent.code == Unauthorized.code:
             raise refusal()
         if spent.code:

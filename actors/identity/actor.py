@@ -80,7 +80,7 @@ from majula.identity.renewal import RenewalSchedule
 from majula.identity.settings import IdentityRoleSettings
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import Forgotten, Seen, TrustApplied
-from majula.messages.operations import Caller, OperationResponse
+from majula.messages.operations import Caller
 from majula.operations import Operation
 from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
 from majula.storage import not_stored
@@ -174,8 +174,6 @@ class IdentityActor(MajulaActor):
         effects = self._tables.receive(message, sender, self.loop.time())
         if effects is not None:
             self._carry_out(effects)
-        elif isinstance(message, OperationResponse):
-            self._requests.answered(message)
         elif isinstance(message, TrustApplied):
             self._trust_sender.applied(message, sender)
         elif isinstance(message, Seen):

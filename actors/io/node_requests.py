@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from itertools import count
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -19,36 +18,25 @@ _ANSWER_S: Final = 10.0
 
 
 class NodeRequests:
-    """The requests under way."""
+    """Requests operations for one actor."""
 
     def __init__(self, actor: MajulaActor) -> None:
         self._actor = actor
-        self._numbers = count(1)
-        self._waiting: dict[int, asyncio.Future[OperationResponse]] = {}
 
     async def ask(self, node: str, operation: Operation, request: msgspec.Struct) -> Any:
         """The answer of a node; empty: of this one. Raises MajulaError."""
-        number = next(self._numbers)
         gateway = min((role for role in self._actor.roles() if role.startswith(roles.GATEWAYS)), default="")
-        message = NodeRequest(number, self._actor.role, node, operation.name, msgspec.msgpack.encode(request))
-        if not self._actor.send_role(gateway, message):
+        if not gateway:
             raise Unavailable("no gateway of this node runs")
-        self._waiting[number] = self._actor.loop.create_future()
+        parameters = msgspec.msgpack.encode(request)
+        message = partial(NodeRequest, sender=self._actor.role, node=node, operation=operation.name, parameters=parameters)
         try:
-            async with asyncio.timeout(_ANSWER_S):
-                response = await self._waiting[number]
-        except TimeoutError:
+            response = await self._actor.ask(gateway, message, OperationResponse, _ANSWER_S)
+        except DeadlineExceeded:
             raise DeadlineExceeded(f"{node or 'this node'} does not answer") from None
-        finally:
-            del self._waiting[number]
         if response.code:
             raise from_code(response.code, response.message, response.detail)
         try:
             return msgspec.msgpack.decode(response.answer, type=operation.answer)
         except DECODE_ERRORS as error:
             raise ProtocolError(f"the answer of {node} is malformed") from error
-
-    def answered(self, response: OperationResponse) -> None:
-        waiting = self._waiting.get(response.number)
-        if waiting is not None and not waiting.done():
-            waiting.set_result(response)

@@ -36,7 +36,7 @@ from majula.errors import InvalidRequest, NotFound, PermissionDenied, Unavailabl
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller, SessionEnded, SessionRenewed
-from majula.messages.proxy import DialFailed, NodeChanged, Outcome, ProxyStops
+from majula.messages.proxy import DialFailed, NodeChanged, ProxyStops
 from majula.operations import rfc3339
 from majula.proxy import operations
 from majula.proxy.certificates import covering
@@ -123,14 +123,13 @@ class ProxyManagerActor(MajulaActor):
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         if role == roles.TUNNEL:
-            self._targets.tunnel_changed(is_here=address is not None)
+            if address is not None:
+                self._targets.send_sockets()
             self._is_due.set()  # a change may have failed for want of it
         self._mapped.role_changed(role, address, incarnation)
 
     def on_message(self, message: Message, sender: Address) -> None:
-        if isinstance(message, Outcome):
-            self._targets.receive(message)
-        elif isinstance(message, DialFailed):
+        if isinstance(message, DialFailed):
             self._targets.suspect(message)
         elif isinstance(message, NodeChanged):
             self._targets.node_changed(message.node)

@@ -8,7 +8,6 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable
 from functools import partial
-from itertools import count
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -68,9 +67,6 @@ class Targets:
         self._retired: dict[str, tuple[Health, asyncio.Task[None]]] = {}
         self._checking: dict[str, asyncio.Task[None]] = {}
         self._suspected: dict[str, asyncio.Event] = {}  # set: the target is to be checked at once
-        self._numbers = count(1)
-        self._asked: dict[int, asyncio.Future[Outcome]] = {}
-        self._tunnel_is_here = asyncio.Event()
 
     def routed(self, machine: Machine) -> Machine:
         """With the present routes, for the configuration of nginx."""
@@ -112,16 +108,9 @@ class Targets:
         while self._reserved:
             self._reserved.popitem()[1].close()
 
-    def tunnel_changed(self, *, is_here: bool) -> None:
-        self._tunnel_is_here.clear()
-        if is_here:
-            self._tunnel_is_here.set()
-            self._actor.send_role(roles.TUNNEL, self._sockets(0))
-
-    def receive(self, outcome: Outcome) -> None:
-        answer = self._asked.get(outcome.number)
-        if answer is not None and not answer.done():
-            answer.set_result(outcome)
+    def send_sockets(self) -> None:
+        """Tell the tunnel actor, if it runs, where to listen. Unlike `open`, do not wait for it."""
+        self._actor.send_role(roles.TUNNEL, self._sockets(0))
 
     def suspect(self, failed: DialFailed) -> None:
         """Check at once. While the socket of a dead service is open, nginx takes a POST for sent, and tries no other target."""
@@ -191,7 +180,7 @@ class Targets:
     async def _close_later(self, name: str) -> None:
         await asyncio.sleep(_RETIRED_S)
         del self._retired[name]
-        self._actor.send_role(roles.TUNNEL, self._sockets(0))
+        self.send_sockets()
 
     def _sockets(self, number: int) -> OpenSockets:
         """Also gives up the addresses that nobody dials any more. number: 0 if nobody waits for the outcome."""
@@ -208,18 +197,10 @@ class Targets:
         return OpenSockets(number, sockets)
 
     async def _ask(self, message: Callable[[int], Message], work_s: float) -> Outcome:
-        number = next(self._numbers)
-        answer: asyncio.Future[Outcome] = self._actor.loop.create_future()
-        self._asked[number] = answer
         try:
-            async with asyncio.timeout(work_s + _ANSWER_S):
-                await self._tunnel_is_here.wait()
-                self._actor.send_role(roles.TUNNEL, message(number))
-                return await answer
-        except TimeoutError:
+            return await self._actor.ask(roles.TUNNEL, message, Outcome, work_s + _ANSWER_S, across_restarts=True)
+        except DeadlineExceeded:
             raise Unavailable("the tunnel actor does not answer", retry_after_s=1.0) from None
-        finally:
-            del self._asked[number]
 
     # --- checks
 
@@ -247,7 +228,7 @@ class Targets:
     async def _take_effect(self, one: Health) -> None:
         before = self._routing
         self._route()
-        self._actor.send_role(roles.TUNNEL, self._sockets(0))
+        self.send_sockets()
         if self._routing != before:
             await self._reload()
         if one.is_listed_up == one.is_up:

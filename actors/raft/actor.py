@@ -33,7 +33,7 @@ from majula.findings import Finding
 from majula.inventory import group_entry
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import OtherMembers, Voters
-from majula.messages.operations import Caller, OperationResponse
+from majula.messages.operations import Caller
 from majula.raft import operations as raft
 from majula.raft import requests
 from majula.raft.groups import MEMBERS, Member, NotLeader, member_entry
@@ -80,7 +80,6 @@ class RaftGroupActor(MajulaActor):
         self._splits = Splits(self.node_id, config.group)
         self._must_judge = True
         """Something has changed that `_splits` goes by."""
-        self._requests = NodeRequests(self)
         self._search: SuccessorSearch | None = None
         """The wait for other nodes, if this member has started as the founder of a group of `majula restore`."""
         self._keys = RaftKeys(self.loop, settings=lambda: self.settings, active=self._active, local=self._local)
@@ -174,8 +173,6 @@ class RaftGroupActor(MajulaActor):
         if isinstance(message, OtherMembers):
             self._splits.see(message.entries)
             self._judge_soon()
-        elif isinstance(message, OperationResponse):
-            self._requests.answered(message)
         else:
             self._transport.receive(message, sender)
 
@@ -251,7 +248,7 @@ class RaftGroupActor(MajulaActor):
     def _begin_search(self) -> None:
         self._search = SuccessorSearch(
             self,
-            self._requests,
+            NodeRequests(self),
             announced=lambda: self._splits.announced,
             is_reachable=self._transport.has_path,
             on_change=self._judge_soon,

@@ -5,16 +5,18 @@ Requests and answers are those of the REST API. They contain no secret and authe
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
-from itertools import count
+from functools import partial
 from typing import Final
 
 import msgspec
 from aiohttp import web
 
+from majula import roles
+from majula.actorsystem.actor import MajulaActor
 from majula.errors import (
     CrossSite,
+    DeadlineExceeded,
     InvalidRequest,
     LimitReached,
     MajulaError,
@@ -42,15 +44,12 @@ class JoiningPort:
     """Passes requests to `identity`, within limits of rate and size.
 
     Args:
-        send: to `identity`; False: it does not run.
         may_attempt: counts a request of an IP address; False: it makes too many.
     """
 
-    def __init__(self, send: Callable[[OperationRequest], bool], may_attempt: Callable[[str], bool]) -> None:
-        self._send = send
+    def __init__(self, actor: MajulaActor, may_attempt: Callable[[str], bool]) -> None:
+        self._actor = actor
         self._may_attempt = may_attempt
-        self._numbers = count(1)
-        self._waiting: dict[int, asyncio.Future[OperationResponse]] = {}
 
     async def handle(self, request: web.BaseRequest, operation: Operation, ip: str) -> web.Response:
         """Answer a request for an operation of `PATHS`, and end its connection."""
@@ -64,25 +63,19 @@ class JoiningPort:
         response.force_close()
         return response
 
-    def answered(self, response: OperationResponse) -> None:
-        """Take an answer of `identity`."""
-        waiting = self._waiting.get(response.number)
-        if waiting is not None and not waiting.done():
-            waiting.set_result(response)
-
     async def _ask(self, operation: Operation, parameters: bytes, ip: str) -> object:
-        if len(self._waiting) >= UNDER_WAY:
+        if self._actor.pending_asks() >= UNDER_WAY:  # the actor asks nothing else
             raise Overloaded("too many machines are joining at once: try again", retry_after_s=1.0)
-        number = next(self._numbers)
-        if not self._send(OperationRequest(number, operation.name, parameters, Caller("", "", ip), _ANSWER_S)):
-            raise Unavailable("the authority is not running: try again, or see `majula status` there", retry_after_s=1.0)
-        self._waiting[number] = asyncio.get_running_loop().create_future()
+        caller = Caller("", "", ip)
+        request = partial(OperationRequest, operation=operation.name, parameters=parameters, caller=caller, within_s=_ANSWER_S)
         try:
-            response = await asyncio.wait_for(self._waiting[number], _ANSWER_S)
-        except TimeoutError:
+            response = await self._actor.ask(roles.IDENTITY, request, OperationResponse, _ANSWER_S)
+        except Unavailable:
+            raise Unavailable(
+                "the authority is not running: try again, or see `majula status` there", retry_after_s=1.0
+            ) from None
+        except DeadlineExceeded:
             raise Unavailable("the authority has not answered in time: try again", retry_after_s=1.0) from None
-        finally:
-            del self._waiting[number]
         if response.code:
             raise from_code(response.code, response.message, response.detail)
         return msgspec.msgpack.decode(response.answer)

@@ -34,7 +34,7 @@ from majula.link.admission import ConnectionAdmission, counted_as
 from majula.link.handshake import HANDSHAKE_S, PROOF_BYTES
 from majula.messages.base import Address, Message
 from majula.messages.link import Duplicated, TrustApplied, TrustChanged
-from majula.messages.operations import Caller, OperationResponse
+from majula.messages.operations import Caller
 from majula.nat import netcheck
 from majula.nat.ways import usable
 from majula.operations import rfc3339
@@ -126,9 +126,7 @@ class SignalingActor(MajulaActor):
         self._connections: dict[Registration, _Connection] = {}
         self._sockets: dict[Registration, SignalingSocket] = {}
         self._admission = ConnectionAdmission(per_s=_CONNECTIONS_PER_S, networks=(), now=self.loop.time())
-        self._joining = JoiningPort(
-            lambda request: self.send_role(roles.IDENTITY, request), lambda ip: self._registry.may_attempt(ip, self.loop.time())
-        )
+        self._joining = JoiningPort(self, lambda ip: self._registry.may_attempt(ip, self.loop.time()))
         self._http = web.Server(self._answer)
         self._turns = Turns(self.loop)
         self._udp: list[UdpSocket] = []
@@ -169,8 +167,6 @@ class SignalingActor(MajulaActor):
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, TrustChanged):
             self.spawn(self._apply_trust(message, sender), name="signaling.trust")
-        if isinstance(message, OperationResponse):
-            self._joining.answered(message)
 
     def on_deadline(self, deadline: float) -> None:
         self._registry.announce()

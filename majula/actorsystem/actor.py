@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 
 from majula.actorsystem.mailbox import ActorMailbox, Children
+from majula.actorsystem.replies import Ask, Reply
 from majula.auth.withdrawal import Withdrawals
 from majula.findings import Finding
 from majula.messages.auth import Audit
@@ -163,6 +164,35 @@ class MajulaActor(Actor):
         mailbox = self._mailbox
         target = mailbox.role_addresses.get(role)
         return target is not None and mailbox.endpoint.send_message(target, mailbox.local_id, message)
+
+    async def ask(
+        self,
+        role: Role,
+        request: Callable[[int], Message],
+        reply: type[Reply],
+        timeout_s: float,
+        *,
+        across_restarts: bool = False,
+        address: Address = "",
+    ) -> Reply:
+        """Send a request to a role, and return the reply of the actor that got it. After an error it may have been carried out.
+
+        Args:
+            request: makes the message from its number, which is never 0. It is called when the message is sent.
+            reply: the type of the reply, which repeats that number in its field `number`. From now on, `on_message` gets no
+                message of this type: one that no request waits for is dropped.
+            across_restarts: wait for a role that is down, and repeat the request to each successor, instead of raising
+                Unavailable. The request must be idempotent.
+            address: where to find a role that the registry does not list, such as the runner.
+        Raises:
+            Unavailable: the role is down, ends or is replaced, or the request is undeliverable. It is raised at once.
+            DeadlineExceeded: no reply has come within `timeout_s`.
+        """
+        return await self._mailbox.replies.wait_for_reply(Ask(role, request, reply, across_restarts, address), timeout_s)
+
+    def pending_asks(self) -> int:
+        """The number of calls of `ask` that wait for their replies."""
+        return len(self._mailbox.replies.pending)
 
     def send_frames(self, target: Address, frames: bytes | Sequence[bytes | memoryview]) -> bool:
         """Queue an opaque batch; a sequence is sent as one batch. Keeps the order of batches, but messages may overtake them.

@@ -23,6 +23,7 @@ from majula.actorsystem.auditing import AuditTrail
 from majula.actorsystem.inspector import Inspector, Tap, size_of
 from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.process import describe, set_title
+from majula.actorsystem.replies import Replies
 from majula.actorsystem.serving import OperationServer
 from majula.findings import Finding, of_role
 from majula.messages.auth import Noted, Withdraw
@@ -114,6 +115,7 @@ class ActorMailbox:
         self.role_entries: dict[Role, RoleEntry] = {}
         self.role_addresses: dict[Role, Address] = {}
         self.audit_trail = AuditTrail(self)
+        self.replies = Replies(self)
         self.immediate: dict[type[Message], Callable[[Any, Address], None]] = {
             Start: self._start,
             Roles: self._take_roles,
@@ -128,7 +130,7 @@ class ActorMailbox:
             Noted: self.audit_trail.noted,
         }
         """Messages that the mailbox handles itself: Settings, OperationRequest and Withdraw after the start of the actor, the
-        others always."""
+        others always. `Replies` adds the types of replies."""
         self._operations = OperationServer(self)
         self.pid = os.getpid()
         self._taps: tuple[Tap, ...] = ()
@@ -185,6 +187,7 @@ class ActorMailbox:
 
     def returned(self, message: Message, target: Address) -> None:
         self._undelivered += 1
+        self.replies.returned(message, target)
         if self.state != State.ENDED:
             try:
                 self.actor.on_undeliverable(message, target)
@@ -259,6 +262,7 @@ class ActorMailbox:
         self._roles_version = registry.version
         before, self.role_entries = self.role_entries, registry.entries
         self.role_addresses = {role: entry.address for role, entry in registry.entries.items()}
+        self.replies.roles_changed()
         if self.state != State.RUNNING:
             return  # after `on_start`, `on_role` is called for all roles
         for role, entry in registry.entries.items():

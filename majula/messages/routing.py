@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from majula.messages.base import Message, Role
+from majula.messages.base import Message
 
 
 class ClientIdClaim(Message, frozen=True, array_like=True, tag="routing.Claim"):
@@ -72,11 +72,10 @@ class Release(Message, frozen=True, array_like=True, tag="routing.Release"):
 class CheckSession(Message, frozen=True, array_like=True, tag="routing.CheckSession"):
     """Ask the client of this session for a sign of life, and close the session if none comes. The answer is SessionChecked.
 
-    number: of this question, chosen by `gateway`, which asks.
+    number: chosen by the sender.
     """
 
     number: int
-    gateway: Role
     client_id: str
     session: str
 
