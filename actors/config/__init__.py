@@ -1,6 +1,10 @@
 """The role `config`: the node's configuration, tokens and audit.
 
-Read `actor` (changes of the configuration), then `tokens` (tokens and audit on disk), `temporary` (temporary tunnels),
-`withdrawals` (rights that are gone), `raft_groups` (destroying one) and `disk` (what cannot be
-stored now).
+Modules in reading order:
+
+- `actor` builds the parts and passes messages to them.
+- The configuration: `handlers` (its operations), `transactions` (the steps of a change), `rollout` (new settings reach the
+  roles), `disk` (what cannot be stored now), `losses` (files that the owner gives up), `raft_groups` (destroying one).
+- Access: `tokens` (tokens and audit on disk), `revocations` (what ends with a token or a node), `withdrawals` (tells the roles).
+- `temporary`: temporary tunnels.
 """

@@ -29,7 +29,7 @@ class ConfigDisk:
     Args:
         folders: those of the revisions and of the operator's file.
         changing: held during each change of the configuration.
-        on_stored: called when an active revision has reached the disk late.
+        on_unstored: called when `live.unstored` may have changed.
     """
 
     def __init__(
@@ -39,9 +39,9 @@ class ConfigDisk:
         *,
         folders: Iterable[Path],
         changing: asyncio.Lock,
-        on_stored: Callable[[], None],
+        on_unstored: Callable[[], None],
     ) -> None:
-        self._live, self._folders, self._changing, self._on_stored = live, tuple(folders), changing, on_stored
+        self._live, self._folders, self._changing, self._on_unstored = live, tuple(folders), changing, on_unstored
         self._probe = LateWrite(actor, lambda: asyncio.to_thread(_try_writing, self._folders), name="config.probe")
         self._revision = LateWrite(actor, self._store_revision, name="config.revision")
         self._temporary = LateWrite(actor, lambda: asyncio.to_thread(live.store_temporary), name="config.temporary")
@@ -56,6 +56,7 @@ class ConfigDisk:
 
     async def changed(self) -> None:
         """Store what a change has left in memory. Call it after each one."""
+        self._on_unstored()
         if self._live.unstored is not None:
             self._revision.begin()
         if (stored := self._live.temporary.stored()) != self._stored_temporary:
@@ -79,7 +80,7 @@ class ConfigDisk:
             raise stall
         async with self._changing:
             await asyncio.to_thread(self._live.store_unstored)
-        self._on_stored()
+        self._on_unstored()
 
     async def _note_refusal(self) -> None:
         stall = await self.stall()

@@ -25,15 +25,17 @@ import msgspec
 from majula import roles
 from majula.actors.io.late_write import PATIENCE_S, LateWrite, reason_of
 from majula.actorsystem.actor import MajulaActor
+from majula.actorsystem.serving import serves
+from majula.auth import operations as auth
 from majula.auth.audit import is_routine
 from majula.auth.book import TOKENS, encode_entry
-from majula.auth.operations import AuditAnswer, AuditRequest, TokenCreateAnswer, TokenCreateRequest, TokenLine
 from majula.auth.registry import AuditNote, Change, ChangeResult, Create, MarkUsed, Revoke, TokenClaim, TokenRegistry
 from majula.auth.store import TokenStore
 from majula.errors import MajulaError, NotFound, Overloaded
 from majula.findings import TOKENS_FULL, Finding
 from majula.messages.auth import Audit, Audited, Noted, Spend, Spent, Used
 from majula.messages.base import Address, Message, Role
+from majula.messages.operations import Caller
 from majula.tables import Acknowledged, Effect, TableExchange, Unacknowledged
 
 _log = logging.getLogger(__name__)
@@ -71,7 +73,7 @@ _Answer = TypeVar("_Answer", bound=msgspec.Struct | None)
 class _Request(NamedTuple):
     """A request that waits for the disk."""
 
-    wanted: Change | AuditRequest
+    wanted: Change | auth.AuditRequest
     answer: asyncio.Future[_Result] | None = None
     """None if nobody waits for it."""
 
@@ -160,10 +162,19 @@ class TokenWriter:
 
     # --- operations; each raises a MajulaError if nothing was changed
 
-    async def create(self, request: TokenCreateRequest, who: str) -> TokenCreateAnswer:
-        return await self._queue(Create(request, who), TokenCreateAnswer)
+    @serves(auth.LIST)
+    def list_tokens(self, request: auth.TokensRequest, caller: Caller) -> auth.TokensAnswer:
+        return self.registry.lines(request, time.time())
 
-    async def revoke(self, token: str, who: str) -> tuple[TokenLine, str]:
+    @serves(auth.SHOW)
+    def show_token(self, request: auth.TokenRequest, caller: Caller) -> auth.TokenLine:
+        return self.registry.get(request.token).line(time.time())
+
+    @serves(auth.CREATE)
+    async def create(self, request: auth.TokenCreateRequest, caller: Caller) -> auth.TokenCreateAnswer:
+        return await self._queue(Create(request, caller.who), auth.TokenCreateAnswer)
+
+    async def revoke(self, token: str, who: str) -> tuple[auth.TokenLine, str]:
         """Revoke a token, also if that cannot be stored. Call `end_sessions` next.
 
         Returns:
@@ -190,9 +201,10 @@ class TokenWriter:
         self._confirm([(acknowledged, None)])
         await acknowledged
 
-    async def read_audit(self, request: AuditRequest) -> AuditAnswer:
+    @serves(auth.AUDIT)
+    async def read_audit(self, request: auth.AuditRequest, caller: Caller) -> auth.AuditAnswer:
         """A page of the audit, with all entries that were requested before."""
-        return await self._queue(request, AuditAnswer)
+        return await self._queue(request, auth.AuditAnswer)
 
     async def write_audit(self, *notes: AuditNote) -> None:
         """Return when the entries are on disk, or wait for a disk that has failed."""
@@ -304,7 +316,7 @@ class TokenWriter:
         else:
             self._actor.send(sender, Spent(message.number))
 
-    async def _queue(self, wanted: Change | AuditRequest, answer: type[_Answer]) -> _Answer:
+    async def _queue(self, wanted: Change | auth.AuditRequest, answer: type[_Answer]) -> _Answer:
         """Queue a request and wait for its answer, which is of the type `answer`.
 
         Raises:
@@ -347,7 +359,7 @@ class TokenWriter:
             else:
                 failures = [await self._write_entries(wall), await self._write_changes(batch, wall)]
         for request in batch:
-            if isinstance(request.wanted, AuditRequest):
+            if isinstance(request.wanted, auth.AuditRequest):
                 self._answer(request.answer, await asyncio.to_thread(_read_audit, self._files, request.wanted))
         for failure in filter(None, failures):
             raise failure
@@ -463,7 +475,7 @@ def _commit(
     return token_store.commit(changes, wall, stepped_s=stepped_s), _entries(token_store, wall)
 
 
-def _read_audit(token_store: TokenStore, request: AuditRequest) -> AuditAnswer | MajulaError:
+def _read_audit(token_store: TokenStore, request: auth.AuditRequest) -> auth.AuditAnswer | MajulaError:
     """In a thread: a page of the audit, or why it cannot be read."""
     try:
         return token_store.audited(request)

@@ -150,6 +150,11 @@ class MajulaActor(Actor):
         """The event loop of this actor."""
         return self._mailbox.loop
 
+    def serve(self, *parts: object) -> None:
+        """Let the methods of these objects that are marked with `serves` answer operations too. Call it in `on_start`."""
+        for part in parts:
+            self._mailbox.operations.add(part)
+
     def send(self, target: Address, message: Message) -> bool:
         """Queue a message. Never blocks, and keeps the order for each target.
 

@@ -131,7 +131,7 @@ class ActorMailbox:
         }
         """Messages that the mailbox handles itself: Settings, OperationRequest and Withdraw after the start of the actor, the
         others always. `Replies` adds the types of replies."""
-        self._operations = OperationServer(self)
+        self.operations = OperationServer(self)
         self.pid = os.getpid()
         self._taps: tuple[Tap, ...] = ()
         self.owner = owner
@@ -292,13 +292,13 @@ class ActorMailbox:
 
     def _perform(self, message: OperationRequest, sender: Address) -> None:
         if self._open:
-            self._operations.perform(message, sender)
+            self.operations.perform(message, sender)
         elif self.state != State.ENDED:
             self._hold(message, sender)
 
     def _withdraw(self, message: Withdraw, sender: Address) -> None:
         if self._open:
-            self.spawn(self._operations.withdraw(message, sender), "on_withdrawal")
+            self.spawn(self.operations.withdraw(message, sender), "on_withdrawal")
         elif self.state != State.ENDED:
             self._hold(message, sender)
 

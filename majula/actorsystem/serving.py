@@ -1,4 +1,4 @@
-"""Answer operations: an actor has one method for each, marked with the declaration.
+"""Answer operations: an actor, or a part that it has given to `serve`, has one method for each, marked with the declaration.
 
     @serves(topics.LIST)
     async def list_topics(self, request: TopicsRequest, caller: Caller) -> TopicsAnswer:
@@ -79,7 +79,7 @@ class Handler(NamedTuple):
 def serves(
     operation: Operation, *, bound: Bound = USUAL, ends_caller: EndsCaller = lambda request, caller: False
 ) -> Callable[[Method], Method]:
-    """Mark the method of an actor that answers `operation`. Its arguments are the typed request and the Caller."""
+    """Mark the method that answers `operation`. Its arguments are the typed request and the Caller."""
 
     def mark(method: Method) -> Method:
         setattr(method, _MARK, Handler(operation, bound, method, ends_caller))
@@ -88,9 +88,9 @@ def serves(
     return mark
 
 
-def handlers_of(actor: type) -> Mapping[str, Handler]:
-    """The marked methods of an actor's class, by the name of their operation."""
-    methods = (method for _, method in inspect.getmembers(actor, inspect.isfunction))
+def handlers_of(cls: type) -> Mapping[str, Handler]:
+    """The marked methods of a class, by the name of their operation."""
+    methods = (method for _, method in inspect.getmembers(cls, inspect.isfunction))
     return {found.operation.name: found for method in methods if (found := getattr(method, _MARK, None)) is not None}
 
 
@@ -99,9 +99,15 @@ class OperationServer:
 
     def __init__(self, mailbox: ActorMailbox) -> None:
         self._mailbox = mailbox
-        self._handlers = handlers_of(type(mailbox.actor))
+        self._handlers: dict[str, Handler] = {}
         self._running: Counter[Bound] = Counter()
         self._withdrawals: Withdrawals | None = None
+        self.add(mailbox.actor)
+
+    def add(self, part: object) -> None:
+        """Answer operations by the marked methods of this object."""
+        for name, handler in handlers_of(type(part)).items():
+            self._handlers[name] = handler._replace(method=handler.method.__get__(part))
 
     async def withdraw(self, message: Withdraw, sender: Address) -> None:
         """Let the actor end what depended on withdrawn rights, and confirm it."""
@@ -122,7 +128,7 @@ class OperationServer:
                 self._running[handler.bound] += 1
                 self._mailbox.spawn(self._run(handler, request, message, sender), message.operation)
                 return
-            found = handler.method(self._mailbox.actor, request, message.caller)
+            found = handler.method(request, message.caller)
             if found.__class__ is Later:
                 self._running[handler.bound] += 1
                 found._send = partial(self._answer_later, handler, request, message, sender)
@@ -155,7 +161,7 @@ class OperationServer:
         try:
             await self._check_right(handler.operation, request, message.caller)
             async with asyncio.timeout(seconds) as limit:
-                answer = answered(message, await handler.method(self._mailbox.actor, request, message.caller))
+                answer = answered(message, await handler.method(request, message.caller))
             self._audit(handler.operation, request, message.caller)
             await self._check_right(handler.operation, request, message.caller)
         except MajulaError as error:

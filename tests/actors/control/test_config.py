@@ -25,8 +25,10 @@ from majula.errors import ConfigError, Conflict, DiskFull, MajulaError
 from majula.messages.auth import Audit, Spend, Spent, Used
 from majula.messages.base import Address, Message
 from majula.messages.config import Attach, Condition, Prepare, Prepared, Reload, RunnerSettings, Settings
+from majula.messages.operations import Caller, OperationRequest
 from majula.messages.supervision import ChildSpec, Roles, Stop
 from majula.messages.telemetry import Event
+from majula.operations import all_operations
 from majula.tunnel import operations as tunnel
 from tests.actors.supervision.rig import record_recovery
 from tests.patience import PATIENCE_S
@@ -114,6 +116,14 @@ async def rig(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[ConfigR
 
 
 # --- the configuration
+
+
+async def test_each_operation_of_the_role_reaches_one_of_its_parts(rig: ConfigRig) -> None:
+    for operation in all_operations():
+        if operation.role == ROLE:
+            malformed = OperationRequest(1, operation.name, b"", Caller("", ""))
+            answer = await rig.outside.ask(rig.roles[ROLE].address, malformed, PATIENCE_S)
+            assert answer.code == "invalid_request", answer
 
 
 async def test_a_change_reaches_the_gateway_that_it_concerns_alone_and_is_told_without_values(rig: ConfigRig) -> None:

@@ -215,11 +215,10 @@ ACTORS = {
 def test_every_operation_of_a_role_has_its_method_in_that_actor_and_no_other() -> None:
     declared = {(operation.role.partition(":{")[0], operation.name) for operation in all_operations() if operation.role}
     marked = {
-        (role, name)
+        (role if issubclass(cls, MajulaActor) else role_of(role.partition(".")[0]), name)  # a part serves for its package
         for role, classes in ACTORS.items()
-        for actor in classes
-        if issubclass(actor, MajulaActor)
-        for name in handlers_of(actor)
+        for cls in classes
+        for name in handlers_of(cls)
     }
     assert marked == declared
 

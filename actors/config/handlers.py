@@ -1,0 +1,134 @@
+"""The operations that show or edit the configuration. Part of the config actor."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from majula.actors.config.rollout import CHANGING
+from majula.actors.config.transactions import Transactions
+from majula.actorsystem.serving import serves
+from majula.config import operations
+from majula.config.changes.outcome import Outcome
+from majula.config.offers import offers_of
+from majula.messages.operations import Caller
+from majula.operations import ConfigChangeAnswer, Operation
+from majula.raft import operations as raft
+from majula.raft.member_operations import CONFIGURE, DESTROY, ConfigureRequest, DestroyAnswer, DestroyRequest
+from majula.tunnel import operations as tunnel
+
+
+class _Edit(Protocol):
+    @property
+    def dry_run(self) -> bool: ...
+
+
+class ConfigHandlers:
+    """Answers reads between two changes, and makes a transaction of each edit."""
+
+    def __init__(self, transactions: Transactions) -> None:
+        self._transactions = transactions
+        self._live = transactions.live
+        self._changing = transactions.changing
+
+    @serves(operations.SHOW, bound=CHANGING)
+    async def show_config(self, request: operations.ConfigShowRequest, caller: Caller) -> operations.ConfigDocument:
+        async with self._changing:
+            return await asyncio.to_thread(self._live.show, request)
+
+    @serves(operations.REVISIONS, bound=CHANGING)
+    async def list_revisions(self, request: operations.RevisionsRequest, caller: Caller) -> operations.RevisionsAnswer:
+        async with self._changing:
+            return await asyncio.to_thread(self._live.revisions)
+
+    @serves(operations.CHANNELS, bound=CHANGING)
+    async def list_channels(self, request: operations.ChannelsRequest, caller: Caller) -> operations.ChannelsAnswer:
+        async with self._changing:
+            return self._live.channels()
+
+    @serves(operations.OFFERS, bound=CHANGING)
+    async def list_offers(self, request: operations.OffersRequest, caller: Caller) -> operations.OffersAnswer:
+        async with self._changing:
+            return offers_of(self._live.config, caller.who)
+
+    @serves(operations.CHANGE, bound=CHANGING)
+    async def change_config(self, request: operations.ConfigChangeRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(operations.CHANGE, self._live.change, request, caller)
+
+    @serves(operations.ADD_CHANNEL, bound=CHANGING)
+    async def add_channel(self, request: operations.ChannelAddRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(operations.ADD_CHANNEL, self._live.change_channel, request, caller)
+
+    @serves(operations.CHANGE_CHANNEL, bound=CHANGING)
+    async def change_channel(self, request: operations.ChannelChangeRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(operations.CHANGE_CHANNEL, self._live.change_channel, request, caller)
+
+    @serves(operations.REMOVE_CHANNEL, bound=CHANGING)
+    async def remove_channel(self, request: operations.ChannelRemoveRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(operations.REMOVE_CHANNEL, self._live.change_channel, request, caller)
+
+    @serves(tunnel.ADD, bound=CHANGING)
+    async def add_tunnel(self, request: tunnel.TunnelAddRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(tunnel.ADD, self._live.change_tunnel, request, caller)
+
+    @serves(tunnel.REMOVE, bound=CHANGING)
+    async def remove_tunnel(self, request: tunnel.TunnelRemoveRequest, caller: Caller) -> ConfigChangeAnswer:
+        if (answer := await self._transactions.temporary.remove(request, caller)) is not None:
+            return answer
+        return await self._edit(tunnel.REMOVE, self._live.change_tunnel, request, caller)
+
+    @serves(tunnel.EXPOSE, bound=CHANGING)
+    async def expose(self, request: tunnel.ExposeRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(tunnel.EXPOSE, self._live.change_tunnel, request, caller)
+
+    @serves(operations.SHARE, bound=CHANGING)
+    async def share(self, request: operations.ShareRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(operations.SHARE, self._live.change_access, request, caller)
+
+    @serves(operations.ALLOW, bound=CHANGING)
+    async def allow(self, request: operations.AllowRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(operations.ALLOW, self._live.change_access, request, caller)
+
+    @serves(operations.DENY, bound=CHANGING)
+    async def deny(self, request: operations.DenyRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(operations.DENY, self._live.change_access, request, caller)
+
+    @serves(raft.JOIN, bound=CHANGING)
+    async def join_raft_group(self, request: raft.JoinRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(raft.JOIN, self._live.change_learner, request, caller)
+
+    @serves(raft.LEAVE, bound=CHANGING)
+    async def leave_raft_group(self, request: raft.LeaveRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(raft.LEAVE, self._live.change_learner, request, caller)
+
+    @serves(CONFIGURE, bound=CHANGING)
+    async def configure_raft_group(self, request: ConfigureRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._edit(CONFIGURE, self._live.configure_group, request, caller)
+
+    @serves(DESTROY, bound=CHANGING)
+    async def destroy_raft_group(self, request: DestroyRequest, caller: Caller) -> DestroyAnswer:
+        from majula.actors.config.raft_groups import GroupDestroyer  # noqa: PLC0415 - only this operation needs SQLite
+
+        actor, audit = self._transactions.actor, self._transactions.tokens.write_audit
+        groups = GroupDestroyer(actor, self._live, changing=self._changing, change=self._transactions.change, audit=audit)
+        return await groups.destroy(request, caller.who)
+
+    @serves(operations.ROLLBACK, bound=CHANGING)
+    async def roll_back(self, request: operations.RollbackRequest, caller: Caller) -> ConfigChangeAnswer:
+        change = partial(self._live.rollback, request.revision, is_dry=request.dry_run)
+        return await self._transactions.change(operations.ROLLBACK, caller.who, change, is_dry=request.dry_run)
+
+    @serves(operations.ACCEPT_FILE_LOSS, bound=CHANGING)
+    async def accept_loss(self, request: operations.AcceptFileLossRequest, caller: Caller) -> operations.AcceptFileLossAnswer:
+        return operations.AcceptFileLossAnswer(await self._transactions.losses.accept(request.file))
+
+    @serves(operations.RELOAD, bound=CHANGING)
+    async def reload(self, request: operations.ReloadRequest, caller: Caller) -> ConfigChangeAnswer:
+        return await self._transactions.reload(caller.who, "api", is_dry=request.dry_run)
+
+    async def _edit(
+        self, operation: Operation, edit: Callable[..., Outcome], request: _Edit, caller: Caller
+    ) -> ConfigChangeAnswer:
+        return await self._transactions.change(operation, caller.who, partial(edit, request), is_dry=request.dry_run)
