@@ -187,7 +187,10 @@ class ElectionGroupActor(MajulaActor):
 
     @serves(operations.LEAVE, bound=_WAITING)
     async def leave(self, request: ElectionEndRequest, caller: Caller) -> None:
-        """Answers when the key is passed on or deleted, so that a try that follows gets a free lock; after a second at most."""
+        """Remove a candidate.
+
+        Answer when the key is passed on or deleted, so that a try that follows gets a free lock; after a second at most.
+        """
         elections = await self._recovered()
         name = (request.group, request.candidate)
         is_own = elections.leave(request, caller)
@@ -262,7 +265,10 @@ class ElectionGroupActor(MajulaActor):
         self.arm(deadline if deadline < inf else None)
 
     def _alert_links(self, alert: Alert) -> None:
-        """Candidates send nothing while a duty lasts. They rely on the links to notice a lost node quickly."""
+        """Tell the links of a changed alert.
+
+        Candidates send nothing while a duty lasts. They rely on the links to notice a lost node quickly.
+        """
         if alert != self._alert:
             self._alert = alert
             for role, address in self.roles().items():
@@ -321,7 +327,7 @@ class ElectionGroupActor(MajulaActor):
         return []
 
     def _ask(self, effect: Ask) -> None:
-        """Gateways know the way to the leaders and to other nodes."""
+        """Send a request through a gateway, which knows the way to the leaders and to other nodes."""
         if self._way_out not in self._gateways:
             self._way_out = min(self._gateways, default="")
         request = NodeRequest(

@@ -185,7 +185,10 @@ class SupervisorActor(MajulaActor):
             self.loop.call_later(_KILLED_S, self._leave_behind, address)
 
     def _leave_behind(self, address: Address) -> None:
-        """A process with a thread that waits for a stalled disk ends only when the disk answers. It runs no more code."""
+        """Count a killed child as ended.
+
+        A process with a thread that waits for a stalled disk ends only when the disk answers. It runs no more code.
+        """
         self.on_child_exited(address, "killed, but it waits for a disk")
 
     def _exited(self, address: Address, reason: str) -> ChildExited:

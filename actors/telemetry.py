@@ -208,7 +208,7 @@ class TelemetryActor(MajulaActor):
         self._ask_supervisors()
 
     def _ask_supervisors(self) -> int:
-        """Returns the number of the request."""
+        """Request the status of all supervisors. Returns the number of the request."""
         self._last_request += 1
         for role in self.roles():
             if role.startswith(roles.SUPERVISORS):

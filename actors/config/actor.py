@@ -166,7 +166,7 @@ class ConfigActor(MajulaActor):
         yield from self._tokens.findings()
 
     def _hand_over_unstored(self) -> None:
-        """A restart of this actor must not undo a revocation."""
+        """Give the supervisor what is not on disk. A restart of this actor must not undo a revocation."""
         unstored = _Unstored(self._tokens.unstored(), self._live.unstored)
         if unstored != self._unstored:
             self._unstored = unstored

@@ -27,7 +27,7 @@ class ConfigDisk:
     """The files of a `LiveConfiguration`.
 
     Args:
-        folders: those of the revisions and of the operator's file.
+        folders: the folders of the revisions and of the operator's file.
         changing: held during each change of the configuration.
         on_unstored: called when `live.unstored` may have changed.
     """

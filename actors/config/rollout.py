@@ -118,8 +118,11 @@ class SettingsRollout:
         return silent
 
     def settings_applied(self, message: SettingsApplied, sender: Address) -> None:
-        """A role reports to us directly, and through its supervisor. The supervisor's copy may overtake other messages of the
-        role (such as its log level), so it counts only for an incarnation of the role that we do not know yet."""
+        """Handle a confirmation.
+
+        A role reports to us directly, and through its supervisor. The supervisor's copy may overtake other messages of the role
+        (such as its log level), so it counts only for an incarnation of the role that we do not know yet.
+        """
         is_known = message.address == self._actor.roles().get(message.role)
         counts = message.revision == self._live.revision and (sender == message.address or not is_known)
         if counts and self._awaited.get(message.role) == "applied":

@@ -127,7 +127,7 @@ class TemporaryPorts:
         return TunnelOpenAnswer(listen, temporary_name(request, listen))
 
     def _check_right(self, caller: Caller, node: str) -> None:
-        """The right may have been withdrawn while the request waited."""
+        """Raise PermissionDenied without the right to the tunnel. The right may have been withdrawn while the request waited."""
         if reason := self.withdrawals.current().reason(caller.who, [(OPEN.scope, node)]):
             raise PermissionDenied(reason)
 

@@ -75,7 +75,7 @@ class _Request(NamedTuple):
 
     wanted: Change | auth.AuditRequest
     answer: asyncio.Future[_Result] | None = None
-    """None if nobody waits for it."""
+    """The future of the result; None if nobody waits for it."""
 
 
 class _Entry(NamedTuple):
@@ -83,7 +83,7 @@ class _Entry(NamedTuple):
 
     note: AuditNote
     settled: asyncio.Future[None]
-    """Done when it is written, or counted as lost."""
+    """A future that is done when the entry is written, or counted as lost."""
 
 
 class TokenWriter:
@@ -345,7 +345,7 @@ class TokenWriter:
     # --- the disk
 
     async def _write_waiting(self) -> None:
-        """First entries of the audit; then the changes, in one write; then requests to read the audit.
+        """Write the entries of the audit, then all changes at once; then answer the requests to read the audit.
 
         Raises:
             MajulaError: entries or revocations still wait.
@@ -365,7 +365,10 @@ class TokenWriter:
             raise failure
 
     async def _write_entries(self, wall: float) -> MajulaError | None:
-        """Entries beyond the bound are counted. The count itself becomes an entry as soon as the disk takes one again."""
+        """Write the waiting entries of the audit.
+
+        Entries beyond the bound are counted. The count itself becomes an entry as soon as the disk takes one again.
+        """
         portion = _PORTION if self._disk.has_failed else _RECENT_ENTRIES
         due = len(self._entries)
         if self._audit_lost:
@@ -388,14 +391,17 @@ class TokenWriter:
         return None
 
     def _drop_surplus(self) -> None:
-        """Routine entries go first, then the newest."""
+        """Drop the entries beyond the bound. Routine entries go first, then the newest."""
         for entry in sorted(self._entries, key=lambda one: is_routine(one.note.what, one.note.detail))[REFUSED_ENTRIES:]:
             self._audit_lost += 1
             entry.settled.set_result(None)
         self._entries = [entry for entry in self._entries if not entry.settled.done()]
 
     async def _write_changes(self, batch: list[_Request], wall: float) -> MajulaError | None:
-        """Returns why revocations are not stored. The sweep publishes the table without expired tokens."""
+        """Write the changes of tokens.
+
+        Returns why revocations are not stored. The sweep publishes the table without expired tokens.
+        """
         revocations = self.unstored()
         requests = [(request.wanted, request.answer) for request in batch if isinstance(request.wanted, Change)]
         is_sweep, self._is_sweep_due = self._is_sweep_due, False
@@ -471,12 +477,12 @@ def _clock_offset_s() -> float:
 def _commit(
     token_store: TokenStore, changes: list[Change], wall: float, stepped_s: float
 ) -> tuple[list[ChangeResult | MajulaError], dict[str, bytes]]:
-    """In a thread: the result of each change, and the table after them."""
+    """Store the changes. Returns the result of each, and the table after them. It blocks."""
     return token_store.commit(changes, wall, stepped_s=stepped_s), _entries(token_store, wall)
 
 
 def _read_audit(token_store: TokenStore, request: auth.AuditRequest) -> auth.AuditAnswer | MajulaError:
-    """In a thread: a page of the audit, or why it cannot be read."""
+    """A page of the audit, or why it cannot be read. It blocks."""
     try:
         return token_store.audited(request)
     except MajulaError as error:
@@ -484,5 +490,5 @@ def _read_audit(token_store: TokenStore, request: auth.AuditRequest) -> auth.Aud
 
 
 def _entries(token_store: TokenStore, wall: float) -> dict[str, bytes]:
-    """The table. 10,000 tokens take 20 ms, so a thread calls this."""
+    """The rows of the table `tokens`. 10,000 tokens take 20 ms, so a thread calls this."""
     return {digest: encode_entry(entry) for digest, entry in token_store.registry.entries(wall).items()}

@@ -188,7 +188,7 @@ class GatewayActor(MajulaActor):
                     await transport.start(self, taken)
 
     async def _obstacles(self) -> dict[str, str]:
-        """Without a usable certificate, the ports with TLS stay closed."""
+        """Why each socket cannot be served; empty: it can. Without a usable certificate, the ports with TLS stay closed."""
         config = self.settings
         reason = await asyncio.to_thread(why_unusable, config.cert_file, config.key_file) if config.cert_file else ""
         return {config.http_socket: reason, config.native_tcp_socket: reason}
@@ -445,7 +445,7 @@ class GatewayActor(MajulaActor):
                 switch.end_sessions(switch.accounts.update(changed.entries, changed.removed).ended, self.loop.time())
 
     def _after_event(self) -> None:
-        """After each event: flush, and set the timer."""
+        """Flush, and set the timer. Call it after each event."""
         self.switch.chores.are_due = True
         self.wake()
         self._arm()
@@ -457,7 +457,7 @@ class GatewayActor(MajulaActor):
             self.switch.session_changes.clock.table_arrived()
 
     def _measure_load(self, due: float) -> None:
-        """Called by its own timer. The loop would only log an exception here, but it must end the actor."""
+        """Sample the load, on a timer of its own. The loop would only log an exception here, but it must end the actor."""
         now = self.loop.time()
         cpu_s = time.process_time()
         is_punctual = now - due < _IDLE_SHARE * SAMPLE_S

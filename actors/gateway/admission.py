@@ -120,7 +120,7 @@ class SessionAdmission:
     # --- sessions
 
     async def admit(self, connection: Connection, request: ConnectRequest) -> Session:
-        """See `GatewayContext`."""
+        """Open a session that owns its client id; see `GatewayContext.admit`."""
         identity = request.identity
         client_id = check_name(request.client_id or _new_client_id(identity, "client"), what="client")
         if client_id in _RESERVED:
@@ -155,7 +155,7 @@ class SessionAdmission:
         return found
 
     def renew(self, session: Session, identity: Identity, now: float) -> None:
-        """See `Renewals.begin`."""
+        """Begin to give an open session another token; see `Renewals.begin`."""
         self._gateway.spawn(self._renew(session, identity), name="gateway.renew")
 
     async def _renew(self, session: Session, identity: Identity) -> None:
@@ -181,14 +181,17 @@ class SessionAdmission:
             gateway.loop.call_soon(gateway.send_role, role, SessionRenewed(session.name, identity.who, scopes))
 
     def _record_of(self, session: Session) -> SessionRecord:
-        """Raises ConnectionLost if the session has lost its client id."""
+        """The record of a session. Raises ConnectionLost if the session has lost its client id."""
         record = self._claims.where(session.client_id)
         if record is None or record.session != session.name:
             raise ConnectionLost("the session has ended")
         return record
 
     def _secret_hash(self, secret: str, identity: Identity) -> bytes:
-        """The token or user is part of the proof: with another one the secret does not take over a session."""
+        """The hash that proves a session.
+
+        The token or user is part of the proof: with another one the secret does not take over a session.
+        """
         proof = secret if self._gateway.switch.accounts.is_open else f"{secret}\0{identity.who}"
         return hashlib.sha256(proof.encode()).digest() if proof else b""
 
@@ -230,8 +233,10 @@ class SessionAdmission:
         self._gateway.send(sender, routing.SessionChecked(question.number, is_alive))
 
     async def _is_alive_here(self, client_id: str, name: str) -> bool:
-        """As `_is_alive`, for a session at this gateway. The ping goes on if the caller is cancelled, so a client that gives up
-        early finds the id free the next time."""
+        """Whether a client of this gateway gives a sign of life.
+
+        The ping goes on if the caller is cancelled, so a client that gives up early finds the id free the next time.
+        """
         ping = self._pings.get(name)
         if ping is None:
             ping = self._pings[name] = self._gateway.spawn(self._ping(client_id, name), name="gateway.ping")
@@ -306,7 +311,7 @@ class SessionAdmission:
         return session
 
     def attach(self, connection: Connection, request: ConnectRequest) -> Session:
-        """See `GatewayContext`."""
+        """Open a session that claims no client id; see `GatewayContext.attach`."""
         identity, label = request.identity, request.client_id
         if label:
             identity.check_client(check_name(label, what="client"))

@@ -393,7 +393,10 @@ class IdentityActor(MajulaActor):
         self._arm()
 
     def _find_later_members(self, change: Changed) -> None:
-        """A restored authority learns from their certificates which nodes have joined or renewed since its backup."""
+        """Look for members that the register lacks.
+
+        A restored authority learns from their certificates which nodes have joined or renewed since its backup.
+        """
         register = self._decisions.register
         if change.table != FORWARDING_LINKS or register is None or not register.was_restored:
             return

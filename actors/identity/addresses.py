@@ -42,7 +42,7 @@ class Addresses:
     """The address of the public node, at one node.
 
     Args:
-        book: as it was read from the disk.
+        book: the address book as it was read from the disk.
         authority: its keys; None: this node is not the authority.
         removals: they share their table with the notices.
     """
@@ -79,7 +79,7 @@ class Addresses:
             actor.spawn(self._keep_following(), name="identity.following")
 
     def problem(self) -> str:
-        """For the status: why this node does not use the announced address; empty: it does, or its owner has decided."""
+        """Why this node does not use the announced address; empty: it does, or its owner has decided."""
         notice, progress = self._book.notice, self._exchange.progress
         if notice is None:
             return ""
@@ -143,7 +143,10 @@ class Addresses:
         return AnnounceAnswer(self._address, tuple(lines[:_LISTED]), len(lines))
 
     async def _collect(self, awaited: set[str], wait_s: float) -> dict[str, MemberAddress]:
-        """A member that follows is unreachable for a moment, so each one that was reachable stays awaited."""
+        """Wait for the answers of the members.
+
+        A member that follows is unreachable for a moment, so each one that was reachable stays awaited.
+        """
         answers: dict[str, MemberAddress] = {}
         has_news = asyncio.Event()
         self._listeners.add(has_news.set)
@@ -204,7 +207,7 @@ class Addresses:
         return progress.state in ("moved", "own")
 
     async def _follow(self, notice: Notice) -> Progress | None:
-        """None: look again, as the file or the notice has changed."""
+        """Try to use the announced address. None: look again, as the file or the notice has changed."""
         replaced = self._book.replaced()
         shown: config.ConfigDocument = await self._requests.ask("", config.SHOW, config.ConfigShowRequest(defaults=True))
         needed = following(shown.document, notice.address, replaced)
@@ -227,7 +230,10 @@ class Addresses:
         return Progress(state="moved")
 
     async def _probe(self, notice: Notice, left_link: str) -> str:
-        """As `why_unreachable`. A further notice ends it with an empty result: the authority awaits the answer to that one."""
+        """Run `why_unreachable` for a notice.
+
+        A further notice ends it with an empty result: the authority awaits the answer to that one.
+        """
         probing = asyncio.create_task(why_unreachable(notice, self._trust, left_link, self._data_dir, self._password))
 
         def end_if_outdated() -> None:

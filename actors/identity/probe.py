@@ -40,7 +40,7 @@ async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir
 
 
 async def _why_link_is_lost(link: str, left_link: str) -> str:
-    """A network that lets no link pass loses none."""
+    """Why the move would cost a working link; empty: it would not. A network that lets no link pass loses none."""
     if left_link and (problem := await _why_closed(link)) and not await _why_closed(left_link):
         return f"{link}: {problem}"
     return ""

@@ -74,7 +74,7 @@ class Removals:
         self.reachable: dict[str, bytes] = {}
         """The key of each reachable node."""
         self.problem = ""
-        """For the status: why the list is not on disk."""
+        """Why the list is not on disk."""
         self.on_rows: Callable[[list[tuple[str, str, bytes | None]]], None] = lambda changes: None
         """Gets the changed rows of other nodes, also those that are no removals."""
         self._more_rows: dict[str, bytes] = {}
@@ -128,7 +128,7 @@ class Removals:
         self._hand_over_unstored()
 
     def _hand_over_unstored(self) -> None:
-        """A restart of this actor must not undo a removal."""
+        """Give the supervisor the removals that are not on disk. A restart of this actor must not undo a removal."""
         unstored = list(islice(self._list.entries.values(), self._stored_count, None))[-_HANDED_OVER:]
         self._actor.send(self._actor.parent, Unstored(msgpack.encode(unstored) if unstored else b""))
 

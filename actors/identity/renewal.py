@@ -59,7 +59,7 @@ async def renew_if_due(actor: MajulaActor, schedule: RenewalSchedule, renew: Cal
 
 
 class AuthorityClient:
-    """Gets new certificates for a member. signaling_url, data_dir: as in `IdentityRoleSettings`."""
+    """Gets new certificates for a member. `signaling_url` and `data_dir` are those of `IdentityRoleSettings`."""
 
     def __init__(self, node_id: str, keys: NodeKeys, requests: NodeRequests, signaling_url: str, data_dir: str) -> None:
         self._node_id = node_id
@@ -123,7 +123,10 @@ class _Refusal(msgspec.Struct, frozen=True):
 async def _post(
     signaling_url: str, variables: ProxyVariables, password: RefusedPassword, resolve: Resolve, request: RenewRequest
 ) -> RenewAnswer:
-    """The request has no secret and the answer is signed, so the server's TLS certificate adds nothing."""
+    """Ask the joining port for a renewal.
+
+    The request has no secret and the answer is signed, so the server's TLS certificate adds nothing.
+    """
     from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp: megabytes that most nodes never need in this process
 
     parts = urlsplit(signaling_url)

@@ -42,7 +42,7 @@ class NamedRights:
         return reserving_right(rights, node_id, choice)
 
     async def _stored(self) -> list[NamedRight]:
-        """Those that are not in the configuration."""
+        """The rights that are not in the configuration."""
         ask = self._requests.ask
         tunnels: tunnel.TunnelsAnswer = await ask("", tunnel.LIST, tunnel.TunnelsRequest())
         proxies: proxy.ProxiesAnswer = await ask("", proxy.LIST, proxy.ProxiesRequest())

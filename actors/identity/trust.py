@@ -19,7 +19,7 @@ from majula.messages.link import TrustApplied, TrustChanged
 
 
 class TrustSender:
-    """Sends `TrustChanged`. trust: as it was read from the files."""
+    """Sends `TrustChanged`. trust: the state as it was read from the files."""
 
     def __init__(self, actor: MajulaActor, trust: Trust) -> None:
         self._actor = actor

@@ -87,7 +87,7 @@ class _OtherAnswer(aiohttp.ClientError):
 
 
 class Reached(msgspec.Struct, frozen=True):
-    """approach: that has worked. proxy_problem: why that is not through the proxy; empty: it is, or there is none."""
+    """The approach that has worked. proxy_problem: why that is not through the proxy; empty: it is, or there is none."""
 
     approach: Approach
     proxy_problem: str
@@ -112,9 +112,9 @@ async def reach(
 
     Args:
         attempt: makes a request. It may run for several approaches at once.
-        timeout_s: of each attempt. It begins when the name is resolved.
+        timeout_s: the time limit of each attempt. It begins when the name is resolved.
         password: a caller that repeats this keeps one for all its calls.
-        resolve: for the name of the server.
+        resolve: looks up the name of the server.
     Raises:
         NotReached: all have failed.
     """
@@ -204,7 +204,10 @@ async def request(
 async def _race(
     planned: list[Approach], attempt: Callable[[Approach], Awaitable[T]], failures: dict[Approach, BaseException]
 ) -> tuple[Approach, T] | None:
-    """As in RFC 8305, 5: the next attempt begins after a head start, or when one has failed. None: all have failed."""
+    """The first approach that succeeds, with its result.
+
+    As in RFC 8305, 5: the next attempt begins after a head start, or when one has failed. None: all have failed.
+    """
     waiting = list(planned)
     running: dict[asyncio.Future[T], Approach] = {}
     try:
@@ -249,7 +252,7 @@ class _Resolved(AbstractResolver):
         return [ResolveResult(hostname=host, host=ip, port=port, family=families[ip], proto=0, flags=0) for ip in addresses]
 
     async def close(self) -> None:
-        """It holds nothing."""
+        """Do nothing, as this resolver holds nothing."""
 
 
 def _session(approach: Approach, connector: aiohttp.BaseConnector) -> aiohttp.ClientSession:
@@ -369,7 +372,7 @@ def _unchecked() -> ssl.SSLContext:
 
 
 def _proxy_problem(failures: dict[Approach, BaseException]) -> str:
-    """Of the first approach through the proxy; empty: there is none."""
+    """The problem of the first approach through the proxy; empty: there is none."""
     for approach, error in failures.items():
         if approach.proxy is None:
             continue
@@ -431,7 +434,7 @@ def _cause(error: BaseException) -> str:
 
 
 def _is_page(status: int) -> bool:
-    """As captive portals answer. 511: RFC 6585, 6."""
+    """Whether captive portals answer with this status. 511: RFC 6585, 6."""
     return 200 <= status < 400 or status == 511
 
 

@@ -24,7 +24,10 @@ ENTRIES_PER_S = 100
 
 
 class LastSeenFile:
-    """The constructor reads the file, and blocks. `nodes` begins with the node that was seen longest ago."""
+    """The file of the nodes that this one has seen.
+
+    The constructor reads the file, and blocks. `nodes` begins with the node that was seen longest ago.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
@@ -83,7 +86,7 @@ class LastSeenFile:
             _log.warning("node.last_seen_not_kept", extra={"reason": str(error)})
 
     def certified(self) -> dict[str, Sighting]:
-        """At the authority: all its members, also those that never linked. Blocks.
+        """All members of this node's authority, also those that never linked. Blocks.
 
         Raises:
             Unavailable: the register cannot be read.

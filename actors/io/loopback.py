@@ -105,7 +105,7 @@ class SharedAddresses:
 
 
 def peer_of(connection: Any) -> Peer | None:
-    """None: no process has the other end of this IPv4 connection any more, or the kernel does not say."""
+    """The other end of an IPv4 connection; None: no process has it any more, or the kernel does not say."""
     try:
         found = look_up_tcp(connection.getpeername(), connection.getsockname())
     except OSError:

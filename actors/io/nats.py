@@ -54,13 +54,13 @@ class NatsConnection:
     """Connects to one of the servers, and again whenever the connection ends. The owner spawns `run`.
 
     Args:
-        name: of the client, for the servers' monitoring.
+        name: the client's name, for the servers' monitoring.
         on_connect: awaited with the client of each new connection, before `client` returns it. Subscriptions end with their
             connection, so they are made here. Those that bring new work should end when their client is `retired`.
         on_change: called when a connection is ready or has ended, and when `problem` changes.
         on_error: called with what nats-py reports of a connection that stays: a server's refusal, a slow consumer.
     Attributes:
-        domain: of JetStream, as configured.
+        domain: the JetStream domain, as configured.
         server: the address of the connection; empty: there is none.
         problem: why there is no connection, for people; empty: there is one.
     """
@@ -184,7 +184,7 @@ class NatsConnection:
         return client
 
     def _options(self, server: str) -> dict[str, Any]:
-        """Reads the files, so that each connection has their present contents."""
+        """The options for nats-py. It reads the files, so that each connection has their present contents."""
         given = self._settings
         options: dict[str, Any] = {
             "name": self._name,
@@ -221,7 +221,7 @@ async def _close(client: SingleUseClient) -> None:
 
 
 def refusal_text(action: str, subject: str) -> str:
-    """For people, from the groups of `VIOLATION`."""
+    """The sentence about a forbidden subject, from the groups of `VIOLATION`."""
     return f"the NATS server forbids the {action} of {subject}: check the permissions of this site's user"
 
 
@@ -257,7 +257,10 @@ def _missing_package(given: NatsSettings) -> str:
 
 
 def _credentials(path: str) -> Any:
-    """nats-py reads a file without a JWT for ever, and takes a carriage return for a part of the seed."""
+    """Read and check a credentials file.
+
+    nats-py reads a file without a JWT for ever, and takes a carriage return for a part of the seed.
+    """
     from nats.aio.client import RawCredentials  # noqa: PLC0415 - an extra
 
     lines = [line.strip() for line in decode_saved(Path(path).read_bytes(), "replace").splitlines()]

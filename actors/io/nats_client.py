@@ -91,7 +91,10 @@ class SingleUseClient(Client):
             return await super()._flush_pending(force_flush)
 
     async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
-        """A server may demand TLS at a `nats://` address. nats-py would then make a context of its own."""
+        """Handle the server's INFO.
+
+        A server may demand TLS at a `nats://` address. nats-py would then make a context of its own.
+        """
         if initial_connection and info.get("tls_required") and "tls" not in self.options:
             self.options["tls"] = await asyncio.to_thread(verifying_context)
         if info.get("ldm"):
@@ -99,13 +102,16 @@ class SingleUseClient(Client):
         await super()._process_info(info, initial_connection)
 
     async def _process_pong(self) -> None:
-        """nats-py stops reading at the answer to a `flush` that was given up."""
+        """Handle a PONG. nats-py stops reading at the answer to a `flush` that was given up."""
         if self._pongs and self._pongs[0].done():
             self._pongs[0] = asyncio.get_running_loop().create_future()
         await super()._process_pong()
 
     async def _close(self, status: int, do_cbs: bool = True) -> None:
-        """nats-py first writes all that waits: a frozen server would hold it for ever, and get old messages when it thaws."""
+        """Close at once.
+
+        nats-py first writes all that waits: a frozen server would hold it for ever, and get old messages when it thaws.
+        """
         self.ended.set()
         self.is_ending.set()
         self.retired.set()
@@ -115,8 +121,11 @@ class SingleUseClient(Client):
         await super()._close(status, do_cbs)
 
     async def _process_msg(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes) -> None:
-        """nats-py bounds the payloads that wait in a subscription, but not their headers. Here each waiting message counts with
-        the headers of the new one."""
+        """Take a message unless too many wait.
+
+        nats-py bounds the payloads that wait in a subscription, but not their headers. Here each waiting message counts with the
+        headers of the new one.
+        """
         sub = self._subs.get(sid)
         if headers and sub and 0 < sub._pending_bytes_limit < len(headers) * (sub.pending_msgs + 1):
             await self._error_cb(SlowConsumerError(_readable(subject).decode(), _readable(reply).decode(), sid, sub))
@@ -124,20 +133,29 @@ class SingleUseClient(Client):
             await super()._process_msg(sid, subject, reply, data, headers)
 
     async def _process_headers(self, headers: bytes) -> dict[str, str] | None:
-        """Servers pass on any bytes as headers. nats-py stops reading at a short block, or a status line that is not UTF-8."""
+        """Parse headers.
+
+        Servers pass on any bytes as headers. nats-py stops reading at a short block, or a status line that is not UTF-8.
+        """
         return (read_headers(headers) or None) if headers else None
 
     def _build_message(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: dict[str, str] | None) -> Any:
-        """Servers pass on subjects that are not UTF-8, at which nats-py stops reading. Such bytes become a blank here, which
-        no valid subject has."""
+        """Build a message.
+
+        Servers pass on subjects that are not UTF-8, at which nats-py stops reading. Such bytes become a blank here, which no
+        valid subject has.
+        """
         if not (subject.isascii() and reply.isascii()):
             subject, reply = _readable(subject), _readable(reply)
         return super()._build_message(sid, subject, reply, data, headers)
 
 
 class MessageParser(Parser):
-    """Servers pass on subjects with a carriage return, a form feed or a vertical tab. nats-py splits the line there, and then
-    closes the connection or takes a part of the subject for the subscription. So it gets only the lines that are no messages."""
+    """A parser that takes any subject.
+
+    Servers pass on subjects with a carriage return, a form feed or a vertical tab. nats-py splits the line there, and then closes
+    the connection or takes a part of the subject for the subscription. So it gets only the lines that are no messages.
+    """
 
     def __init__(self, client: Client) -> None:
         super().__init__(client)
@@ -165,7 +183,10 @@ class MessageParser(Parser):
 
 @contextmanager
 def _keeping_cancellation() -> Iterator[None]:
-    """nats-py may lose a cancellation: it catches it, or `asyncio.wait_for` of Python 3.11 prefers an answer of the same turn."""
+    """Keep a cancellation within the block from getting lost.
+
+    nats-py may lose a cancellation: it catches it, or `asyncio.wait_for` of Python 3.11 prefers an answer of the same turn.
+    """
     task = asyncio.current_task()
     assert task is not None
     before = task.cancelling()

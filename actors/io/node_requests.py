@@ -24,7 +24,7 @@ class NodeRequests:
         self._actor = actor
 
     async def ask(self, node: str, operation: Operation, request: msgspec.Struct) -> Any:
-        """The answer of a node; empty: of this one. Raises MajulaError."""
+        """Request an operation of a node, and return its answer. An empty `node` is this one. Raises MajulaError."""
         gateway = min((role for role in self._actor.roles() if role.startswith(roles.GATEWAYS)), default="")
         if not gateway:
             raise Unavailable("no gateway of this node runs")

@@ -33,7 +33,7 @@ async def connect_own(
 
     Args:
         socket: path of the Unix socket, by `majula.config.children.own_socket`.
-        on_state, concurrency, buffer_bytes: see `majula.connect`.
+        on_state, concurrency, buffer_bytes: passed to `majula.connect`.
     """
     client: Client | None = None
 

@@ -17,7 +17,9 @@ FILE: Final = "https_proxy.json"
 
 
 def read_variables(data_dir: Path) -> ProxyVariables:
-    """Those of the file; without one, those of this process. The file counts first: a running node has an old environment.
+    """The proxy variables of the file; without one, those of this process.
+
+    The file counts first: a running node has an old environment.
 
     Raises:
         ValueError: the file cannot be used.
@@ -33,12 +35,15 @@ def read_variables(data_dir: Path) -> ProxyVariables:
 
 
 def store_variables(data_dir: Path, variables: ProxyVariables) -> None:
-    """Only the user can read the file. Raises OSError."""
+    """Store the proxy variables in a file that only the user can read. Raises OSError."""
     write_file(data_dir / FILE, msgspec.json.encode(variables) + b"\n")
 
 
 def environment_for(url: str, data_dir: Path) -> dict[str, str]:
-    """That of a child process which requests this URL with `requests`. That library would send loopback to a proxy too."""
+    """The environment of a child process which requests this URL with `requests`.
+
+    That library would send loopback to a proxy too.
+    """
     parts = urlsplit(url)
     host, port = parts.hostname or "", parts.port or 443
     # Small letters count first there, also with an empty value.

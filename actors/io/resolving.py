@@ -32,11 +32,11 @@ LOOKUP_S = 11.0
 PATIENCE_S = 1.0
 """A dial waits so long for DNS if it has another address to try."""
 RECHECK_S = 10.0
-"""Between the lookups of a name that DNS does not resolve. They end the finding."""
+"""The pause between the lookups of a name that DNS does not resolve. They end the finding."""
 MOST_ADDRESSES: Final = 4
-"""So many addresses of one name are tried or remembered."""
+"""The most addresses of one name that are tried or remembered."""
 MOST_LOOKUPS: Final = 32
-"""So many lookups run at a time in one process. Other nodes choose the names that they advertise."""
+"""The most lookups that run at a time in one process. Other nodes choose the names that they advertise."""
 
 _BLOCKED: Final = ("0.0.0.0", "::")  # noqa: S104 - what filters such as Pi-hole answer
 
@@ -68,8 +68,11 @@ async def look_up(host: str) -> Addresses:
 
 
 def _lookup_of(name: str) -> Future[Addresses]:
-    """Nothing interrupts `getaddrinfo`. So callers share the lookup that is under way, and its thread is not of a pool: it would
-    keep other work waiting there, and the process from ending."""
+    """The running lookup of a name, or a new one.
+
+    Nothing interrupts `getaddrinfo`. So callers share the lookup that is under way, and its thread is not of a pool: it would
+    keep other work waiting there, and the process from ending.
+    """
     for ended in [one for one, lookup in _lookups.items() if lookup.done()]:
         del _lookups[ended]
     if name not in _lookups:
@@ -135,7 +138,7 @@ class ServerName:
         return cls(actor, file, host, await asyncio.to_thread(_read, file, host) if _needs_dns(host) else ())
 
     async def resolve(self, host: str) -> Addresses:
-        """A `Resolve`."""
+        """The IP addresses of a host; see `Resolve`."""
         if host != self.host or not _needs_dns(host):
             return await look_up(host)
         self._is_wanted.set()
@@ -210,12 +213,12 @@ def _needs_dns(host: str) -> bool:
 
 
 def _file_of(data_dir: Path, channel: str) -> Path:
-    """One for each channel, as links may run in different processes."""
+    """The file of a server's addresses. Each channel has its own, as links may run in different processes."""
     return data_dir / f"server_address.{channel}.json"
 
 
 def _read(file: Path, name: str) -> Addresses:
-    """Blocks. A file that cannot be read is only logged, and replaced at the next proof."""
+    """The stored addresses of a name. It blocks. A file that cannot be read is only logged, and replaced at the next proof."""
     try:
         content = load_file(file, lambda data: decode_stored(data, _Content))
     except (ConfigError, OSError) as error:

@@ -47,7 +47,7 @@ class LinkedStreams:
     """
 
     unrepeated_bytes = 2 << 20
-    """Beyond this the outbox to a link is left to streams, which would have to repeat what finds no room."""
+    """The size beyond which the outbox to a link is left to streams, which would have to repeat what finds no room."""
     drops_bulk_when_congested = True
     """Whether `send` refuses frames of the bulk lane while the link is congested."""
 
@@ -102,7 +102,7 @@ class LinkedStreams:
 
     @property
     def knows_paths(self) -> bool:
-        """Whether the router has told them all. Before that, `has_path` and `has_role` may be wrong."""
+        """Whether the router has told all paths. Before that, `has_path` and `has_role` may be wrong."""
         return self.tables.is_current(FORWARDING_LINKS)
 
     def boot_epoch(self, node: str) -> int:
@@ -134,7 +134,7 @@ class LinkedStreams:
     # --- from the actor
 
     def role_changed(self, role: Role, address: Address | None, incarnation: int) -> None:
-        """See `MajulaActor.on_role`."""
+        """Handle the actor's `on_role`."""
         self.carry_out(self.tables.role_changed(role, address, incarnation, self.now))
         if role.startswith(roles.LINKS):
             self._links = {known: its for known, its in self._links.items() if its != role}
@@ -191,11 +191,11 @@ class LinkedStreams:
             self.wake()
 
     def writable(self, target: Address) -> None:
-        """See `MajulaActor.on_writable`."""
+        """Handle the actor's `on_writable`."""
         self.carry_out(self.tables.writable(target, self.now))
 
     def timer(self, deadline: float) -> None:
-        """See `MajulaActor.on_deadline`."""
+        """Handle the actor's `on_deadline`."""
         # The loop may fire a clock tick early, but the cores must see their deadline as reached.
         now = max(deadline, self.now)
         self._armed_at = inf

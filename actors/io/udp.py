@@ -93,7 +93,7 @@ class BatchSocket(UdpSocket):
     """A UDP socket that moves many datagrams with one system call, where the kernel can (segmentation and receive offload).
 
     Args:
-        on_batch: as `on_received`, with several datagrams of one sender.
+        on_batch: called like `on_received`, with several datagrams of one sender.
     """
 
     def __init__(
@@ -125,7 +125,7 @@ class BatchSocket(UdpSocket):
                         self.send(datagram, to, ancillary)
 
     def _send_batch(self, batch: list[bytes], to: Any, ancillary: Ancillary) -> bool:
-        """False: the interface or the path cannot take them at once."""
+        """Send datagrams with one system call. False: the interface or the path cannot take them at once."""
         segment = (socket.IPPROTO_UDP, _UDP_SEGMENT, len(batch[0]).to_bytes(2, sys.byteorder))
         try:
             if not self._is_closed:

@@ -118,7 +118,7 @@ class LinkActor(MajulaActor):
         self._after_event(now)
 
     async def _open_channel(self, config: LinkSettings, now: float) -> None:
-        """For the channel `auto`, the router names the peers."""
+        """Begin to listen or to dial. For the channel `auto`, the router names the peers."""
         if config.type == "server":
             await self._listen(config, await self._prepare_accepting(config, now))
         elif config.type == "client":
@@ -150,7 +150,10 @@ class LinkActor(MajulaActor):
             self._after_event(self._time())
 
     async def _obstacles(self) -> dict[str, str]:
-        """Without a certificate the sockets stay closed. Its files are read again each second."""
+        """Why each socket cannot be served.
+
+        Without a certificate the sockets stay closed. Its files are read again each second.
+        """
         if self._certificate is None or self._certificate.context is not None:
             return {}
         return dict.fromkeys(self.settings.sockets, self._certificate.problem)
@@ -285,7 +288,10 @@ class LinkActor(MajulaActor):
         self._after_event(now)
 
     def on_wake(self, slept_s: float) -> None:
-        """Peers have probably given their connections up. A quiet one would take many seconds to notice that."""
+        """Check all connections.
+
+        Peers have probably given their connections up. A quiet one would take many seconds to notice that.
+        """
         now = self._time()
         for connection in self._connections.all:
             connection.protocol.heartbeat.wake(now)
@@ -431,7 +437,7 @@ class LinkActor(MajulaActor):
         self._after_event(now)
 
     async def _connect(self, sock: LinkSocket) -> str:
-        """Returns why it has failed; empty: it is connected."""
+        """Dial. Returns why that has failed; empty: it is connected."""
         connect = partial(connect_kcp, self, self._counts) if self.settings.protocol == "kcp" else connect_tcp
         name = self._server_name
         resolve = look_up if name is None else name.resolve
@@ -606,7 +612,7 @@ class LinkActor(MajulaActor):
             self._schedule_flush()  # for what is returned
 
     def _try_write_lone(self, source: Source, frames: bytes) -> bool:
-        """False: nothing was written, and the batch takes the long way."""
+        """Write a lone frame straight to a neighbour. False: nothing was written, and the batch takes the long way."""
         peer = self._forwarder.lone_neighbour(source, frames)
         if peer is None:
             return False

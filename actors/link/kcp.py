@@ -135,7 +135,7 @@ class KcpTransport(asyncio.Transport):
         return True
 
     def _is_within_budget(self, datagram: bytes) -> bool:
-        """Every datagram counts, also repetitions and acknowledgements."""
+        """Whether a peer may send this before its proof. Every datagram counts, also repetitions and acknowledgements."""
         connection = self._sock.connection
         if self._budget_bytes is None or (connection is not None and connection.is_proven):
             self._budget_bytes = None
@@ -149,7 +149,7 @@ class KcpTransport(asyncio.Transport):
             self._loop.call_soon(self._step)
 
     def _step(self) -> None:
-        """Once for all that has happened in a turn of the loop. The loop would only log an exception, but it ends the actor."""
+        """Handle all that has happened in a turn of the loop. The loop would only log an exception, but it ends the actor."""
         try:
             if self._has_ended:
                 return
@@ -168,7 +168,10 @@ class KcpTransport(asyncio.Transport):
             self._owner.crash(error)
 
     def _deliver(self) -> None:
-        """A segment that fills a gap releases a whole window. What takes too long of that waits for the next turn."""
+        """Pass the received bytes on.
+
+        A segment that fills a gap releases a whole window. What takes too long of that waits for the next turn.
+        """
         ends_at = perf_counter() + TRUSTED_TURN_S
         unread = self._unread or memoryview(self.conversation.read())
         if not self._is_connected and not unread:
@@ -215,7 +218,7 @@ class KcpTransport(asyncio.Transport):
         self._arm(conversation.next_deadline())
 
     def _arm(self, deadline: float) -> None:
-        """A timer that fires too early does no harm, so it stays."""
+        """Set the timer. A timer that fires too early does no harm, so it stays."""
         if deadline < self._timer_at and not self._has_ended:
             if self._timer is not None:
                 self._timer.cancel()
@@ -284,7 +287,10 @@ class KcpEndpoint:
             busy.conversation.receive_datagrams = self._buffers.share(busy, time.perf_counter())
 
     def _answer_stranger(self, address: str, datagram: bytes, reply: Send) -> bool:
-        """No answer is longer than its request, and answers are never answered."""
+        """Handle a datagram that belongs to no connection.
+
+        No answer is longer than its request, and answers are never answered.
+        """
         number, command, cookie = int.from_bytes(datagram[:4], "little"), datagram[4], datagram[HEADER.size :]
         now = time.perf_counter()
         if PUSH <= command <= TELL_WINDOW:
@@ -358,7 +364,7 @@ class KcpListener:
         self._endpoint.stop_accepting()
 
     def close(self) -> None:
-        """The connections share the socket, so they end too."""
+        """Close the socket, and end the connections that share it."""
         self._endpoint.end_all()
         self._socket.close()
 
@@ -369,7 +375,10 @@ class KcpListener:
 async def connect_kcp(
     owner: SocketOwner, counts: Counter[str], sock: LinkSocket, udp: socket.socket, context: ssl.SSLContext | None
 ) -> None:
-    """A `sockets.Connect`. The socket is connected, so the kernel tells at once if nothing listens at the other end."""
+    """Give a link socket a KCP transport.
+
+    The socket is connected, so the kernel tells at once if nothing listens at the other end.
+    """
     assert context is not None
     endpoint = KcpEndpoint(owner, counts)
 

@@ -67,7 +67,7 @@ class Portions:
         return self._portion_bytes
 
     def close(self) -> None:
-        """Call it when the transport has closed. The connection lasts as long as any descriptor of it."""
+        """Close the watched descriptor after the transport has closed. The connection lasts as long as any descriptor of it."""
         if self._watched >= 0:
             self._loop.remove_writer(self._watched)
             os.close(self._watched)

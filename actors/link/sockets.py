@@ -71,7 +71,7 @@ class LinkSocket(asyncio.Protocol):
     """One connection: TCP with TLS or without, or KCP.
 
     Args:
-        address: of the remote end, `host:port`.
+        address: the remote end, `host:port`.
         certificate: the listener's certificate, DER; empty: no TLS, or (when dialing) not known before the TLS handshake.
         dialer, slot: which dialer opened it, and for which of its slots; None: it was accepted.
         expects: the node that must answer; empty: any.
@@ -94,13 +94,13 @@ class LinkSocket(asyncio.Protocol):
         self.slot = slot
         self.expects = expects
         self.unproven_ip = ""
-        """That `dial` has connected to. A client channel takes it when the peer has proved itself."""
+        """The IP address that `dial` has connected to. A client channel takes it when the peer has proved itself."""
         self.is_encrypted = False
         self.is_paused = False
         self.connection: Connection | None = None
-        """Set by `SocketOwner.socket_opened`."""
+        """The state of the connection, set by `SocketOwner.socket_opened`."""
         self.conversation: Conversation | None = None
-        """None: TCP."""
+        """The KCP state of the connection; None: it uses TCP."""
         self._transport: asyncio.Transport | None = None
         self._write: Callable[[bytes], None] | None = None
         self._portions: Portions | None = None
@@ -152,7 +152,7 @@ class LinkSocket(asyncio.Protocol):
         self._owner.socket_closed(self, "reset" if isinstance(exc, ConnectionError) else "closed")
 
     def connecting_cancelled(self) -> None:
-        """Call it if the loop's call that makes the TCP transport is cancelled. If the socket was opened, its end is reported."""
+        """Report the end of an opened socket, after the loop's call that makes its TCP transport was cancelled."""
         if is_closed_silently(self._transport):
             self.connection_lost(None)
 
@@ -323,7 +323,7 @@ Connect = Callable[[LinkSocket, socket.socket, ssl.SSLContext | None], Awaitable
 
 
 async def connect_tcp(sock: LinkSocket, connection: socket.socket, context: ssl.SSLContext | None) -> None:
-    """A `Connect`."""
+    """Give a link socket a TCP transport; see `Connect`."""
     try:
         await asyncio.get_running_loop().create_connection(
             lambda: sock,

@@ -24,7 +24,7 @@ class Certificate:
         self._own = own
         self._stamp: tuple[object, ...] | None = None
         self.context: ssl.SSLContext | None = None
-        """None: there is no valid certificate, so no connection is accepted."""
+        """The TLS context of the listener. None: there is no valid certificate, so no connection is accepted."""
         self.der = b""
         self.problem = ""
         """Why the newest files are not used; empty: they are."""
@@ -80,7 +80,7 @@ class Certificate:
 
 
 def _stamp(path: str) -> tuple[object, ...]:
-    """A change of the rights counts too. On Windows, `st_ctime` shows no change at all."""
+    """A value that changes with the file. A change of the rights counts too. On Windows, `st_ctime` shows no change at all."""
     found = os.stat(path)
     return found.st_ctime_ns, found.st_mtime_ns, found.st_ino, found.st_size, files.exposure(path)
 

@@ -37,7 +37,10 @@ _HOLDER_AWAY_S = 6  # later, so that the holder finds only candidates that have 
 
 
 class NatsActor(MajulaActor):
-    """Every bridge of a site carries calls. The one on duty in the election `@nats` moves the topics: two would reorder them."""
+    """Role `nats`.
+
+    Every bridge of a site carries calls. The one on duty in the election `@nats` moves the topics: two would reorder them.
+    """
 
     config_type = BridgeSettings
     ends_its_host = True

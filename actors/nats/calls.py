@@ -40,13 +40,13 @@ if TYPE_CHECKING:
     from majula.actors.io.nats_client import SingleUseClient
 
 OPEN_CALLS = 4_096
-"""In each direction. Further ones get `overloaded`."""
+"""The most open calls in each direction. Further ones get `overloaded`."""
 
 _OPEN_BYTES = 64 << 20  # of the requests that are being served
 
 
 class OutgoingCalls:
-    """From the mesh to NATS. It keeps nothing of a site that it has called.
+    """Carries calls from the mesh to NATS. It keeps nothing of a site that it has called.
 
     It has its own inbox instead of nats-py's `request`, which waits for its timeout after a refusal or a lost connection.
     """
@@ -59,7 +59,10 @@ class OutgoingCalls:
         self._open: dict[str, tuple[str, asyncio.Future[Msg]]] = {}  # by the subject of the reply
 
     async def subscribe(self, nats: NatsClient) -> None:
-        """All connections have the same inbox, so a reply still arrives after a move to another server."""
+        """Subscribe to the replies.
+
+        All connections have the same inbox, so a reply still arrives after a move to another server.
+        """
         self._inbox = self._inbox or nats.new_inbox()
         await nats.subscribe(f"{self._inbox}.*", cb=self._take_reply)
 
@@ -106,7 +109,7 @@ class OutgoingCalls:
         return function if is_own else ""
 
     async def _request(self, subject: str, data: bytes, headers: dict[str, str]) -> Msg:
-        """At the deadline, the gateway cancels the handler that waits here."""
+        """Send a request, and wait for its reply. At the deadline, the gateway cancels the handler that waits here."""
         nats = self._connection.client()
         inbox = f"{self._inbox}.{next(self._numbers)}"
         reply: asyncio.Future[Msg] = asyncio.get_running_loop().create_future()
@@ -125,7 +128,7 @@ class OutgoingCalls:
 
 
 class IncomingCalls:
-    """From NATS to the mesh. All bridges of a site share them.
+    """Carries calls from NATS to the mesh. All bridges of a site share them.
 
     Args:
         is_ending: once it is set, no further request is taken.
@@ -214,7 +217,10 @@ class IncomingCalls:
         return data, headers
 
     async def _call_when_offered(self, function: str, arguments: Encoded, timeout_s: float, headers: dict[str, str]) -> Encoded:
-        """A bridge starts before its node's links and workers are back, so its first calls wait for them."""
+        """Call a function of the mesh.
+
+        A bridge starts before its node's links and workers are back, so its first calls wait for them.
+        """
         time = self._actor.loop.time
         deadline = time() + timeout_s
         while True:

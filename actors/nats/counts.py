@@ -30,7 +30,7 @@ class Counts:
             self._actor.event("nats.refused", subject=subject, code=error.code, reason=error.message, repeated=occurred - 1)
 
     def lose(self, reason: Loss, subject: str, messages: int) -> None:
-        """messages: 0 if their number is unknown."""
+        """Count and report a loss. messages: 0 if their number is unknown."""
         if messages:
             self.lost[reason] = min(self.lost[reason] + messages, _LARGEST_COUNT)
         if occurred := self._throttle.occurred((reason, messages > 0), self._actor.loop.time()):

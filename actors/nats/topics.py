@@ -38,13 +38,13 @@ _check_import = lru_cache(maxsize=4_096)(check_import)
 
 
 def _size(message: Message) -> int:
-    """32: for its number, so that empty messages are bounded too."""
+    """The bytes that a waiting message counts. 32 are for its number, so that empty messages are bounded too."""
     size = len(message.data) + len(message.topic) + 32
     return size + sum(len(name) + len(value) for name, value in message.headers.items()) if message.headers else size
 
 
 class Exporter:
-    """From the mesh to NATS, for one duty."""
+    """Carries publications from the mesh to NATS, for one duty."""
 
     def __init__(self, settings: BridgeSettings, client: Client, connection: NatsConnection, counts: Counts) -> None:
         self.waiting_bytes = 0
@@ -118,7 +118,7 @@ class Exporter:
 
 
 class Importer:
-    """From NATS to the mesh, for one duty."""
+    """Carries publications from NATS to the mesh, for one duty."""
 
     def __init__(self, settings: BridgeSettings, client: Client, connection: NatsConnection, counts: Counts) -> None:
         self.is_subscribed = False

@@ -33,7 +33,7 @@ class AccessLog:
             return self._read() if self.descriptor >= 0 else b""
 
     def close(self) -> None:
-        """It blocks until a `read` has ended."""
+        """Close the file. It blocks until a `read` has ended."""
         with self._in_use:
             os.close(self.descriptor)
             self.descriptor = -1

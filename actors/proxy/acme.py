@@ -50,9 +50,9 @@ class Held(NamedTuple):
     """What a host has."""
 
     certificate: Certificate | None = None
-    """The one that visitors get."""
+    """The certificate that visitors get."""
     is_lost: bool = False
-    """Its file is gone or damaged."""
+    """Whether the file of the certificate is gone or damaged."""
 
 
 class AcmeAccount:
@@ -85,11 +85,11 @@ class AcmeAccount:
             self._history = await asyncio.to_thread(_load_history, self._folder)
 
     def file(self, host: str) -> str:
-        """Chain and key are one file, so that they are replaced together."""
+        """The path of a host's certificate. Chain and key are one file, so that they are replaced together."""
         return str(self._folder / f"{host if len(host) <= 200 else _digest(host)}.pem")
 
     def error(self, host: str) -> str:
-        """Why it gets no certificate, or the last order has failed. A user who has asked again waits for the new answer."""
+        """Why a host gets no certificate, or the last order has failed. A user who has asked again waits for the new answer."""
         is_retried = host in self._hurried and self.next_order(host, Held()).at <= time.time()
         last = "" if is_retried else self._history.of(host).error
         return why_unobtainable(host, self.settings.directory) or self.obstacle or last
@@ -192,7 +192,10 @@ def _store_history(folder: Path, history: OrderHistory) -> None:
 
 
 def _store(file: Path, pem: bytes, host: str) -> Certificate:
-    """Raises ValueError for a certificate that cannot be served: once stored, it would be ordered again without a pause."""
+    """Store a new certificate with its key.
+
+    Raises ValueError for a certificate that cannot be served: once stored, it would be ordered again without a pause.
+    """
     now = time.time()
     certificate, content = read_certificate(pem, pem)
     if reason := why_unusable(certificate, host, now):

@@ -107,11 +107,11 @@ class _Ordering:
         self._is_logged_in = True
 
     def _post(self, url: str, content: JSONDeSerializable | None = None) -> requests.Response:
-        """Without content, it reads the resource."""
+        """Send a signed request. Without content, it reads the resource."""
         return self._authority.net.post(url, content, new_nonce_url=self._authority.directory["newNonce"])
 
     def _pause(self) -> None:
-        """Between two polls. Raises _ComeBackLater, and the library's TimeoutError."""
+        """Sleep between two polls. Raises _ComeBackLater, and the library's TimeoutError."""
         if self._retry_after_s > _LONGEST_SLEEP_S:
             raise _ComeBackLater
         time.sleep(max(self._retry_after_s, _POLL_S))
@@ -183,7 +183,10 @@ def _new_key() -> bytes:
 
 
 def _account_key(order: Order) -> JWK:
-    """It is stored before its first use: an address may open only 10 accounts in 3 hours."""
+    """Read or create the key of the account.
+
+    It is stored before its first use: an address may open only 10 accounts in 3 hours.
+    """
     file = Path(order.account_file)
     if not read_file(file):
         write_file(file, _new_key())
@@ -194,7 +197,10 @@ def _account_key(order: Order) -> JWK:
 
 
 def _former_key(order: Order) -> bytes:
-    """A renewal keeps the key: nginx reads certificate and key one after the other, and the file may be replaced in between."""
+    """The key of the former certificate.
+
+    A renewal keeps the key: nginx reads certificate and key one after the other, and the file may be replaced in between.
+    """
     try:
         key = load_pem_private_key(read_file(Path(order.former_file)), None)
     except (ValueError, TypeError):  # there is none, or it is damaged
@@ -203,7 +209,10 @@ def _former_key(order: Order) -> bytes:
 
 
 def _log_in(authority: client.ClientV2, email: str) -> None:
-    """The authority finds the account by its key, or opens one. So an authority that has lost its accounts does no harm."""
+    """Log in.
+
+    The authority finds the account by its key, or opens one. So an authority that has lost its accounts does no harm.
+    """
     wanted = messages.NewRegistration.from_data(email=email, terms_of_service_agreed=True)
     try:
         authority.new_account(wanted)

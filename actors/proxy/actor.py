@@ -261,14 +261,14 @@ class ProxyManagerActor(MajulaActor):
             raise NotFound("this node has no address for proxies: run `majula proxies enable` there")
 
     async def _try_target(self, name: str, node: str, url: str) -> str:
-        """A service that is merely away is accepted."""
+        """Connect to a new target, and return its problem. A service that is merely away is accepted."""
         outcome = await self._targets.connect(name, node, url)
         if outcome.code == PermissionDenied.code:
             raise InvalidRequest(outcome.problem, parameter="targets")
         return outcome.problem
 
     def _schemes(self, proxy: Proxy) -> dict[str, str]:
-        """By which each host is served. A host that waits for its certificate is left out."""
+        """The scheme by which each host is served. A host that waits for its certificate is left out."""
         settings, found = self._settings, {}
         for host in proxy.hosts:
             if settings.https and covering(host, self._certificates.served.values()):
@@ -376,7 +376,7 @@ class ProxyManagerActor(MajulaActor):
                     await self._is_due.wait()
 
     async def _apply(self, entries: Entries) -> None:
-        """New sockets open before nginx uses them, and old ones close after it has stopped to."""
+        """Let nginx serve these entries. New sockets open before nginx uses them, and old ones close after it has stopped to."""
         await self._certificates.read(self._settings, entries)
         if any(map(needs_authorities, entries.proxies.values())):
             async with self._store.changing:
@@ -426,7 +426,7 @@ class ProxyManagerActor(MajulaActor):
             raise
 
     async def _read_authorities(self) -> None:
-        """For nginx and the checks alike. The caller holds `changing`. Raises Unavailable."""
+        """Read the certificate authorities, for nginx and the checks alike. The caller holds `changing`. Raises Unavailable."""
         authorities = self._authorities
         try:
             await asyncio.to_thread(authorities.read, self._settings.ca_file)

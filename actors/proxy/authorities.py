@@ -66,7 +66,7 @@ class Authorities:
         self._source, self._content, self.problem = source, content, ""
 
     def remove_old_copies(self, served_file: str) -> None:
-        """served_file: the `file` with which nginx runs."""
+        """Delete the copies that are not in use. served_file: the `file` with which nginx runs."""
         for folder in self._root.glob("*"):
             if not any(Path(file).is_relative_to(folder) for file in (self.file, served_file)):
                 shutil.rmtree(folder, ignore_errors=True)
@@ -93,7 +93,7 @@ def needs_authorities(proxy: Proxy) -> bool:
 
 
 def _blocks(content: bytes) -> list[bytes]:
-    """Each certificate as PEM. Raises ValueError."""
+    """The certificates of a file, each as PEM. Raises ValueError."""
     text = as_ascii(content)
     found = [one[0] + b"\n" for one in _PEM.finditer(text)]
     if not found:
@@ -109,7 +109,10 @@ def _blocks(content: bytes) -> list[bytes]:
 
 
 def _split(blocks: list[bytes], folder: Path) -> bool:
-    """False: there is no `openssl`, or no room. Then nginx gets the whole file, and is slower to load."""
+    """Write a hashed folder of certificates.
+
+    False: there is no `openssl`, or no room. Then nginx gets the whole file, and is slower to load.
+    """
     try:
         folder.mkdir()
         for number, block in enumerate(blocks):

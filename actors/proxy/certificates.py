@@ -95,7 +95,7 @@ class Certificates:
             await asyncio.to_thread(remove_expired, settings.data_dir, used, time.time())
 
     async def taken(self, changing: asyncio.Lock, *, has_http: bool) -> None:
-        """nginx runs with what was read last.
+        """Note that nginx runs with what was read last.
 
         Args:
             changing: is held while `nginx -t` tries a change, which may name old copies.
@@ -178,7 +178,7 @@ class Certificates:
         return replace(line, next_order=rfc3339(max(at, time.time())), next_order_reason=reason)
 
     def _held(self, file: str) -> Held | None:
-        """None: the fault is of this machine, and an order would not help."""
+        """What the node has of this certificate. None: the fault is of this machine, and an order would not help."""
         refusal = self._refused.get(file)
         if refusal is not None and not refusal.is_lost:
             return None

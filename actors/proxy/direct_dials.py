@@ -25,7 +25,10 @@ _LOOK_S = 0.25
 
 
 class DirectDials:
-    """Former workers of nginx go on after a reload, so a withdrawal concerns every address that nginx was ever given."""
+    """The addresses that nginx dials itself.
+
+    Former workers of nginx go on after a reload, so a withdrawal concerns every address that nginx was ever given.
+    """
 
     def __init__(self, run_dir: Path, tunnel: TunnelSettings) -> None:
         self._run_dir = run_dir
@@ -87,7 +90,7 @@ class Withdrawal:
             await asyncio.sleep(_LOOK_S)
 
     def _disconnect_workers(self, master_pid: int) -> bool:
-        """Returns whether there was a connection."""
+        """Disconnect the workers of a master from these addresses. Returns whether there was a connection."""
         has_found = False
         with contextlib.suppress(psutil.NoSuchProcess):
             for worker in psutil.Process(master_pid).children():

@@ -146,7 +146,7 @@ class MappedPaths:
         self._actor.audit(who, operation.name, {"name": entry.path, "node": entry.to, "url": entry.url, **detail})
 
     async def _until_mapped(self) -> None:
-        """Until the sockets are open, and the gateways have the table or are late."""
+        """Wait until the sockets are open, and the gateways have the table or are late."""
         await self._targets.open()
         number = next(self._numbers)
         confirmed = self._confirming[number] = asyncio.Event()

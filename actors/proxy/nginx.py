@@ -62,11 +62,11 @@ class Nginx:
         """The configuration that nginx has last confirmed; empty: it does not run."""
         self._test_s = 0.0
         self.is_in_doubt = False
-        """nginx was given another configuration since `text`, which it may still take."""
+        """Whether nginx was given another configuration since `text`, which it may still take."""
 
     @property
     def master_pids(self) -> list[int]:
-        """Of the master, and of former ones that still have connections."""
+        """The pids of the master, and of former ones that still have connections."""
         return [master.pid for master in (self._master, *self._former) if master is not None]
 
     def end_predecessor(self) -> None:
@@ -162,7 +162,7 @@ class Nginx:
         return self._log.read()
 
     def installed_version(self) -> tuple[int, ...]:
-        """Empty: unknown; `test` says why. It blocks."""
+        """The version of the installed nginx. Empty: unknown; `test` says why. It blocks."""
         try:
             return _version(self._command(_FILE)[0])
         except (Unavailable, OSError, subprocess.TimeoutExpired):
@@ -211,7 +211,10 @@ class Nginx:
                 await asyncio.sleep(_POLL_S)
 
     def _start(self, command: list[str]) -> None:
-        """Not in a thread: the kernel would send the signal for the end of the parent when that thread ends."""
+        """Start the master.
+
+        Do not call it in a thread: the kernel would send the signal for the end of the parent when that thread ends.
+        """
         descriptors = [sock.fileno() for sock in self._sockets]
         for sock in self._sockets:
             sock.setblocking(False)
@@ -245,7 +248,7 @@ class Nginx:
         self._has_ended.set()
 
     async def _until_applied(self, revision: str, workers: list[psutil.Process]) -> None:
-        """Old workers accept connections for a moment beside the new ones."""
+        """Wait until only the new revision is served. Old workers accept connections for a moment beside the new ones."""
         async with asyncio.timeout(_APPLY_S + 3 * self._test_s):
             while await asyncio.to_thread(any, map(_accepts, workers)) or await self._revision() != revision:
                 if self._master is None:
@@ -291,7 +294,10 @@ def _run(*command: str) -> subprocess.CompletedProcess[bytes]:
 
 
 def _version(program: str) -> tuple[int, ...]:
-    """Empty for forks with other names: they have other numbers, so `nginx -t` alone judges them."""
+    """The version of an nginx program.
+
+    It is empty for forks with other names: they have other numbers, so `nginx -t` alone judges them.
+    """
     found = re.search(r"\bnginx/(\d+)\.(\d+)\.(\d+)", _run(program, "-v").stderr.decode(errors="replace"))
     return tuple(map(int, found.groups())) if found else ()
 

@@ -11,13 +11,16 @@ from majula.proxy.settings import ProxySettings
 
 
 class Ports:
-    """A port is open only while nginx serves it, or is about to. Else visitors would wait for an answer that never comes."""
+    """The listening sockets of nginx.
+
+    A port is open only while nginx serves it, or is about to. Else visitors would wait for an answer that never comes.
+    """
 
     def __init__(self, run_dir: str, settings: ProxySettings) -> None:
         self._run_dir, self._settings = run_dir, settings
         self._open: dict[str, socket.socket] = {}
         self.sockets: list[socket.socket] = []
-        """Those of the open ports, in a list that changes."""
+        """The sockets of the open ports, in a list that changes."""
         self.closed: dict[str, str] = {}
         """Why the other ports are closed, by address."""
         self.obstacle = ""

@@ -55,7 +55,7 @@ class Targets:
         self._actor = actor
         self._reload = reload
         self.health: dict[str, Health] = {}
-        """By the name of the target's socket."""
+        """The health of each target, by the name of its socket."""
         self.verifying: ssl.SSLContext | None = None
         """The authorities of `https` targets; None: there are none yet."""
         self._trusting = _like_nginx(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
@@ -69,7 +69,7 @@ class Targets:
         self._suspected: dict[str, asyncio.Event] = {}  # set: the target is to be checked at once
 
     def routed(self, machine: Machine) -> Machine:
-        """With the present routes, for the configuration of nginx."""
+        """A copy of `machine` with the present routes, for the configuration of nginx."""
         routes, permit = self._routing
         return replace(machine, routes=routes, permit=permit)
 
@@ -183,7 +183,10 @@ class Targets:
         self.send_sockets()
 
     def _sockets(self, number: int) -> OpenSockets:
-        """Also gives up the addresses that nobody dials any more. number: 0 if nobody waits for the outcome."""
+        """The message with all wanted sockets.
+
+        It also gives up the addresses that nobody dials any more. number: 0 if nobody waits for the outcome.
+        """
         services = {name: one.service for name, (one, _) in self._retired.items()} | open_sockets(self.health)
         sockets = {name: ProxySocket(*self.endpoint(name), *service) for name, service in services.items()}
         for name in sockets.keys() & self.health.keys():
@@ -281,7 +284,7 @@ class Targets:
 
 
 def checking_context(ca_file: str | None) -> ssl.SSLContext:
-    """For `Targets.verifying`. It blocks, and raises OSError."""
+    """A TLS context for `Targets.verifying`. It blocks, and raises OSError."""
     return _like_nginx(verifying_context(ca_file))
 
 

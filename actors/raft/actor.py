@@ -90,7 +90,7 @@ class RaftGroupActor(MajulaActor):
         self._reported = ""
         """The kind of the problem in the last event; empty: it is over."""
         self._voters: tuple[str, ...] | None = None
-        """As the config actor knows them."""
+        """The voters as the config actor knows them."""
         self._warned = ""
         self._is_follower = asyncio.Event()
         """Set while this member does not lead."""
@@ -332,7 +332,7 @@ class RaftGroupActor(MajulaActor):
         )
 
     def _tell_voters(self) -> None:
-        """The config actor refuses other `peers` than these."""
+        """Report the voters to the config actor, which refuses other `peers` than these."""
         if self._member is None:
             return
         config = self.settings

@@ -36,7 +36,7 @@ class RaftDisk:
     """The file of one member.
 
     Args:
-        entry: of the group in the node's inventory; None: a missing file always counts as that of a new member.
+        entry: the group's entry in the node's inventory; None: a missing file always counts as that of a new member.
     """
 
     def __init__(self, actor: MajulaActor, settings: RaftGroupSettings, entry: Entry | None = None) -> None:
@@ -74,7 +74,7 @@ class RaftDisk:
         """Keep the group in the node's inventory while no other voter has a copy.
 
         Args:
-            voters: as the group has committed them; empty: it is not founded yet.
+            voters: the voters that the group has committed; empty: it is not founded yet.
         """
         if voters and voters != self._voters:
             self._voters = voters

@@ -47,7 +47,7 @@ _TURN_ENTRIES = 4_096
 _FULL_S = 1.0
 
 OnRead = Callable[[MajulaError | None], None]
-"""Called when the state has all that was committed before the request, or with the error."""
+"""The callback of a read. It is called when the state has all that was committed before the request, or with the error."""
 OnWrite = Callable[[Outcome | MajulaError], None]
 
 
@@ -87,16 +87,16 @@ class RaftMember:
         """`is_outvoted` as the disk was told it. None: that write has failed."""
         self._claim = store.claim
         self._is_claim_stored = True
-        """False: that write has failed."""
+        """Whether the disk has or is getting `_claim`; False: that write has failed."""
         self.disk_is_full = False
         is_of_group = bool(self.core.founding.group) and self.core.role != "joining"
         self.freshness = Freshness(has_copy=is_of_group and state.revision > 0)
         self._writes: dict[int, OnWrite] = {}
         self._is_busy = False
-        """The disk writes. One write is under way at a time."""
+        """Whether the disk writes. One write is under way at a time."""
         self._write: Write | None = None
         self._store = store
-        """Read only while the disk is not busy."""
+        """The open file. Read it only while the disk is not busy."""
         self._unsaved = 0
         self._save_at = transport.now + _SAVE_S if state.revision else inf  # the file may have room to give back
         self._expiry = Expiry()  # like `freshness`, it runs on `clock.now`
@@ -180,7 +180,7 @@ class RaftMember:
         return problem
 
     def standing(self) -> tuple[object, ...] | None:
-        """See `RaftCore.standing`."""
+        """A value that stays equal while problem, role and members do; see `RaftCore.standing`."""
         standing = self.core.standing(self._transport.now)
         return standing and (standing, self.disk_is_full, self.freshness.has_copy)
 
@@ -254,7 +254,10 @@ class RaftMember:
             self._store_verdict(core.is_outvoted)
 
     def _store_verdict(self, is_outvoted: bool) -> None:
-        """After a restart, a wrong copy would otherwise serve, lead or be added until the next comparison."""
+        """Store whether this copy is outvoted.
+
+        After a restart, a wrong copy would otherwise serve, lead or be added until the next comparison.
+        """
         if is_outvoted != self._stored_verdict:
             self._stored_verdict = is_outvoted
             self._disk.run(lambda store: store.set_outvoted(is_outvoted), self._verdict_stored)
@@ -266,7 +269,10 @@ class RaftMember:
             self._actor.crash(error)
 
     def store_claim(self, claim: VoterClaim | None) -> None:
-        """After a restart, this member would otherwise serve until it sees the other group again."""
+        """Store the claim if it is not on disk.
+
+        After a restart, this member would otherwise serve until it sees the other group again.
+        """
         if claim != self._claim or not self._is_claim_stored:
             self._claim = claim
             self._is_claim_stored = True
@@ -297,7 +303,10 @@ class RaftMember:
             self._disk.run(lambda store: store.add_part(part.part), partial(self._part_stored, node, part))
 
     def _check_last_part(self, node: str, part: SnapshotPart, begins_at: int, position: int | Exception) -> None:
-        """The core gives up its log for the last part, so all others must be on disk first."""
+        """Check that the last part of a snapshot may be taken.
+
+        The core gives up its log for the last part, so all others must be on disk first.
+        """
         if position == begins_at:
             self._last_part = node, part
             self._transport.turn_or_crash()

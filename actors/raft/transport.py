@@ -37,7 +37,7 @@ class RaftTransport(LinkedStreams):
         is_voter: whether a node may send large messages.
         may_have_copy: whether a node may get messages.
         on_message: handles a message: its node, its type and its content. It may raise ProtocolError.
-        on_path, on_turn, deadline: see `LinkedStreams`.
+        on_path, on_turn, deadline: passed to `LinkedStreams`.
     """
 
     unrepeated_bytes = 8 << 20  # the core bounds what is under way, and repeats what is lost only after a while

@@ -83,7 +83,7 @@ class SignalingClient:
         self.problem = "connecting"
         """Why the node is not registered; empty: it is."""
         self.address = settings.url
-        """Of the server, with the approach by which it was reached last."""
+        """The address of the server, with the approach by which it was reached last."""
         self.has_tried = asyncio.Event()
         """Set when the first attempt has ended."""
         self.reachability = Reachability()
@@ -119,7 +119,7 @@ class SignalingClient:
                     return
 
     def look_up(self, node: str) -> None:
-        """If this node is offline, `Nodes` will say so."""
+        """Ask the server for a node. If that node is offline, `Nodes` will say so."""
         if self._sock is not None:
             self._sock.send(encode(Lookup(node)))
 
@@ -133,7 +133,7 @@ class SignalingClient:
             self.udp.send_all(datagrams, to, ancillary)
 
     def why_relayed(self, peer: str) -> str:
-        """Of a link between a member and its public node; empty: this is another link."""
+        """Why the link between a member and its public node is relayed; empty: this is another link."""
         if self._settings.is_own:
             return f"{peer} does not reach the channel of this node"
         return f"the channel does not reach {peer}, and keeps trying" if peer == self._server_id else ""
@@ -277,7 +277,7 @@ class SignalingClient:
             self._has_woken.clear()
 
     async def _stay_at_own_server(self) -> None:
-        """The server believes its Unix socket, so there is no handshake."""
+        """Stay registered at this node's own server. The server believes its Unix socket, so there is no handshake."""
         loop = self._actor.loop
         backoff = Backoff(Random(), most_s=1.0)  # noqa: S311 - jitter, no secret
         lost_at = loop.time()
@@ -329,7 +329,7 @@ class SignalingClient:
         return "the address or the proxy of this machine has changed"
 
     def _read_variables(self) -> tuple[ProxyVariables, str]:
-        """Those of the proxy, and why there are none. It blocks."""
+        """The proxy variables, and why there are none. It blocks."""
         try:
             return read_variables(Path(self._settings.data_dir)), ""
         except ValueError as error:
@@ -374,14 +374,20 @@ class SignalingClient:
         self._server, self._servers = server, set(server.endpoints)
 
     async def _find_proxied_server(self, welcome: Welcome) -> None:
-        """At each check, as names are resolved and UDP passes once the network opens."""
+        """Find the UDP addresses of a server that was reached by a proxy.
+
+        Call it at each check, as names are resolved and UDP passes once the network opens.
+        """
         name = self._name.host
         hosts = (*([name] if is_ipv6(name) else []), *await self._ipv4_hosts(welcome))
         ports = (self._settings.udp_port, welcome.second_port)
         self._ask_at(ServerAddresses(hosts[0], ports, hosts[1:], welcome.has_ipv6) if hosts else ServerAddresses())
 
     async def _ipv4_hosts(self, welcome: Welcome) -> tuple[str, ...]:
-        """Of a server that was reached by IPv6 or a proxy. Its name counts first: behind a NAT, its own address is private."""
+        """The IPv4 addresses of a server that was reached by IPv6 or a proxy.
+
+        Its name counts first: behind a NAT, its own address is private.
+        """
         if self._settings.is_loopback:
             return ("127.0.0.1",)
         hosts = welcome.ipv4_hosts

@@ -35,7 +35,7 @@ from majula.operations import Operation
 PATHS: Final = {f"/majula/v1{one.path}": one for one in (JOIN, RENEW)}
 REQUEST_BYTES: Final = 16_384
 UNDER_WAY: Final = 16
-"""Fewer than `identity` lets wait, so that strangers cannot crowd out the operator."""
+"""The most requests at once: fewer than `identity` lets wait, so that strangers cannot crowd out the operator."""
 
 _ANSWER_S: Final = HANDSHAKE_S - 1.0  # before the connection's own deadline
 

@@ -51,7 +51,7 @@ _LISTED = 10_000  # names that are taken from the server
 class _Path:
     """An open connection with its ways.
 
-    address: of the peer, to KCP. used: the way for which KCP has measured. reported: what the router was told.
+    address: the peer's address for KCP. used: the way for which KCP has measured. reported: what the router was told.
     """
 
     def __init__(self, sock: LinkSocket, connection: Connection, ways: Ways) -> None:
@@ -239,7 +239,7 @@ class SignalingLinkActor(LinkActor):
     def _send_direct(
         self, endpoint: Endpoint, datagrams: list[bytes], *, key: bytes = b"", ancillary: Ancillary | None = None
     ) -> None:
-        """For a connection that has begun at this address. key: of the peer, if this node dials."""
+        """Send datagrams of a connection that has begun at this address. key: the peer's key, if this node dials."""
         path = self._paths.get(datagrams[0][:4])
         if path is not None and path.address == joined(endpoint):
             self._send_to(path.peer, datagrams)
@@ -277,7 +277,7 @@ class SignalingLinkActor(LinkActor):
             self.send_role(roles.ROUTER, link.Listed(changed, are_online))
 
     def _stop_dialing(self, offline: set[str]) -> None:
-        """Open connections stay: they may be direct, or the node may be back in time."""
+        """End the dials to offline nodes. Open connections stay: they may be direct, or the node may be back in time."""
         for (address, _), transport in list(self._endpoint.transports.items()):
             node = address.rpartition(":")[0]
             if node in offline and not transport.established.done():
@@ -291,7 +291,10 @@ class SignalingLinkActor(LinkActor):
                 self._from_unlinked(batch, sender, ancillary)
 
     def _from_unlinked(self, datagrams: Iterable[bytes], sender: Endpoint, ancillary: Ancillary) -> None:
-        """Only a sender that knows this node's key can find it, or begin a connection."""
+        """Handle datagrams of an address without a link.
+
+        Only a sender that knows this node's key can find it, or begin a connection.
+        """
         segments = []
         for datagram in datagrams:
             command = datagram[4] if len(datagram) > 4 else None

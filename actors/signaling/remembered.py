@@ -50,7 +50,10 @@ class _Content(msgspec.Struct, frozen=True):
 
 
 class AddressFile:
-    """The constructor reads the file, and blocks. A file that cannot be read or written is only logged: links do not need it."""
+    """The file of the peers' last addresses.
+
+    The constructor reads the file, and blocks. A file that cannot be read or written is only logged: links do not need it.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE

@@ -95,7 +95,7 @@ class _Connection(web.RequestHandler):
         super().connection_lost(exc)
 
     def log_exception(self, *args: Any, **kw: Any) -> None:
-        """Strangers send all kinds of things to a public port."""
+        """Log at debug level only: strangers send all kinds of things to a public port."""
         _log.debug("signaling.bad_request", extra={"address": self.peer[0]})
 
     def handshake_ended(self) -> None:
@@ -147,7 +147,7 @@ class SignalingActor(MajulaActor):
         return Meter(self._turns, _Connection(self._http, self._admission, is_local=is_local))
 
     async def _accept_locally(self) -> None:
-        """Only the node's user can enter the run directory, so what comes from there is believed."""
+        """Serve the Unix socket. Only the node's user can enter the run directory, so what comes from there is believed."""
         path = f"{self.run_dir}/{WEB_SOCKET}"
         while True:
             with contextlib.suppress(OSError):  # a full disk; the node's own link reports it

@@ -25,7 +25,7 @@ _QUEUE_BYTES = 256 * 1024  # an eighth of a second at the default rate of the re
 
 
 class HandshakeRefused(ConnectionRefusedError):
-    """One end has refused the other. code: as in the handshake of a link."""
+    """One end has refused the other. code: a refusal code of the handshake of a link."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(f"{code}: {message}")

@@ -105,7 +105,10 @@ class StoreActor(MajulaActor):
         return connection
 
     async def on_quiesce(self, deadline: float) -> None:
-        """The answers of the last fetches must pass the gateway before that drains. A stuck engine does not hold up the stop."""
+        """Finish the open fetches.
+
+        The answers of the last fetches must pass the gateway before that drains. A stuck engine does not hold up the stop.
+        """
         with suppress(MajulaError, TimeoutError):
             async with asyncio.timeout(_LAST_FETCHES_S):
                 await self._fetches.finish()
@@ -325,7 +328,7 @@ class StoreActor(MajulaActor):
         self.send(sender, await self._other_engine.count(number))
 
     async def _describe(self, number: int, sender: Address) -> None:
-        """While the engine fails or hangs, the figures are the last known ones."""
+        """Answer a DescribeStore. While the engine fails or hangs, the figures are the last known ones."""
         try:
             async with asyncio.timeout(_DESCRIBE_S):
                 await self._measure()

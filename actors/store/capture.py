@@ -28,10 +28,10 @@ _PROBLEM_S: Final = 60.0  # for so long a loss is a problem in the node's status
 
 
 class Capture:
-    """The owner spawns `listen` and `write`.
+    """Stores the publications on a store's topics. The owner spawns `listen` and `write`.
 
     Args:
-        store: as `Engine.append`.
+        store: appends records, like `Engine.append`.
     """
 
     def __init__(self, settings: StoreSettings, store: Callable[[list[Record]], Awaitable[object]], *, record_bytes: int) -> None:

@@ -12,7 +12,10 @@ from majula.system import clock
 
 
 class Downtime:
-    """It notices by itself that the process was frozen, until `close`."""
+    """The last time in which workers could not reach the store.
+
+    It notices by itself that the process was frozen, until `close`.
+    """
 
     def __init__(self, ack_s: float) -> None:
         self._ack_ns = streams.nanoseconds(ack_s)
@@ -27,7 +30,10 @@ class Downtime:
         self._reports_until = time.monotonic() + RECONNECT_S
 
     def reports_until(self, mark: int) -> float:
-        """By when a worker that has this message reports. -inf: it is too young for a lease that the downtime has ended."""
+        """The time by which a worker that has this message reports.
+
+        -inf: it is too young for a lease that the downtime has ended.
+        """
         self._notice_freeze()
         return self._reports_until if mark < min(self._ended_mark, time.time_ns() - self._ack_ns) else -inf
 

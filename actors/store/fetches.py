@@ -82,7 +82,7 @@ class Fetches:
         return answer
 
     async def _abandon(self, fetch: _Fetch) -> None:
-        """Its worker does not get the answer."""
+        """End a fetch whose worker does not get the answer, and hand its messages back."""
         fetch.is_abandoned = True
         if fetch in self._open:
             self._functions.end_fetch(fetch.request.worker)

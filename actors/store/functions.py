@@ -32,7 +32,7 @@ _EARLY_CALLS: Final = 256
 
 
 class StoreFunctions:
-    """Each method raises only MajulaError.
+    """The functions that clients call on a store. Each method raises only MajulaError.
 
     Args:
         message_bytes: the limit of a payload.
@@ -46,7 +46,7 @@ class StoreFunctions:
         self._message_bytes = message_bytes
         self.record_bytes = records.record_bytes(settings.name, message_bytes)
         self.health = StoreHealth(settings)
-        """Knows the outcome of each append and fetch."""
+        """The health of the store, by the outcome of each append and fetch."""
         self.problem = ""
         """Why the last dead letter was not stored; empty: it was."""
         self._fetching: dict[str, asyncio.Event] = {}  # by worker
@@ -54,7 +54,7 @@ class StoreFunctions:
         self.appended = self.delivered = self.redelivered = self.dead_letters = 0
 
     async def append(self, request: AppendRequest) -> AppendAnswer:
-        """Nothing is stored if one message is invalid."""
+        """Append messages. Nothing is stored if one message is invalid."""
         for message in request.messages:
             if message.delay_s:
                 self._settings.check_delay(message.delay_s)
@@ -63,7 +63,7 @@ class StoreFunctions:
         return AppendAnswer(sequences)
 
     async def store(self, batch: Sequence[Record]) -> list[int]:
-        """See `Engine.append`."""
+        """Append records by `Engine.append`, and note the outcome in `health`."""
         try:
             sequences = await self._engine.append(batch)
         except MajulaError as error:
@@ -175,7 +175,10 @@ class StoreFunctions:
             await self._give_up(request.consumer, dead)
 
     async def _give_up(self, consumer: str, deliveries: list[Delivery]) -> None:
-        """A message is done only when its dead letter is confirmed. Until then it stays here, and no worker gets it."""
+        """Move messages to the dead letters.
+
+        A message is done only when its dead letter is confirmed. Until then it stays here, and no worker gets it.
+        """
 
         async def problem_of(delivery: Delivery) -> str:
             try:

@@ -51,13 +51,16 @@ class _Arrival(NamedTuple):
 
     receipt: Receipt
     delivery: Delivery
-    """Has the number of its former attempts."""
+    """The delivery, with the number of its former attempts."""
     size_bytes: int
-    """In the answer of a fetch."""
+    """The size of the message in the answer of a fetch."""
 
 
 class JetStreamEngine:
-    """See `Engine`. The connection belongs to the caller. path: the file of its `StreamMemory`."""
+    """An `Engine` that keeps a store in a stream of JetStream.
+
+    The connection belongs to the caller. path: the file of its `StreamMemory`.
+    """
 
     def __init__(self, settings: StoreSettings, connection: NatsConnection, path: Path) -> None:
         self._settings = settings
@@ -108,7 +111,7 @@ class JetStreamEngine:
         return await self._stream.contents()
 
     async def recent_contents(self) -> Contents:
-        """See `Stream.recent_contents`."""
+        """The figures of the store, which may be cached while it is idle; see `Stream.recent_contents`."""
         self._require_open()
         return await self._stream.recent_contents()
 
@@ -122,7 +125,10 @@ class JetStreamEngine:
         await self._stream.close()
 
     def _require_open(self) -> None:
-        """Servers that have restarted may have other files, so each new connection is a reason for doubt, as each loss is."""
+        """Raise unless the stream is open.
+
+        Servers that have restarted may have other files, so each new connection is a reason for doubt, as each loss is.
+        """
         self._stream.require_open()
         continuity = (self._connection.client().ended, self.loss)
         if continuity != self._continuity:
@@ -191,7 +197,7 @@ class JetStreamEngine:
     async def _pull(
         self, consumer: str, batch: int, limit_bytes: int, wait_s: float, worker_calls: asyncio.Event | None
     ) -> tuple[list[Msg], str]:
-        """See `StreamApi.pull`. If it is cancelled, what the server has sent goes back."""
+        """Fetch messages by `StreamApi.pull`. If it is cancelled, what the server has sent goes back."""
 
         async def called() -> None:
             await (worker_calls or asyncio.Event()).wait()
@@ -350,7 +356,7 @@ class JetStreamEngine:
         return letters
 
     async def _records_to_bury(self, consumer: str, receipts: Sequence[Receipt]) -> dict[Receipt, Record]:
-        """Those within `DEAD_BYTES` that the server takes for unsettled. A log keeps what was finished at other nodes."""
+        """The records within `DEAD_BYTES` that the server takes for unsettled. A log keeps what was finished at other nodes."""
         if not receipts:
             return {}
         info = await self._stream.find("CONSUMER.INFO", consumer)
@@ -371,7 +377,7 @@ class JetStreamEngine:
         return records
 
     async def _of_present_messages(self, table: ConsumerAttempts, receipts: Sequence[Receipt]) -> list[Receipt]:
-        """Without the receipts of messages that a restore has replaced."""
+        """The receipts without those of messages that a restore has replaced."""
 
         def is_doubted(receipt: Receipt) -> bool:
             verdict = table.vouches_for(receipt)
@@ -390,7 +396,7 @@ class JetStreamEngine:
             table.doubt()
 
     async def _record_of(self, receipt: Receipt) -> Record | None:
-        """None: its message is not in the stream."""
+        """The record of a receipt. None: its message is not in the stream."""
         answer = await self._stream.find("STREAM.MSG.GET", request={"seq": receipt.sequence})
         record = None if answer is None else nats_messages.stored_record(self._name, answer["message"])
         if record is not None and record.mark != receipt.mark:
@@ -408,7 +414,7 @@ class JetStreamEngine:
                 raise
 
     def _receipt_of(self, consumer: str, subject: str) -> Receipt | None:
-        """None: it is no acknowledgement of this stream and consumer."""
+        """The receipt that a subject stands for. None: it is no acknowledgement of this stream and consumer."""
         match = self._receipt.fullmatch(subject) if len(subject) <= _RECEIPT_CHARACTERS else None
         if match is None or match["consumer"] != consumer:
             return None
@@ -477,6 +483,6 @@ def _stored_at(record: Record) -> float:
 
 
 def _size(message: Msg) -> int:
-    """At least what the server counts against the bytes of a pull."""
+    """An upper bound of what the server counts against the bytes of a pull."""
     headers = sum(len(name) + len(value.encode()) + 4 for name, value in (message.headers or {}).items())
     return len(message.data) + len(message.subject.encode()) + len(message.reply) + headers + 64

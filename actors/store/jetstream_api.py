@@ -80,7 +80,7 @@ class StreamApi:
         self.used_at = -inf
         """When a request has last changed the stream or a consumer, by `clock`."""
         self.consumers: dict[str, KnownConsumer] = {}
-        """By name. The owner enters them, and pulls keep within their limits."""
+        """The known consumers, by name. The owner enters them, and pulls keep within their limits."""
         self._connection = connection
         self._stream = stream
         self._prefix = f"$JS.{connection.domain}.API" if connection.domain else "$JS.API"
@@ -130,7 +130,10 @@ class StreamApi:
             raise Unavailable(streams.twin_problem(self._stream, twin))
 
     async def require_one_stream(self) -> None:
-        """For a caller that deletes its own copy of what is confirmed. Without a domain, a confirmation may be the twin's."""
+        """Raise Unavailable if the stream may have a twin.
+
+        It is for a caller that deletes its own copy of what is confirmed. Without a domain, a confirmation may be the twin's.
+        """
         with self._client() as client:
             await self.probe.hold(client)
         self.require_no_twin()

@@ -28,7 +28,7 @@ _SUFFIXES: Final = {"sqlite": "sqlite3", "nats": "stream.json"}
 
 
 class OtherEngine:
-    """Of one store. folder: of its files. engine: the one that it uses."""
+    """The messages of a store in the engine that it does not use. folder: where its files are. engine: the one in use."""
 
     def __init__(self, folder: Path, store: StoreSettings, engine: Engine) -> None:
         self._folder, self._store, self._engine = folder, store, engine
@@ -77,7 +77,10 @@ class OtherEngine:
             return WaitingCounted(number, problem=error.message if has_worked else "")
 
     async def leave(self) -> None:
-        """Call it when the store takes no more messages, before its engine is closed."""
+        """Leave a note of how many messages wait in a stream.
+
+        Call it when the store takes no more messages, before its engine is closed.
+        """
         if self._store.engine == "nats":
             with suppress(MajulaError, OSError):  # without a note, the messages count as unknown
                 await asyncio.to_thread(write_file, self._note("nats"), b"%d" % await self._waiting(_COUNT_AT_STOP_S))
@@ -90,7 +93,10 @@ class OtherEngine:
             raise Unavailable(f"its engine has not answered within {timeout_s:g} s") from None
 
     async def _count_file(self) -> int | None:
-        """None: it cannot be read. The store may have changed its kind, too."""
+        """The number of waiting messages in the SQLite file; None: it cannot be read.
+
+        The store may have changed its kind, too.
+        """
         kinds: tuple[Kind, ...] = ("queue", "log")
         for kind in kinds:
             engine = SqliteEngine(self._file("sqlite"), StoreSettings(name=self._store.name, kind=kind))

@@ -40,7 +40,7 @@ class Retry:
         self._missing: list[int] = []
 
     async def run(self, request: RetryRequest) -> RetryAnswer:
-        """Raises the error of either store, with `moved`, `refused` and `missing` in its detail."""
+        """Move dead letters back. Raises the error of either store, with `moved`, `refused` and `missing` in its detail."""
         try:
             # A job that fails again gets a later letter. Without this end, the retry would go on for as long as its workers.
             last = request.last or (await self._letters.contents()).last_sequence

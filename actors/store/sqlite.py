@@ -31,7 +31,7 @@ _WAITING_REQUESTS: Final = 16_384
 
 @asynccontextmanager
 async def _until(deadline: float, event: asyncio.Event | None) -> AsyncIterator[None]:
-    """Raises TimeoutError at the deadline, or when the event is set."""
+    """End the block with TimeoutError at the deadline, or when the event is set."""
 
     async def hasten(event: asyncio.Event) -> None:
         await event.wait()
@@ -48,7 +48,7 @@ async def _until(deadline: float, event: asyncio.Event | None) -> AsyncIterator[
 
 
 class SqliteEngine:
-    """See `Engine`. It works while `run` does. The arguments are those of `Database`."""
+    """An `Engine` that keeps a store in an SQLite file. It works while `run` does. The arguments are those of `Database`."""
 
     def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None) -> None:
         self._path = path
@@ -77,7 +77,7 @@ class SqliteEngine:
 
     @property
     def loss(self) -> str:
-        """A damaged file is a `problem` instead: it stops the store."""
+        """What the store has lost. A damaged file is a `problem` instead: it stops the store."""
         return self._database.loss
 
     async def run(self) -> None:
@@ -104,7 +104,7 @@ class SqliteEngine:
             await self._has_work.wait()
 
     def _commit(self, requests: list[Request], tidies: bool) -> list[Any]:
-        """In the thread."""
+        """Commit the requests together with the due chores. It runs in the store's thread."""
         chores: list[Request] = [Tables.skip_downtime]
         if tidies:
             self._database.tidy(clock.now())
@@ -112,7 +112,7 @@ class SqliteEngine:
         return self._database.commit([*chores, *requests], clock.now(), time.time())[len(chores) :]
 
     async def _between_commits(self, function: Callable[[float, float], T]) -> T:
-        """Call it in the thread, with the steady clock and the wall clock."""
+        """Call a function in the thread, with the steady clock and the wall clock."""
         if self._is_closed:
             raise Unavailable("the store is stopping", retry_after_s=1.0)
         return await self._loop.run_in_executor(self._thread, lambda: function(clock.now(), time.time()))
@@ -180,7 +180,7 @@ class SqliteEngine:
         return await self._ask(lambda tables: tables.settle(consumer, receipts, how, delay_s, error), sum(map(len, receipts)))
 
     async def reclaim(self, consumer: str) -> None:
-        """See `Tables.reclaim`."""
+        """End the leases of a consumer whose only worker has restarted."""
         await self._ask(lambda tables: tables.reclaim(consumer))
 
     async def peek(self, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
@@ -214,7 +214,10 @@ class SqliteEngine:
             self._salvages -= 1
 
     async def file_id(self) -> str:
-        """Random, and the same for as long as the file exists. With a sequence and its mark it identifies a message."""
+        """The id of the file: random, and the same for as long as the file exists.
+
+        With a sequence and its mark it identifies a message.
+        """
         return await self._ask(lambda tables: tables.totals.file_id)
 
     async def close(self) -> None:

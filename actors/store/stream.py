@@ -57,7 +57,7 @@ _ESSENTIAL: Final = ("subjects", "retention")
 
 
 class Stream:
-    """It is watched from its creation until `close`. path: the file of its `memory`."""
+    """The JetStream stream of one store. It is watched from its creation until `close`. path: the file of its `memory`."""
 
     def __init__(self, settings: StoreSettings, connection: NatsConnection, api: StreamApi, path: Path) -> None:
         self.memory = StreamMemory(path)
@@ -135,7 +135,10 @@ class Stream:
         return {name: _age_s(stored_at[sequence]) for name, sequence in oldest.items()}
 
     async def recent_contents(self) -> Contents:
-        """For a caller that asks each second: while the store is idle, the last figures with their present ages."""
+        """The contents, for a caller that asks each second.
+
+        While the store is idle, they are the last figures with their present ages.
+        """
         if self._contents is None or self.is_busy() or not self._is_open or not self._connection.is_connected:
             return await self.contents()
         passed_s = self._clock() - self._measured_at
@@ -150,7 +153,7 @@ class Stream:
         return contents
 
     def purged(self) -> None:
-        """Call it as soon as a purge or deletion by this node is answered: those messages do not count as `unread_deleted`."""
+        """Note a purge or deletion by this node as soon as it is answered: those messages do not count as `unread_deleted`."""
         self._purges += 1
         self._unread.purged()
 
@@ -191,7 +194,10 @@ class Stream:
                 self._contents = None
 
     async def _needs_check(self) -> bool:
-        """While the store is idle, the answer to a probe shows that its stream is there, for a quarter of the bytes."""
+        """Whether to ask the servers about the stream.
+
+        While the store is idle, the answer to a probe shows that its stream is there, for a quarter of the bytes.
+        """
         probe = self._api.probe
         unchecked_s = self._clock() - self._checked_at
         is_unknown = not self._is_open or self._checked_client is not self._connection.client()

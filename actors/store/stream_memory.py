@@ -23,7 +23,7 @@ _SEQUENCE_S: Final = 60.0  # between two writes for which only the sequence has 
 
 
 class _Known(msgspec.Struct, frozen=True):
-    """The file. identity: see `streams.identity_of`; empty: no stream was seen yet."""
+    """The content of the file. identity: the result of `streams.identity_of`; empty: no stream was seen yet."""
 
     identity: str = ""
     last_sequence: int = 0
@@ -95,7 +95,7 @@ class StreamMemory:
         await self.save()
 
     async def save(self) -> None:
-        """A store works without this file, so a failure is only a `problem`."""
+        """Write the file. A store works without this file, so a failure is only a `problem`."""
         async with self._writing:
             self._known = replace(self._known, last_sequence=self.last_sequence)
             try:

@@ -43,7 +43,7 @@ class _Probe:
 
 
 class StreamProbe:
-    """Its methods that take a client raise the errors of nats-py."""
+    """Finds out which streams answer on the subjects of a store. Its methods that take a client raise the errors of nats-py."""
 
     def __init__(self, connection: NatsConnection, stream: str, clock: Callable[[], float]) -> None:
         self.sent_at = -inf

@@ -115,7 +115,7 @@ class TransferActor(MajulaActor):
         self.spawn(self._sweep(), name="transfer.sweep")
 
     def on_settings(self, config: TransferSettings) -> None:
-        """If other paths or nodes are allowed now, all attempts begin again and are checked anew."""
+        """Apply new settings. If other paths or nodes are allowed now, all attempts begin again and are checked anew."""
         before, self._settings = self._settings, config
         if not config.allows_the_same(before):
             self._reset_all(f"node {self.node_id} has changed what it shares")
@@ -151,14 +151,14 @@ class TransferActor(MajulaActor):
             await self._ended(job)
 
     async def on_drain(self, deadline: float) -> None:
-        """Transfers go on at the next start."""
+        """Break off all transfers. They go on at the next start."""
         for task in self._tasks.values():
             task.cancel()
         self._reset_all(f"node {self.node_id} stops")
         self.gather(self._streams.turn)
 
     async def on_stop(self) -> None:
-        """The threads of transfers end with their streams; a shared process goes on."""
+        """Reset all streams. The threads of transfers end with their streams; a shared process goes on."""
         self._reset_all(f"node {self.node_id} stops its transfers")
 
     def statistics(self) -> dict[str, int | float | str]:
@@ -290,7 +290,10 @@ class TransferActor(MajulaActor):
         await self._ended(job)
 
     async def _attempt(self, job: Job, patience: asyncio.Timeout) -> MajulaError | None:
-        """patience: is moved with each progress, and does not run while the transfer is queued."""
+        """Try the transfer once, and return its error.
+
+        patience: is moved with each progress, and does not run while the transfer is queued.
+        """
         left_s = (patience.when() or 0.0) - self.loop.time()
         patience.reschedule(None)
         if self._slots.locked():
@@ -324,7 +327,7 @@ class TransferActor(MajulaActor):
                 result.cancel()
 
     def _copy(self, job: Job, progress: Progress, pipe: StreamPipe) -> None:
-        """In a thread."""
+        """Carry out this node's end of its own transfer. It runs in a thread."""
         given, options, uid = job.request, job.options, user_id()
         place = own_place(given.local_path) if job.may_name_any_path(uid) else self._shared(job.shared_place(self._settings, uid))
         place = replace(place, outward_links=options.outward_links)
@@ -339,7 +342,7 @@ class TransferActor(MajulaActor):
             receive(pipe, place, progress, request=request, owner=owner_name(self.node_id, job.key), targets=self._targets)
 
     def _shared(self, place: Place) -> Place:
-        """In a thread."""
+        """Apply `shared_place` with the settings of this node. It runs in a thread."""
         settings = self._settings
         return shared_place(place, settings.data_dir, self.run_dir, own_paths=settings.own_paths, shares=settings.shares)
 
@@ -390,7 +393,7 @@ class TransferActor(MajulaActor):
         return error
 
     def _is_listed(self, job: Job) -> bool:
-        """The id of a transfer that was forgotten may be that of another by now."""
+        """Whether this very transfer is listed. The id of a transfer that was forgotten may be that of another by now."""
         return self._jobs.get(job.id) is job
 
     def _finished(self) -> list[Job]:
@@ -413,7 +416,7 @@ class TransferActor(MajulaActor):
         pipe.run(partial(self._serve, pipe, node), self.node_id).add_done_callback(served)
 
     def _serve(self, pipe: StreamPipe, node: str) -> None:
-        """In a thread."""
+        """Answer the request of another node. It runs in a thread."""
         request = expect(pipe, Request)
         owner = owner_name(node, request.id)
         if request.action == "discard":
@@ -435,7 +438,7 @@ class TransferActor(MajulaActor):
             self.loop.call_soon_threadsafe(self.audit, f"node:{node}", _INCOMPLETE, detail)
 
     def _audit_served(self, node: str, request: Request, place: Place, offer: Offer) -> None:
-        """All attempts of a transfer share one entry."""
+        """Audit a transfer of another node. All attempts of a transfer share one entry."""
         what = "files.read" if request.action == "send" else "files.write"
         path = str(Path(place.root, shown(place.names)))
         name = offer.name.decode(errors="replace")

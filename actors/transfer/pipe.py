@@ -23,7 +23,7 @@ _STEP_READS = 128  # small files take long for their bytes: the sender gets cred
 
 
 def in_thread(work: Callable[[], None], node: str) -> asyncio.Future[MajulaError | None]:
-    """Run it in a thread of its own, which may hang on a disk without holding up a pool or the end of the process."""
+    """Run the work in a thread of its own, which may hang on a disk without holding up a pool or the end of the process."""
     loop = asyncio.get_running_loop()
     result: asyncio.Future[MajulaError | None] = loop.create_future()
 
@@ -61,7 +61,7 @@ class StreamPipe:
     # --- in the event loop
 
     def run(self, work: Callable[[], None], node: str) -> asyncio.Future[MajulaError | None]:
-        """As `in_thread`. The stream ends with the work, or is reset with its error."""
+        """Run the work by `in_thread`. The stream ends with the work, or is reset with its error."""
 
         def work_and_flush() -> None:
             work()
@@ -108,7 +108,7 @@ class StreamPipe:
 
     @property
     def _step_bytes(self) -> int:
-        """So much is written or read before the thread wakes the event loop. Long steps save CPU, short ones memory."""
+        """How much is written or read before the thread wakes the event loop. Long steps save CPU, short ones memory."""
         return BLOCK_BYTES if self._streams.core.count <= 1 else PIECE_BYTES
 
     def read(self, count: int) -> bytes:
@@ -150,7 +150,7 @@ class StreamPipe:
             self._flush()
 
     def _flush(self) -> None:
-        """It waits for room afterwards, so that a thread that waits holds no bytes."""
+        """Pass the written bytes to the event loop. It waits for room afterwards, so that a thread that waits holds no bytes."""
         self._has_room = not self._unsent
         if len(self._unsent) >= _JOINED_WRITES:
             self._unsent = [b"".join(self._unsent)]

@@ -235,7 +235,7 @@ class TunnelActor(MajulaActor):
         return {"listening": len(self._tunnels) - len(self._why_closed), "connections": len(self._sockets), **counts}
 
     def findings(self) -> Iterator[Finding]:
-        """The tunnels of proxies have checks of their own."""
+        """The findings of the tunnels. The tunnels of proxies have checks of their own."""
         now = self.loop.time()
         for tunnel in self._tunnels.values():
             name, remote = tunnel.rule.name, self._remote.core.get(tunnel.rule)
@@ -464,7 +464,7 @@ class TunnelActor(MajulaActor):
             sock.reset(Failure.of(error))
 
     def _try_free_place(self, node: str) -> bool:
-        """A connection that waits for its node gives way to a new one that can be served."""
+        """Try to make room for a connection. A connection that waits for its node gives way to a new one that can be served."""
         core = self._streams.core
         return (node == self.node_id or core.is_answering(node)) and core.try_displace(self._streams.wake())
 
@@ -475,7 +475,10 @@ class TunnelActor(MajulaActor):
         return self._connect(tunnel, sock, TunnelRequest(tunnel.rule.target, tunnel.rule.name, is_for_visitors=True))
 
     def _connect(self, tunnel: ActiveTunnel, sock: TunnelSocket, request: TunnelRequest) -> StreamSide | None:
-        """Returns a stream for the caller to join; None: the service is at this node. Raises LimitReached."""
+        """Begin to connect to the service.
+
+        Returns a stream for the caller to join; None: the service is at this node. Raises LimitReached.
+        """
         if tunnel.rule.node == self.node_id:
             self._dials_here += 1
             self.spawn(self._connect_here(tunnel, sock, request), name="tunnel.connect")

@@ -61,9 +61,9 @@ class Connection(Protocol):
     """A TCP connection, or a client of a UDP service."""
 
     read_bytes: int
-    """From the program."""
+    """The bytes read from the program."""
     written_bytes: int
-    """To the program."""
+    """The bytes written to the program."""
 
 
 class Port(Protocol):
@@ -77,23 +77,23 @@ class ActiveTunnel(Struct, eq=False):
 
     rule: Rule
     port: Port | None = None
-    """None: it is not open yet, or another node has it."""
+    """The listening port. None: it is not open yet, or another node has it."""
     connections: set[Connection] = field(default_factory=set)
-    """Those that are open now."""
+    """The connections that are open now."""
     opened: int = 0
     """The number of all connections so far."""
     sent_bytes: int = 0
-    """Of the connections that have ended."""
+    """The bytes sent by the connections that have ended."""
     received_bytes: int = 0
-    """Of the connections that have ended."""
+    """The bytes received by the connections that have ended."""
     failed: str = ""
     """Why the last connection that failed did so."""
     proxy_socket: str = ""
     """The name that the proxy manager has given it; empty: it is a tunnel."""
     group: str = ""
-    """As in `ProxySocket`."""
+    """The name that the targets of one proxy share; see `ProxySocket`."""
     is_up: bool = False
-    """As in `ProxySocket`."""
+    """Whether the checks of this proxy target pass; see `ProxySocket`."""
     streak: FailureStreak = field(default_factory=FailureStreak)
 
     def set_rule(self, rule: Rule) -> None:
@@ -164,9 +164,9 @@ class TunnelSocket(asyncio.Protocol):
         self.listener: tuple[str, int] | None = None
         """IP address and port of this end; None: it was reset at once."""
         self.dialled: tuple[str, str, str] | None = None
-        """For which node, to which target and at which IP address; None: the connection was accepted."""
+        """The requesting node, the target and the IP address of the dial; None: the connection was accepted."""
         self.rights: tuple[Right, ...] = ()
-        """Those of the rule that has accepted the connection."""
+        """The rights of the rule that has accepted the connection."""
         self.is_for_proxy = False
         """Whether nginx or a gateway of this node has the other end."""
         self.read_bytes = self.written_bytes = 0

@@ -44,9 +44,9 @@ class ClientFlow(Flow, eq=False, kw_only=True):
     came_to: Ancillary
     """The address of this machine to which the client sends."""
     read_bytes: int = 0
-    """From the client."""
+    """The bytes read from the client."""
     written_bytes: int = 0
-    """To the client."""
+    """The bytes written to the client."""
 
 
 class UdpTunnels:

@@ -39,7 +39,7 @@ class ServiceFlow(Flow, eq=False, kw_only=True):
 
     node: str
     number: int
-    """Of the flow, chosen by `node`."""
+    """The number of the flow, chosen by `node`."""
     request: TunnelRequest
     socket: UdpSocket | None = None
     """Connected to `address`; None: there is none yet, or the service cannot be reached."""

@@ -149,7 +149,7 @@ class VisitorSocket(TunnelSocket):
 
 
 class _Drain(Struct):
-    """Of another node. It still gets new requests while earlier ones hold it up and much of its time is left."""
+    """The drain of another node. It still gets new requests while earlier ones hold it up and much of its time is left."""
 
     earlier: set[VisitorSocket]
     is_closed: bool = False
@@ -215,7 +215,7 @@ class Visitors:
     # --- from the actor
 
     def use(self, tunnels: Iterable[ActiveTunnel]) -> None:
-        """These are the open ports of proxies now."""
+        """Take these as the open ports of proxies."""
         self._groups = {}
         for tunnel in tunnels:
             self._groups.setdefault(tunnel.group, []).append(tunnel)
@@ -223,12 +223,12 @@ class Visitors:
         self._route_waiting()
 
     def withdraw(self, withdrawals: Withdrawals) -> None:
-        """Nobody waits for a removed node."""
+        """Apply withdrawn rights, so that no connection waits for a removed node."""
         self._withdrawals = withdrawals
         self._route_waiting()
 
     def path_changed(self, node: str, epoch: int) -> None:
-        """epoch: which start of the tunnel actor can be reached there; 0: none."""
+        """Note whether a node is reachable. epoch: which start of the tunnel actor can be reached there; 0: none."""
         if epoch == self._epochs.get(node, 0):
             return
         self._drains.pop(node, None)
@@ -259,7 +259,7 @@ class Visitors:
                 self.review(sock)
 
     def proxy_stops(self) -> None:
-        """From now on only running requests go on."""
+        """Let only the running requests go on from now on."""
         self._is_stopping = True
         self._route_waiting()
         for sock in list(self._sockets):
@@ -393,7 +393,10 @@ class Visitors:
             self._waiting_of_group -= Counter([wait.group])
 
     def _give_up(self, sock: VisitorSocket) -> None:
-        """After a reset nginx repeats the request, which must not wait again. A gateway repeats nothing, and answers itself."""
+        """End the wait of a connection.
+
+        After a reset nginx repeats the request, which must not wait again. A gateway repeats nothing, and answers itself.
+        """
         tunnel = sock.tunnel
         reason = self._why_unserved(tunnel)
         is_mapped_path = tunnel.group == tunnel.proxy_socket

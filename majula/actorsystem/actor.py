@@ -114,7 +114,7 @@ class MajulaActor(Actor):
         """A child's `on_start` has returned."""
 
     def on_child_exited(self, address: Address, reason: str) -> None:
-        """A child has ended. reason: for people, as `killed by SIGKILL`, `ValueError: bad topic`, `stopped`."""
+        """A child has ended. reason: a text such as `killed by SIGKILL`, `ValueError: bad topic`, `stopped`."""
 
     def on_bystander_exited(self, address: Address, reason: str) -> None:
         """A hosted child has ended because another one has ended their host."""
@@ -239,7 +239,7 @@ class MajulaActor(Actor):
     def audit(self, who: str, what: str, detail: Mapping[str, object], *, id: str = "") -> None:
         """Record a change in the audit. Never blocks. The answer to the operation `what` waits until the entry is safe.
 
-        Arguments: see `Audit`.
+        The arguments are the fields of `Audit`.
         """
         self._mailbox.audit_trail.record(Audit(who, what, dict(detail), id or os.urandom(12).hex()))
 
@@ -317,5 +317,5 @@ class MajulaActor(Actor):
         return self._child_actors
 
     def receiveMessage(self, msg: object, sender: object) -> None:
-        """Not used: the process answers Thespian's messages, and typed messages go to `on_message`."""
+        """Refuse an untyped message: the process answers Thespian's messages, and typed messages go to `on_message`."""
         raise TypeError(f"{type(self).__name__} takes typed messages only, not {type(msg).__name__}")

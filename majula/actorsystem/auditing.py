@@ -18,7 +18,7 @@ _NOTED_S: Final = 3.0
 
 
 class _Unconfirmed(NamedTuple):
-    """keeper: whose confirmation counts. answers: each sends one."""
+    """An entry that is not safe yet. keeper: the actor whose confirmation counts. answers: each sends a waiting answer."""
 
     what: str
     keeper: Address
@@ -27,7 +27,10 @@ class _Unconfirmed(NamedTuple):
 
 
 class AuditTrail:
-    """An entry is safe when the config actor confirms it. While there is none, the copy of the supervisor must do."""
+    """Holds answers until their entries are safe.
+
+    An entry is safe when the config actor confirms it. While there is none, the copy of the supervisor must do.
+    """
 
     def __init__(self, mailbox: ActorMailbox) -> None:
         self._mailbox = mailbox

@@ -104,7 +104,7 @@ class Inspector:
     """Answers Look for one actor.
 
     Args:
-        mailbox: of the actor.
+        mailbox: the actor's mailbox.
         on_taps: called with the active taps after each change.
     """
 

@@ -11,7 +11,7 @@ from majula.actorsystem.outbox import DATA_HIGH_BYTES
 from majula.messages.base import Address, Message
 
 _ITEMS_LIMIT: Final = 100_000
-"""By number, because messages are not encoded here and have no size."""
+"""The limit of the queue. It counts items, because messages are not encoded here and have no size."""
 _REFUSED_LIMIT: Final = 1024
 
 
@@ -34,8 +34,8 @@ class LocalDelivery:
     of its own methods runs.
 
     Args:
-        name: of the process.
-        mailboxes: of its actors, by local id; the live dict of the endpoint.
+        name: the name of the process.
+        mailboxes: the mailboxes of its actors, by local id; the live dict of the endpoint.
         is_stopped: returns whether delivery has ended.
         items_limit: maximum number of waiting messages and batches.
     """

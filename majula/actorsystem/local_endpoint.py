@@ -16,9 +16,9 @@ class LocalEndpoint:
     """The mailboxes of this process, and the way between them.
 
     Args:
-        run_dir: of the node. name: of the process; addresses begin with it.
+        run_dir: the node's run directory. name: the name of the process; addresses begin with it.
     Attributes:
-        local_ids: for further mailboxes, unless a host's creator numbers them.
+        local_ids: the ids for further mailboxes, unless a host's creator numbers them.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, run_dir: str, name: str) -> None:

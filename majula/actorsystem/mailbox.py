@@ -45,7 +45,7 @@ _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARN
 _HELD_LIMIT: Final = 10_000
 """Messages that wait for the return of `on_start`. Further ones are dropped, and the first is logged."""
 _HELD_BATCHES_LIMIT: Final = 16
-"""Limit of batches among them, as they are larger."""
+"""The limit of batches among the held messages, as they are larger."""
 _TASKS_LIMIT: Final = 100_000
 _QUEUES_SHOWN: Final = 16
 
@@ -62,7 +62,10 @@ _SLEPT_S: Final = 2.5
 
 
 class State(IntEnum):
-    """NEW: no Start yet. STARTING: in `on_start`. RUNNING. STOPPING: in `on_stop`. ENDED: no more deliveries."""
+    """The stage of an actor's life.
+
+    NEW: no Start yet. STARTING: in `on_start`. RUNNING. STOPPING: in `on_stop`. ENDED: no more deliveries.
+    """
 
     NEW = 0
     STARTING = 1
@@ -179,7 +182,7 @@ class ActorMailbox:
             self.crash(error)
 
     def keep_early(self, frames: bytes, sender: Address) -> bool:
-        """See `MajulaActor.keep_early`."""
+        """Keep a batch until the registry lists its sender. False: it does already."""
         if sender in self.role_addresses.values():
             return False
         self._early.keep(frames, sender, self.loop.time())
@@ -303,7 +306,7 @@ class ActorMailbox:
             self._hold(message, sender)
 
     def _set_level(self, order: SetLevel, sender: Address) -> None:
-        """A process has one log level: the lowest of its actors, without their host."""
+        """Set the actor's log level. A process has one log level: the lowest of its actors, without their host."""
         self.log_level = _LEVELS.get(order.level, logging.INFO)
         hosted = [one for one in self.endpoint.mailboxes.values() if isinstance(one, ActorMailbox) and one.local_id]
         logging.getLogger().setLevel(min(one.log_level for one in (self, *hosted)))
@@ -313,7 +316,7 @@ class ActorMailbox:
         self.report(sender, ping.sequence)
 
     def notice_wake(self) -> None:
-        """See `MajulaActor.notice_wake`."""
+        """Call `on_wake` if the machine has slept since the last call."""
         before, self._awake_at = self._awake_at, clock.now()
         if self._awake_at - before > _SLEPT_S and self.state == State.RUNNING:
             self.actor.on_wake(self._awake_at - before)

@@ -113,7 +113,10 @@ class Outbox:
         return out
 
     def writable_again(self) -> bool:
-        """True once after a refusal, when that lane is down to half its limit."""
+        """Whether to tell senders that there is room again.
+
+        It is true once after a refusal, when that lane is down to half its limit.
+        """
         again = False
         for lane in (self._control, self._data):
             if lane.refused and lane.bytes <= lane.high // 2:

@@ -58,7 +58,7 @@ def needs_spare_root() -> bool:
 
 
 def _has_room(path: Path) -> bool:
-    """Of the disk on which this directory is, or would be made. Some disks report no size."""
+    """Whether there is room on the disk on which this directory is, or would be made. Some disks report no size."""
     for folder in (path, *path.parents):
         with suppress(OSError):
             disk = files.disk_of(folder)

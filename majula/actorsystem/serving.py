@@ -45,7 +45,7 @@ class Bound(NamedTuple):
 
 
 USUAL: Final = Bound(4_096, "too many requests are under way")
-"""The number that one gateway can send."""
+"""The default bound: the number of requests that one gateway can send."""
 
 
 class Later(Generic[Answer]):
@@ -175,7 +175,10 @@ class OperationServer:
         self._answer(message, sender, answer)
 
     async def _check_right(self, operation: Operation, request: msgspec.Struct, caller: Caller) -> None:
-        """A right may be withdrawn after the gateway has checked it. Then end what has begun, and raise PermissionDenied."""
+        """Check the caller's right again.
+
+        A right may be withdrawn after the gateway has checked it. Then end what has begun, and raise PermissionDenied.
+        """
         if not operation.outlasts_request or self._withdrawals is None:
             return
         if reason := self._withdrawals.reason(caller.who, operation.permissions(request)):

@@ -69,11 +69,10 @@ class SingleSystem:
         return None
 
     def children_of(self, mailbox: ActorMailbox) -> _LocalChildren:
-        """See `mailbox.Owner`."""
         return _LocalChildren(self, mailbox)
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
-        """See `mailbox.Owner`."""
+        """Handle the end of an actor."""
         actor = mailbox.actor
         del self._endpoint.mailboxes[mailbox.local_id]
         creator = self._creators.pop(mailbox.local_id)

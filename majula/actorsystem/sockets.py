@@ -15,12 +15,15 @@ import msgspec
 MOST_SOCKETS = 64
 """Maximum number of names in a request; the kernel passes up to 253 descriptors in a message."""
 RETRY_S = 1.0
-"""Between two requests for a closed socket."""
+"""The pause between two requests for a closed socket."""
 _REASON_BYTES = 1_000
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """closed: why there is no socket, by name. refusal: why the whole request is refused; empty: it is not."""
+    """The runner's answer to a request for sockets.
+
+    closed: why there is no socket, by name. refusal: why the whole request is refused; empty: it is not.
+    """
 
     closed: dict[str, str] = {}
     refusal: str = ""
@@ -68,11 +71,12 @@ def fitted(reason: str) -> str:
 async def take_sockets(
     run_dir: str, names: Collection[str], *, obstacles: Mapping[str, str] | None = None, timeout_s: float = 5.0
 ) -> Taken:
-    """Those of these listening sockets that can be opened, non-blocking. The main process keeps copies, so no connection is
-    refused in a restart.
+    """Take those of these listening sockets that can be opened, non-blocking.
+
+    The main process keeps copies, so no connection is refused in a restart.
 
     Args:
-        run_dir: of this node.
+        run_dir: the node's run directory.
         names: at most 64, from `ChildSpec.sockets`.
         obstacles: why the actor cannot serve a socket now, by name. Such a socket is closed.
         timeout_s: seconds for the whole exchange.

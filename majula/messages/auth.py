@@ -24,7 +24,7 @@ class Spend(Message, frozen=True, array_like=True, tag="auth.Spend"):
 
     number: the gateway's, ascending. token: its id. claimant: who owns the token from now on: something unique to this
     session that survives a lost connection, such as the hash of its secret. The same claimant succeeds again, so a repeated
-    message does no harm. client_id: for the audit.
+    message does no harm. client_id: the client that the audit names.
     """
 
     number: int

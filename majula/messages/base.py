@@ -25,7 +25,7 @@ DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 
 def prepare_for_threads(*kinds: type[msgspec.Struct]) -> None:
-    """Call it at import for structs that several threads decode.
+    """Prepare structs that several threads decode. Call it at import.
 
     msgspec analyses a struct at its first use. A second thread can find that analysis half done, and crashes the process.
     """
@@ -54,7 +54,7 @@ def _leaves(cls: type[Message]) -> list[type[Message]]:
 
 
 class _Codec:
-    """The decoder is a closed union, so an unknown message is refused before anything is built."""
+    """Decodes all known messages. The decoder is a closed union, so an unknown message is refused before anything is built."""
 
     def __init__(self) -> None:
         self._known = 0

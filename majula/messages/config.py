@@ -18,7 +18,7 @@ class Settings(Message, frozen=True, array_like=True, tag="config.Settings"):
     runner, which has no supervisor, of `RunnerSettings`). A role gets the message at each change that concerns it, and when
     it appears after it was started with an older configuration. It applies what it can and keeps the rest.
 
-    revision: of the configuration from which the settings come.
+    revision: the revision of the configuration from which the settings come.
     """
 
     role: Role
@@ -78,7 +78,10 @@ class Prepare(Message, frozen=True, array_like=True, tag="config.Prepare"):
 
 
 class Prepared(Message, frozen=True, array_like=True, tag="config.Prepared"):
-    """problem: why new sockets cannot be opened, a line for each cause; then none of them is. Empty: all are open."""
+    """The answer to Prepare.
+
+    problem: why new sockets cannot be opened, a line for each cause; then none of them is. Empty: all are open.
+    """
 
     number: int
     problem: str = ""
@@ -104,7 +107,7 @@ class Condition(Message, frozen=True, array_like=True, tag="config.Condition"):
     """The state of the configuration, for `status`.
 
     revision: the newest. restart: changed keys that need a restart. refused: errors in the present file, each as
-    `file:line:column: message`; empty if the newest revision equals the file. warnings: of the newest revision.
+    `file:line:column: message`; empty if the newest revision equals the file. warnings: that revision's warnings.
     """
 
     revision: int
@@ -114,7 +117,7 @@ class Condition(Message, frozen=True, array_like=True, tag="config.Condition"):
 
 
 class Voters(Message, frozen=True, array_like=True, tag="config.Voters"):
-    """From the member of a Raft group: the nodes that vote, by the log in the directory `path`. Empty: it holds no group."""
+    """A member of a Raft group reports the nodes that vote, by the log in the directory `path`. Empty: it holds no group."""
 
     group: str
     path: str
@@ -122,7 +125,7 @@ class Voters(Message, frozen=True, array_like=True, tag="config.Voters"):
 
 
 class GroupDestroyed(Message, frozen=True, array_like=True, tag="config.GroupDestroyed"):
-    """To the RPC broker: `raft.destroy` has left this node without a copy of the group. identities: of those that it had."""
+    """`raft.destroy` has left this node without a copy of the group. The RPC broker gets the identities of the former copies."""
 
     group: str
     identities: tuple[int, ...]
@@ -135,13 +138,13 @@ class OtherMembers(Message, frozen=True, array_like=True, tag="config.OtherMembe
 
 
 class CountWaiting(Message, frozen=True, array_like=True, tag="config.CountWaiting"):
-    """To a store whose engine is to change: how many messages wait in it? number: chosen by the sender."""
+    """Ask a store whose engine is to change how many messages wait in it. number: chosen by the sender."""
 
     number: int
 
 
 class WaitingCounted(Message, frozen=True, array_like=True, tag="config.WaitingCounted"):
-    """The answer. problem: why they cannot be counted; empty: they are."""
+    """The answer to CountWaiting. problem: why the messages cannot be counted; empty: they are."""
 
     number: int
     messages: int = 0

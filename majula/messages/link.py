@@ -38,12 +38,12 @@ class Up(Message, frozen=True, array_like=True, tag="link.Up"):
         key, sealing_key: its ed25519 and X25519 public keys.
         address: where it is, `host:port`.
         advertise: addresses at which it takes links.
-        rtt_ms: of the handshake.
+        rtt_ms: the round-trip time of the handshake.
         clock_offset_ms: its wall clock less ours.
-        weight: of the channel; multiplies the cost of paths over it.
-        capabilities: of both ends.
+        weight: the channel's weight, which multiplies the cost of paths over it.
+        capabilities: the capabilities of both ends.
         is_encrypted: TLS is spoken.
-        protocol: of the channel. way: `direct`, or `relayed` by the signaling server.
+        protocol: the channel's protocol. way: `direct`, or `relayed` by the signaling server.
     """
 
     peer: str
@@ -67,7 +67,7 @@ class Down(Message, frozen=True, array_like=True, tag="link.Down"):
     """A connection has ended.
 
     Args:
-        peer, connection: as in Up.
+        peer, connection: the values that its Up had.
         reason: `closed`, `silent`, `refused`, `duplicate`, `removed`, `disconnected`, `reset` ...
         silent_s: seconds since the last byte from the peer.
     """
@@ -89,7 +89,7 @@ class Measured(Message, frozen=True, array_like=True, tag="link.Measured"):
         heartbeat_s, dead_after_s: seconds between heartbeats, and of silence that ends the connection; both ends use the
             same.
         silent_s: seconds since the last byte from the peer.
-        least_rtt_ms: of the recent heartbeats, for the link's cost; None: none has been measured.
+        least_rtt_ms: the least round-trip time of the recent heartbeats, for the link's cost; None: none has been measured.
     """
 
     droppable: ClassVar[bool] = True
@@ -146,8 +146,10 @@ class Check(Message, frozen=True, array_like=True, tag="link.Check"):
 
 
 class Alert(Message, frozen=True, array_like=True, tag="link.Alert"):
-    """From now on, or no longer: notice the loss of any connection as quickly as under traffic. Sent at each change, and
-    when its sender or the link starts."""
+    """Begin or cease to notice the loss of any connection as quickly as under traffic.
+
+    Sent at each change, and when its sender or the link starts.
+    """
 
     is_on: bool
 
@@ -215,7 +217,10 @@ class Unregister(Message, frozen=True, array_like=True, tag="link.Unregister"):
 
 
 class Dial(Message, frozen=True, array_like=True, tag="link.Dial"):
-    """To `link:auto` or `link:signaling`: keep a link to this peer, at one of these addresses. key: its ed25519 public key."""
+    """Tell `link:auto` or `link:signaling` to keep a link to this peer, at one of these addresses.
+
+    key: its ed25519 public key.
+    """
 
     peer: str
     addresses: tuple[str, ...]
@@ -223,7 +228,7 @@ class Dial(Message, frozen=True, array_like=True, tag="link.Dial"):
 
 
 class Undial(Message, frozen=True, array_like=True, tag="link.Undial"):
-    """To `link:auto` or `link:signaling`: end the link to this peer, and do not dial it again."""
+    """Tell `link:auto` or `link:signaling` to end the link to this peer, and not to dial it again."""
 
     peer: str
 
@@ -277,8 +282,8 @@ class Channel(msgspec.Struct, frozen=True):
     """The state of a channel without a connection, for `links.list`.
 
     Args:
-        name, protocol: of the channel. state: `listening`, `dialing`, `waiting`, `covered`, `refused`.
-        address: listened on or dialed. reason: of the last failure. next_try_s: seconds until the next attempt; negative:
+        name, protocol: the channel's name and protocol. state: `listening`, `dialing`, `waiting`, `covered`, `refused`.
+        address: listened on or dialed. reason: why it last failed. next_try_s: seconds until the next attempt; negative:
             none.
     """
 
@@ -317,8 +322,8 @@ class TrustChanged(Message, frozen=True, array_like=True, tag="identity.TrustCha
     """The parts of a node's `Trust` that change while it runs.
 
     Args:
-        number: for the answer.
-        certificate, authority, pins, removed, forgotten: as in `majula.identity.trust.Trust`.
+        number: comes back in the answer.
+        certificate, authority, pins, removed, forgotten: the fields of `majula.identity.trust.Trust`.
         removed_names: the ids of removed nodes, unless another machine has the id by now.
     """
 

@@ -24,7 +24,7 @@ _encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 
 
 class Caller(Struct, frozen=True, array_like=True):
-    """Who has called the operation. who: id of a token, `uid:1000`, or empty without authentication. client_id: of the
+    """Who has called the operation. who: id of a token, `uid:1000`, or empty without authentication. client_id: the id of the
     session. gateway, session: role of its gateway, and name of the session; empty: it ends with this request. scopes: for an
     operation with `role_checks_scope`; None: there is nothing to check."""
 
@@ -80,7 +80,7 @@ class NodeRequest(Message, frozen=True, array_like=True, tag="operations.NodeReq
 
 
 class OperationResponse(Message, frozen=True, array_like=True, tag="operations.Performed"):
-    """code: empty, or that of the error. answer: the operation's answer; empty if it has none."""
+    """The result of an operation. code: empty, or that of the error. answer: the operation's answer; empty if it has none."""
 
     number: int
     answer: bytes = b""

@@ -16,9 +16,9 @@ class ProxySocket(Struct, frozen=True, array_like=True):
 
     Args:
         host, port: its address, which the proxy manager has reserved.
-        name: of the proxy, or the mapped path.
+        name: the name of the proxy, or the mapped path.
         node, target: the node of the service, and its `host:port`.
-        rights: of a mapped path, as in a tunnel's `Rule`.
+        rights: the rights of a mapped path, as in a tunnel's `Rule`.
         group: the same for the targets of one proxy, or the socket's name for a mapped path. Empty: it is for checks or for a
             former target, and its connections do not wait for the node.
         is_up: its checks pass, so it takes the connections of its group whose node is away.
@@ -68,7 +68,10 @@ class ProxyStops(Message, frozen=True, array_like=True, tag="proxy.ProxyStops"):
 
 
 class Outcome(Message, frozen=True, array_like=True, tag="proxy.Outcome"):
-    """problem: why it has failed; empty: it has not. code: of the error, see `majula.tunnel.failures`."""
+    """The answer to OpenSockets or CheckService.
+
+    problem: why it has failed; empty: it has not. code: the error's code, see `majula.tunnel.failures`.
+    """
 
     number: int
     problem: str

@@ -90,8 +90,9 @@ class SessionChecked(Message, frozen=True, array_like=True, tag="routing.Session
 class Busy(Message, frozen=True, array_like=True, tag="routing.Busy"):
     """The load of this node, for the other nodes. Sent once a second.
 
-    load: 0 (idle) to 1 (busy) and more. cpu: share of the machine's processors, 0 to 1. lag_ms: of the slowest event loop.
-    queued_bytes: waiting for clients. calls: in flight. clients: attached. problem: why the node is degraded; empty: it is not.
+    load: 0 (idle) to 1 (busy) and more. cpu: share of the machine's processors, 0 to 1. lag_ms: the worst event loop's lag.
+    queued_bytes: the bytes that wait for clients. calls, clients: the numbers of open calls and attached clients.
+    problem: why the node is degraded; empty: it is not.
     """
 
     droppable: ClassVar[bool] = True

@@ -12,7 +12,7 @@ class DescribeStore(Message, frozen=True, array_like=True, tag="store.DescribeSt
 
 
 class StoreDescribed(Message, frozen=True, array_like=True, tag="store.StoreDescribed"):
-    """The answer. line: its `StoreLine`, as MessagePack."""
+    """The answer to DescribeStore. line: the store's `StoreLine`, as MessagePack."""
 
     number: int
     line: bytes

@@ -41,7 +41,10 @@ Happening = Literal[
 """The lifecycle events, under the names that logs use."""
 
 RoleState = Literal["starting", "running", "waiting", "quarantined", "stopping", "stopped"]
-"""`waiting`: it died and its restart is due later, or it waits for a sibling that starts before it."""
+"""The state of a supervised role.
+
+`waiting`: it died and its restart is due later, or it waits for a sibling that starts before it.
+"""
 
 Figure = int | float | str
 """One value of an actor's statistics."""
@@ -86,8 +89,8 @@ class Children(msgspec.Struct, frozen=True):
     those kinds and is not among them is stopped, what is new is started.
 
     Args:
-        children: of the kinds that come and go.
-        versions: of other children; one that has another version is started anew, with its newest settings.
+        children: the children of the kinds that come and go.
+        versions: the versions of other children; one that has another version is started anew, with its newest settings.
     """
 
     children: tuple[ChildSpec, ...]
@@ -98,9 +101,9 @@ class RoleEntry(msgspec.Struct, frozen=True, array_like=True):
     """Where a role runs.
 
     Args:
-        address: of the actor.
+        address: the actor's address.
         incarnation: grows with each start of this role since the node started, not always by one.
-        pid: of its process; 0: not known yet.
+        pid: the pid of its process; 0: not known yet.
     """
 
     address: Address
@@ -144,7 +147,7 @@ class Drain(Message, frozen=True, array_like=True, tag="supervision.Drain"):
 
     deadline_s: float
     only_quiesces: bool = False
-    """Only work from outside the mesh is meant; another Drain follows."""
+    """Whether only work from outside the mesh is meant; another Drain follows."""
 
 
 class Stop(Message, frozen=True, array_like=True, tag="supervision.Stop"):
@@ -160,7 +163,7 @@ class Started(Message, frozen=True, array_like=True, tag="supervision.Started"):
     Args:
         incarnation: the one of the Start that this answers.
         pid: the process that the actor lives in.
-        statistics, findings: as in Pong, so that a role is never shown as running without them.
+        statistics, findings: the same fields as in Pong, so that a role is never shown as running without them.
     """
 
     incarnation: int
@@ -180,7 +183,7 @@ class Pong(Message, frozen=True, array_like=True, tag="supervision.Pong"):
     """The answer to Ping, with what `status` shows.
 
     Args:
-        sequence: of the Ping; 0: there was none, but the findings have changed.
+        sequence: the number of the Ping; 0: there was none, but the findings have changed.
         statistics, findings: what the actor's methods of these names return.
         queues: bytes waiting in its outboxes, by the target's address; the 16 fullest.
     """
@@ -202,7 +205,7 @@ class RoleSubtree(Message, frozen=True, array_like=True, tag="supervision.RoleSl
     """All running roles below this supervisor. Replaces its last message. Sent to its parent at each change.
 
     Args:
-        entries: as in Roles.
+        entries: the running roles, as in Roles.
         incarnations: the highest incarnation of every role below it, running or not, so that later starts get higher ones.
     """
 
@@ -216,7 +219,7 @@ class Escalate(Message, frozen=True, array_like=True, tag="supervision.Escalate"
 
     Args:
         offender: the role that has used up its restart budget.
-        reason: of its last death.
+        reason: the cause of its last death.
     """
 
     offender: Role
@@ -230,8 +233,8 @@ class Report(Message, frozen=True, array_like=True, tag="supervision.Report"):
         supervisor: the role of who says it.
         context: what happened.
         offender: the child's role.
-        pid: of the child, 0 where it has none.
-        incarnation: of the child.
+        pid: the pid of the child, 0 where it has none.
+        incarnation: the incarnation of the child.
         reason: why, in words; empty where there is nothing to say.
         in_s: seconds until the restart that follows; 0 is at once, negative means none is planned.
     """
@@ -263,13 +266,13 @@ class ChildStatus(msgspec.Struct, frozen=True):
     """One child as its supervisor sees it.
 
     Args:
-        role, state, pid, address, incarnation: as named; pid 0 and an empty address where it does not run.
+        pid, address: 0 and empty while it does not run.
         restarts: how often it was started again in this supervisor's life.
         deaths: the last 8, newest first.
         retry_in_s: seconds until the next start is tried; negative where none is planned.
         up_s: seconds since it was ready; negative where it does not run.
         silent_s: seconds since its last sign of life.
-        statistics, queues, findings: of its last Pong.
+        statistics, queues, findings: the contents of its last Pong.
     """
 
     role: Role

@@ -86,7 +86,7 @@ class Retain(Message, frozen=True, array_like=True, tag="topics.Retain"):
     with the same number, to the next topic manager.
 
     number: chosen by the gateway, ascending. frame: the whole PUBLISH frame with one message. is_removal: remove the value
-    instead; `frame` is empty. sequence, is_informed: see `topics.retained_order.Proposal`.
+    instead; `frame` is empty. sequence, is_informed: the fields of `topics.retained_order.Proposal`.
     """
 
     number: int

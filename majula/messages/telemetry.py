@@ -28,7 +28,7 @@ class Event(Message, frozen=True, array_like=True, tag="telemetry.Event"):
     Args:
         name: `thing.happened`, declared in `majula.telemetry.events`.
         role: where it happened.
-        pid: of that role's process.
+        pid: the pid of that role's process.
         at: seconds since 1970.
         fields: plain values; text of a peer is cut to 200 characters.
     """
@@ -46,10 +46,10 @@ class ClientFigure(msgspec.Struct, frozen=True, array_like=True):
     """One session of a gateway.
 
     Args:
-        number: of the session in its gateway's life; never used again.
+        number: the session's number in its gateway's life; never used again.
         token: on whose behalf: a token's id, `uid:1000`, or empty.
         since: seconds since 1970.
-        received_messages, sent_messages: by the gateway from it, and to it, since it came.
+        received_messages, sent_messages: how many the gateway has received from it, and sent to it, since it came.
     """
 
     number: int
@@ -71,7 +71,7 @@ class ClientFigures(Message, frozen=True, array_like=True, tag="telemetry.Client
     """A gateway's clients: those whose figures have changed since they were told the last time, in portions.
 
     Args:
-        incarnation: of the gateway.
+        incarnation: the incarnation of the gateway.
         is_first: forget what was known of this gateway.
         changed: new, or not as they were.
         gone: numbers of sessions that have ended.
@@ -89,13 +89,13 @@ class NodeFacts(Message, frozen=True, array_like=True, tag="telemetry.NodeFacts"
     """What only the runner knows. Sent when telemetry comes up and whenever it changes.
 
     Args:
-        state: of the node, as `majula status` shows it.
+        state: the node's state, as `majula status` shows it.
         began_at: monotonic seconds (the same clock in all processes of a machine) of the node's start.
-        pid: of the runner.
+        pid: the pid of the runner.
         trees: how many trees of actors there were.
         data_dir: where the flight recorder may write.
         insecure: what is served without the protection that it should have, a sentence each.
-        findings: of the machine.
+        findings: what is wrong with the machine.
     """
 
     droppable: ClassVar[bool] = True
@@ -123,7 +123,7 @@ class Look(Message, frozen=True, array_like=True, tag="telemetry.Look"):
 
     Args:
         number: comes back in the answer.
-        for_s, limit: of `tap`.
+        for_s, limit: how long a `tap` listens, and how many messages it records.
     """
 
     droppable: ClassVar[bool] = True
@@ -135,7 +135,7 @@ class Look(Message, frozen=True, array_like=True, tag="telemetry.Look"):
 
 
 class Looked(Message, frozen=True, array_like=True, tag="telemetry.Looked"):
-    """`answer`: the msgpack of what `debug.<what>` declares as its answer."""
+    """The answer to Look. `answer`: the msgpack of what `debug.<what>` declares as its answer."""
 
     droppable: ClassVar[bool] = True
 

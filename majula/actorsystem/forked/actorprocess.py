@@ -93,11 +93,10 @@ class ActorProcess:
             raise self._error
 
     def children_of(self, mailbox: ActorMailbox) -> ForkedChildren:
-        """See `mailbox.Owner`."""
         return ForkedChildren(mailbox)
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
-        """See `mailbox.Owner`. The loop stops after this turn; then `run` raises the exception."""
+        """Stop the loop after this turn; then `run` raises the exception."""
         self._reserve.close()
         self._error = error
         self._endpoint.stopped = True

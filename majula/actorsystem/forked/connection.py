@@ -14,11 +14,14 @@ from majula.actorsystem.rundir import socket_path
 from majula.system.sockets import peer_uid
 
 _SEND_BUFFER_BYTES: Final = 1024 * 1024
-"""With the kernel's default of 208 KiB, a message of 5 MB wakes both sides 25 times. If the peer dies, up to this much is lost
-unnoticed."""
+"""The size of a socket's send buffer.
+
+With the kernel's default of 208 KiB, a message of 5 MB wakes both sides 25 times. If the peer dies, up to this much is lost
+unnoticed.
+"""
 
 _WRITE_TURN_BYTES: Final = 4 * 1024 * 1024
-"""After this much, other connections have their turn: a fast reader could keep the writer in its loop for ever."""
+"""The bytes after which other connections have their turn: a fast reader could keep the writer in its loop for ever."""
 
 _BACKLOG: Final = 1024
 

@@ -55,7 +55,7 @@ class Endpoint(LocalEndpoint):
     """The connections of this process to the others in its run directory.
 
     Args:
-        run_dir, name: of its socket.
+        run_dir, name: the folder and file name of its socket.
         listener: this socket. The parent binds it before the fork, so that the first message cannot come too early.
     """
 

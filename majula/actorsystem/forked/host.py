@@ -50,11 +50,10 @@ class Host(MajulaActor):
             mailbox.crash(Dropped("killed"))
 
     def children_of(self, mailbox: ActorMailbox) -> ForkedChildren:
-        """See `mailbox.Owner`."""
         return ForkedChildren(mailbox)
 
     def ended(self, mailbox: ActorMailbox, error: BaseException | None) -> None:
-        """See `mailbox.Owner`: a hosted actor has ended."""
+        """Handle the end of a hosted actor."""
         self._mailbox.endpoint.mailboxes.pop(mailbox.local_id, None)
         if error is not None and not isinstance(error, Dropped):
             _log.error("%s (%s) ends", mailbox.actor.role, mailbox.address, exc_info=error)

@@ -21,7 +21,7 @@ PACKET_BYTES = 128 << 10
 
 
 async def ask_main_process(run_dir: str, obstacles: dict[str, str], timeout_s: float) -> tuple[Answer, list[socket.socket]]:
-    """See `sockets.take_sockets`."""
+    """Request sockets from the runner over its Unix socket, for `sockets.take_sockets`."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
         connection.setblocking(False)
         connection.connect(f"{run_dir}/{NAME}")

@@ -128,7 +128,7 @@ class System:
     All methods block, so no asyncio loop may be running.
 
     Args:
-        run_dir: see `rundir.prepare`. Old sockets in it are removed, so the caller must hold the lock of the node.
+        run_dir: a folder for `rundir.prepare`. Old sockets in it are removed, so the caller must hold the node's lock.
         has_logger: False saves the process of the logger, which no `MajulaActor` uses.
     Raises:
         RunDirError: the directory cannot be used.

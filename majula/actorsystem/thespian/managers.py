@@ -38,7 +38,7 @@ _main_root, _main_manager = logging.root, logging.Logger.manager
 """The logging of the main process. Thespian replaces both by a forwarder to its logger."""
 
 HAS_LOGGER: Final = "Has Logger"
-"""A capability. False: the system has no process for Thespian's logger."""
+"""Capability: whether the system has a process for Thespian's logger."""
 
 _LOGGER_INSTANCE: Final = -1
 """Thespian's child number for the logger, which has no parent actor."""
@@ -51,7 +51,7 @@ class Replicator(MultiProcReplicator):  # type: ignore[misc]  # Thespian has no 
     capabilities: dict[str, Any]
 
     def _send_intent(self, intent: TransmitIntent, curtime: object = None) -> None:
-        """Without the throttle, which sleeps above 4,480 sends a second."""
+        """Send without the throttle, which sleeps above 4,480 sends a second."""
         self._send_intent_to_transport(intent)
 
     def _startChildActor(  # noqa: PLR0917 - the signature is Thespian's
@@ -138,7 +138,7 @@ class Admin(Replicator, ThespianAdmin):  # type: ignore[misc]  # Thespian has no
         self._fork_logger()
 
     def start_without_logger(self) -> None:
-        """Only plain actors need the logger. If one comes, the admin writes its log."""
+        """Finish the start without a logger. Only plain actors need the logger. If one comes, the admin writes its log."""
         self.asLogger = self.transport.myAddress
         self.transport.scheduleTransmit(
             None, TransmitIntent(self.addrOfStarter, EndpointConnected(0)).addCallback(onFailure=actorStartupFailed)

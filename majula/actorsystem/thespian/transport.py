@@ -174,16 +174,16 @@ class UnixTransport:
         prepared.listener.close()
 
     def setAddressManager(self, manager: object) -> None:
-        """Not needed: a refused connection shows that an address is dead."""
+        """Do nothing: a refused connection shows that an address is dead."""
 
     def deadAddress(self, manager: object, address: object) -> None:
-        """Not needed; each send would search the list of dead addresses."""
+        """Do nothing: otherwise each send would search the list of dead addresses."""
 
     def enableRXPauseFlowControl(self, enable: bool = True) -> None:
-        """Not needed: this transport reads and writes at the same time."""
+        """Do nothing: this transport reads and writes at the same time."""
 
     def lostRemote(self, address: object) -> None:
-        """Not needed: the endpoint closes lost connections."""
+        """Do nothing: the endpoint closes lost connections."""
 
     # --- sending
 
