@@ -18,6 +18,7 @@ from typing import assert_never
 import msgspec
 
 from majula import findings, roles
+from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.auth.withdrawal import Withdrawals
@@ -134,8 +135,7 @@ class ElectionGroupActor(MajulaActor):
         self._core.stop()
         self._step([])
         self._step(self._tables.confirm(_OWN, _HANDOVER, self.loop.time(), timeout_s=HANDOVER_S))
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._has_handed_over.wait(), HANDOVER_S)
+        await until_set(self._has_handed_over, HANDOVER_S)
         self._backup.apply({CLOCK: None}, self.loop.time())
         self._step([])
 
@@ -173,9 +173,7 @@ class ElectionGroupActor(MajulaActor):
         found = elections.describe(*name, caller, asked_at)
         if found.token != request.token or not request.wait_s:
             return found
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(request.wait_s, found.base_overtime_ms / 3_000)):
-                await self._waiting.setdefault(name, asyncio.Event()).wait()
+        await until_set(self._waiting.setdefault(name, asyncio.Event()), min(request.wait_s, found.base_overtime_ms / 3_000))
         return elections.describe(*name, caller, asked_at)
 
     @serves(operations.GIVE_UP)

@@ -38,15 +38,7 @@ from majula.findings import Finding
 from majula.inbound.certificates import why_unusable
 from majula.messages.auth import Unstored, Withdrawn
 from majula.messages.base import Address, Message, Role
-from majula.messages.config import (
-    Attach,
-    ClosedListeners,
-    CountWaiting,
-    Reload,
-    SettingsApplied,
-    Voters,
-    WaitingCounted,
-)
+from majula.messages.config import Attach, ClosedListeners, CountWaiting, Reload, SettingsApplied, Voters, WaitingCounted
 from majula.messages.link import TrustChanged
 from majula.messages.operations import SessionEnded, SessionRenewed
 from majula.system import clock

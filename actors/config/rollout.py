@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from contextlib import suppress
 from functools import partial
 from typing import Literal
 
 from majula import roles
+from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound
 from majula.config.changes.live import LiveConfiguration
@@ -110,9 +110,7 @@ class SettingsRollout:
         self._all_applied.clear()
         if self._awaited:
             wait_s = APPLY_S if set(self._awaited.values()) == {"applied"} else START_S
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_s):
-                    await self._all_applied.wait()
+            await until_set(self._all_applied, wait_s)
         silent = set(self._awaited)
         self._awaited = {}
         return silent

@@ -21,6 +21,7 @@ from typing import assert_never
 from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
 from majula.actors.io.loopback import SharedAddresses
+from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.sockets import late_sockets, take_sockets
 from majula.auth.book import TOKENS
@@ -330,8 +331,7 @@ class GatewayActor(MajulaActor):
         # Each transport has work of its own under way; the switch has calls and outboxes.
         await asyncio.gather(self._idle.wait(), *(transport.drain(deadline) for transport in self._transports))
         # The links drain next. Without the news that this node's candidates have left, the others would wait for the timeout.
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._has_handed_over.wait(), HANDOVER_S)
+        await until_set(self._has_handed_over, HANDOVER_S)
 
     async def on_stop(self) -> None:
         self._load_timer.cancel()

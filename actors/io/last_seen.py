@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from contextlib import suppress
 from pathlib import Path
 
 from majula.actors.io.late_write import PATIENCE_S
+from majula.actors.io.waiting import until_set
 from majula.datadir import load_file, store_file, without_checksum
 from majula.errors import ConfigError, Unavailable
 from majula.routing.last_seen import FILE, Sighting, decode_sightings, encode_sightings
@@ -57,9 +57,7 @@ class LastSeenFile:
 
     async def keep_writing(self, core: RouterCore) -> None:
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(REWRITE_S):
-                    await self._is_changed.wait()
+            await until_set(self._is_changed, REWRITE_S)
             await self.write(core)
             await asyncio.sleep(max(1.0, len(self.nodes) / ENTRIES_PER_S))
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from math import inf
 
+from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import MajulaError, Unavailable
 from majula.storage import UNCHANGED
@@ -61,9 +61,7 @@ class LateWrite:
 
     async def _keep_writing(self) -> None:
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(None if self._failure is None else RETRY_S):
-                    await self._is_due.wait()
+            await until_set(self._is_due, None if self._failure is None else RETRY_S)
             self._is_due.clear()
             written, self._next = self._next, self._loop.create_future()
             self._began_at = self._loop.time()

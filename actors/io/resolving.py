@@ -18,6 +18,7 @@ import msgspec
 from majula import findings
 from majula.actors.io.dialing import describe
 from majula.actors.io.late_write import LateWrite
+from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
 from majula.datadir import FORMAT, decode_stored, load_file, store_file
 from majula.errors import ConfigError
@@ -142,9 +143,7 @@ class ServerName:
         if host != self.host or not _needs_dns(host):
             return await look_up(host)
         self._is_wanted.set()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(PATIENCE_S if self._answer or self._proven else None):
-                await self._has_ended.wait()
+        await until_set(self._has_ended, PATIENCE_S if self._answer or self._proven else None)
         if addresses := self._answer or self._proven:
             return addresses
         assert self._failure is not None
@@ -175,9 +174,7 @@ class ServerName:
 
     async def _keep_looking_up(self) -> None:
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(RECHECK_S if self._failures and self._proven else None):
-                    await self._is_wanted.wait()
+            await until_set(self._is_wanted, RECHECK_S if self._failures and self._proven else None)
             try:
                 self._answer = await look_up(self.host)
             except NotResolved as error:

@@ -1,10 +1,18 @@
-"""Wait for the first of several things."""
+"""Wait for an event with a timeout, or for the first of several things."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Any
+
+
+async def until_set(event: asyncio.Event, timeout_s: float | None) -> None:
+    """Return when the event is set, or after `timeout_s`; None: there is no time limit."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
 
 
 async def until_first(*coroutines: Coroutine[Any, Any, object]) -> None:

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from majula import findings, roles
+from majula.actors.io.waiting import until_set
 from majula.actors.proxy.authorities import Authorities, needs_authorities
 from majula.actors.proxy.certificates import Certificates
 from majula.actors.proxy.direct_dials import Withdrawal
@@ -371,9 +372,7 @@ class ProxyManagerActor(MajulaActor):
             self._problem = problem
             applied.set_result(problem)
             await asyncio.sleep(began_at + _RELOAD_S - self.loop.time())
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_S if self._ports.closed and not problem else _FILES_S):
-                    await self._is_due.wait()
+            await until_set(self._is_due, RETRY_S if self._ports.closed and not problem else _FILES_S)
 
     async def _apply(self, entries: Entries) -> None:
         """Let nginx serve these entries. New sockets open before nginx uses them, and old ones close after it has stopped to."""

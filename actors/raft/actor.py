@@ -11,7 +11,6 @@ import asyncio
 import secrets
 from collections import OrderedDict
 from collections.abc import Iterator
-from contextlib import suppress
 from math import inf
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from msgspec.structs import replace
 
 from majula import findings, roles
 from majula.actors.io.node_requests import NodeRequests
+from majula.actors.io.waiting import until_set
 from majula.actors.raft import membership
 from majula.actors.raft.disk import RaftDisk
 from majula.actors.raft.keys import RaftKeys
@@ -197,9 +197,8 @@ class RaftGroupActor(MajulaActor):
         if member is not None and member.core.is_leader and any(role != "missing" for role, _ in member.core.members().values()):
             self._has_successor.clear()
             member.core.hand_over(self._transport.wake())
-            with suppress(TimeoutError):  # the others elect a leader when this node is gone
-                async with asyncio.timeout(2.0 * self.settings.election_s):
-                    await self._has_successor.wait()
+            # After the timeout, the others elect a leader when this node is gone.
+            await until_set(self._has_successor, 2.0 * self.settings.election_s)
 
     def _on_peer_message(self, node: str, kind: int, data: bytes) -> None:
         if self._member is None:

@@ -27,6 +27,7 @@ from majula.actors.io.dialing import DIAL_S, describe, joined
 from majula.actors.io.proxy_file import read_variables
 from majula.actors.io.resolving import NotResolved, ServerName
 from majula.actors.io.udp import BatchSocket
+from majula.actors.io.waiting import until_set
 from majula.actors.signaling.websocket import HandshakeRefused, SignalingSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.api.tls import verifying_context
@@ -271,9 +272,7 @@ class SignalingClient:
                 expected_until = loop.time() + REBOOT_S
             is_expected = loop.time() < expected_until and not is_refused
             pause_s = backoff.slow() if is_copy else backoff.failed(open_s=open_s, is_expected=is_expected)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
-                    await self._has_woken.wait()
+            await until_set(self._has_woken, pause_s)
             self._has_woken.clear()
 
     async def _stay_at_own_server(self) -> None:
@@ -438,9 +437,7 @@ class SignalingClient:
             variables, unreadable = await asyncio.to_thread(self._read_variables)
             if variables != self._variables and not unreadable:
                 return
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_CHECK_S):
-                    await self._is_check_due.wait()
+            await until_set(self._is_check_due, _CHECK_S)
 
     def _set_problem(self, problem: str) -> None:
         self.problem = problem

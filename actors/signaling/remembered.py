@@ -18,6 +18,7 @@ import msgspec
 from majula import roles
 from majula.actors.io.dialing import joined
 from majula.actors.io.late_write import PATIENCE_S
+from majula.actors.io.waiting import until_set
 from majula.actors.signaling.client import SignalingClient
 from majula.actorsystem.actor import MajulaActor
 from majula.datadir import FORMAT, decode_stored, load_file, store_file
@@ -181,9 +182,7 @@ class RememberedPeers:
             now = time.monotonic()
             self._step(now)
             starts_at = self._registering_until if now < self._registering_until else inf
-            with suppress(TimeoutError):
-                async with asyncio.timeout(min(self._locator.next_deadline(), starts_at, now + _REVIEW_S) - now):
-                    await self._is_due.wait()
+            await until_set(self._is_due, min(self._locator.next_deadline(), starts_at, now + _REVIEW_S) - now)
 
     def _step(self, now: float) -> None:
         client = self._client

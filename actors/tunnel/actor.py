@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from majula import findings, roles
 from majula.actors.io.loopback import listening
 from majula.actors.io.streams import LinkedStreams
+from majula.actors.io.waiting import until_set
 from majula.actors.tunnel.remote_listeners import RemoteListening
 from majula.actors.tunnel.stream_side import StreamSide
 from majula.actors.tunnel.tcp import ActiveTunnel, TunnelSocket, describe, exposed_addresses, resolve
@@ -199,9 +200,7 @@ class TunnelActor(MajulaActor):
             for node in nodes:
                 self._announce_drain(node, deadline - self._time())
             self._visitors_left.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_DRAINING_S):
-                    await self._visitors_left.wait()
+            await until_set(self._visitors_left, _DRAINING_S)
         self._takes_visitors = False
 
     async def on_drain(self, deadline: float) -> None:

@@ -33,8 +33,6 @@ from majula.actorsystem.thespian.managers import HAS_LOGGER, run_admin
 from majula.actorsystem.thespian.transport import EPOCH, RUN_DIRECTORY, UnixTransport
 from majula.messages.base import Address
 
-_log = logging.getLogger(__name__)
-
 BASE_NAME: Final = "majulaBase"
 _STARTS_WITHIN: Final = timedelta(seconds=3)
 """Time limit for the start of the admin, and again for the root actor. Both take some 30 ms. Meanwhile the caller is blocked."""
