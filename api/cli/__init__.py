@@ -14,6 +14,5 @@ it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends
 - `node`: run, stop, join, forget, init. A process of the runner does the work: this package also works where only the client is
   wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
 - `machine`: up, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.
-- `unit`: the text of `node unit`.
 - `demo`: two private nodes and their traffic. `reference` writes docs/reference/cli.md.
 """

@@ -19,7 +19,6 @@ from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.logins import YES, confirm_stop
 from majula.api.cli.numbers import PORT
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options
-from majula.api.cli.unit import unit_text
 from majula.api.folders import FILE_NAME, find_file
 from majula.errors import NoSuchNode
 from majula.identity import operations as identity
@@ -131,8 +130,13 @@ def print_unit(config: Path, user: str) -> None:
 
     Save it as /etc/systemd/system/majula.service, then run `systemctl enable --now majula`.
     """
-    # Links to files stay: that of the interpreter selects its virtual environment.
-    click.echo(unit_text(Path(os.path.abspath(sys.executable)), config.parent.resolve() / config.name, user), nl=False)
+    from majula.system.services import Refused, unit_file  # noqa: PLC0415  # for this command alone
+
+    python = Path(os.path.abspath(sys.executable))  # links to files stay: this one selects the virtual environment
+    try:
+        click.echo(unit_file.unit_text(python, config.parent.resolve() / config.name, user), nl=False)
+    except Refused as error:
+        raise click.UsageError(str(error)) from None
 
 
 @node.command("join")

@@ -10,7 +10,7 @@ or `windows`. `posix` has what the first two share.
 - `sockets`: local sockets that know their peer's user, and options of TCP and UDP.
 - `holders`: which process holds a lock file.
 - `databases`: the SQLite files that this process has open, whose POSIX locks any `close` would end.
-- `programs`: other processes: start, watch and end them. `services`: start a node with the user's session.
+- `programs`: other processes: start, watch and end them. `services`: start a node at boot or at login.
 - `terminal`: a command's standard streams, Ctrl-C, and the user's shell. `extras`: the command that installs an extra.
 - `clock`: a clock that goes on while the machine sleeps.
 - `systemd`: what a service tells it. `linux`: calls for the parts that run only there.

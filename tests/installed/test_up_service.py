@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
@@ -10,11 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from majula.admin.machine import background, commands, systemd
+from majula.admin.machine import background, commands
 from majula.admin.machine.commands import Options
+from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.api.local_sockets import holder_of
 from majula.runner.exits import NodeExit
+from majula.system import files
+from majula.system.services import linux
 from majula.testing import free_ports
 
 ANALYZE = shutil.which("systemd-analyze")
@@ -42,7 +44,38 @@ def fake_systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own_surroundin
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "my config"))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
-    monkeypatch.setattr(systemd, "SYSTEM_UNITS", tmp_path / "system")
+    monkeypatch.setattr(linux, "SYSTEM_UNITS", tmp_path / "system")
+
+
+def service_of_user(uid: int) -> Service:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(files, "user_id", lambda: uid)
+        return Service(folders.node_file())
+
+
+def time_out(monkeypatch: pytest.MonkeyPatch, verbs: list[str]) -> None:
+    """Let a command with each of these verbs in turn reach its timeout. The list keeps those that have not come."""
+    real_run = subprocess.run
+
+    def run(command, *, timeout, **options):
+        if verbs and verbs[0] in command:
+            raise subprocess.TimeoutExpired(verbs.pop(0), timeout)
+        return real_run(command, timeout=timeout, **options)
+
+    monkeypatch.setattr(subprocess, "run", run)
+
+
+def test_long_drain_is_awaited_while_systemd_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "active").touch()
+    time_out(monkeypatch, verbs := ["stop"] * 3)
+    Service(folders.node_file()).stop()
+    assert not verbs and not (tmp_path / "active").exists()
+
+
+def test_systemd_that_hangs_ends_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    time_out(monkeypatch, ["stop", "show-environment"])
+    with pytest.raises(NodeExit, match="systemctl has not answered within 120 s"):
+        Service(folders.node_file()).stop()
 
 
 def test_service_takes_over_from_the_background_once_and_down_stops_it(tmp_path: Path) -> None:
@@ -62,7 +95,7 @@ def test_service_takes_over_from_the_background_once_and_down_stops_it(tmp_path:
 
 @pytest.mark.skipif(not ANALYZE, reason="needs Debian's systemd")
 def test_user_gets_a_unit_that_needs_no_privileges_and_outlasts_the_login(tmp_path: Path) -> None:
-    systemd.Service(folders.node_file(), uid=4242).install()
+    service_of_user(4242).install()
     calls = [line for line in (tmp_path / "calls").read_text().splitlines() if "show" not in line]
     assert calls == ["--user daemon-reload", "--user enable majula.service", "--no-ask-password enable-linger 4242"]
     unit = tmp_path / "my config/systemd/user/majula.service"
@@ -75,12 +108,17 @@ def test_user_gets_a_unit_that_needs_no_privileges_and_outlasts_the_login(tmp_pa
 
 def test_user_is_told_if_the_service_would_end_at_logout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "loginctl").unlink()
-    systemd.Service(folders.node_file(), uid=4242).install()
+    service_of_user(4242).install()
     assert "sudo loginctl enable-linger 4242" in capsys.readouterr().err
 
 
+def test_user_without_a_manager_has_no_service(tmp_path: Path) -> None:
+    (tmp_path / "systemctl").unlink()
+    assert not service_of_user(4242).is_usable
+
+
 def test_unit_of_another_node_is_not_overwritten() -> None:
-    systemd.Service(folders.node_file().with_name("other.yaml"), os.getuid()).install()
+    Service(folders.node_file().with_name("other.yaml")).install()
     with pytest.raises(NodeExit, match="unit of another node"):
         commands.up(Options(service=True))
 
@@ -93,15 +131,15 @@ def test_without_systemd_nothing_is_written(tmp_path: Path) -> None:
 
 
 def test_unit_follows_a_moved_interpreter_and_keeps_the_operators_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    unit = systemd.Service(folders.node_file(), os.getuid())
+    unit = Service(folders.node_file())
     with monkeypatch.context() as patch:
         patch.setattr(sys, "executable", str(tmp_path / "100% gone/python"))
-        unit.install()
-    unit.path.write_text(unit.path.read_text() + "# mine\n")
+        Service(folders.node_file()).install()
+    unit.job.path.write_text(unit.job.path.read_text() + "# mine\n")
     with pytest.raises(NodeExit, match="100% gone/python, which is gone: `majula up --service`"):
         commands.up(Options())
     unit.install()
-    text = unit.path.read_text()
+    text = unit.job.path.read_text()
     assert f'ExecStart=":{sys.executable}"' in text and "# mine" in text and "% gone" not in text
     unit.install()
-    assert unit.text == text
+    assert unit.job.text == text

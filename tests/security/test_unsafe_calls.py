@@ -81,14 +81,13 @@ ARGUED = {
     ("api/cli/ssh_config.py", "B603"): "the user's ssh with the user's options; the name of the node is checked, and follows --",
     ("api/generate.py", "B603"): "a tool of development, run by hand and in tests",
     ("majula/admin/machine/restart.py", "B603"): "our own interpreter with fixed code; the folders are its arguments",
-    ("majula/admin/machine/systemd.py", "B603"): "programs of systemd",
     ("majula/runner/watchdog.py", "B603"): "our own interpreter",
     ("majula/system/process/linux.py", "B606"): "our own interpreter",
     ("majula/system/programs/job.py", "B603"): "the command that the user has given to `elect join` or `raft lock`",
     ("majula/system/programs/posix.py", "B603"): "our own interpreter",
     ("majula/system/programs/posix.py", "B606"): "our own interpreter",
     ("majula/system/programs/windows.py", "B603"): "our own interpreter",
-    ("majula/system/services/shared.py", "B603"): "launchctl, or schtasks by an absolute path",
+    ("majula/system/services/shared.py", "B603"): "programs of systemd, launchctl, or schtasks by an absolute path",
     # SQL from text.
     ("majula/raft/sqlite.py", "B608"): "only names of tables, which are constants; values are parameters",
 }

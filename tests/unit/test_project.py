@@ -280,9 +280,8 @@ def test_only_the_package_system_asks_which_system_this_is() -> None:
 
 def test_commands_and_hints_use_the_terminal_of_the_system() -> None:
     """On Windows `isatty` is true for NUL, and cmd does not know the quotes of `shlex`."""
-    exempt = {"majula.admin.machine.systemd"}
     names = {module_name(path): path for path in sources(*FOLDERS.values())}
-    shared = [name for name in names if not (is_linux_only(name) or name.startswith("majula.system") or name in exempt)]
+    shared = [name for name in names if not (is_linux_only(name) or name.startswith("majula.system"))]
     assert [name for name in shared if re.search(r"isatty\(|\bshlex\b", names[name].read_text())] == []
 
 

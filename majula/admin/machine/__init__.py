@@ -2,7 +2,7 @@
 
 - `commands`: `majula up`, `join`, `restart` and `down`.
 - `own_node`: how they change the node; `machine_file`: what they write into its file.
-- `background`: a node that outlives its command; `systemd`: its unit on Linux; `login_service`: its job on macOS and Windows.
+- `background`: a node that outlives its command; `service`: one that systemd, launchd or the Task Scheduler starts.
 - `restart`: how a running node is replaced, in a process of `detached`.
 - `address_change`: a new address of the public node.
 """

@@ -21,9 +21,9 @@ import msgspec
 from majula.admin import uplink
 from majula.admin.joining import JoinFailed, fetch_certificates, read_invite
 from majula.admin.machine import address_change, background, machine_file
-from majula.admin.machine.login_service import AnyService, service_of
 from majula.admin.machine.own_node import Options, OwnNode
 from majula.admin.machine.restart import stop
+from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.config.channels import has_links
 from majula.config.load import Surroundings
@@ -231,7 +231,7 @@ def down(options: Options) -> None:
         data_dir = Surroundings.own(directory=file.parent).path(str(given.get("data_dir") or folders.data_dir()))
     except ValueError as error:
         raise NodeExit(BAD_CONFIG, f"{file}: data_dir: {error}") from None
-    service = service_of(file)
+    service = Service(file)
     pid = background.pid_of(data_dir)
     if pid is None and (in_use := background.data_dir_in_use(file)) is not None:
         data_dir, pid = in_use, background.pid_of(in_use)
@@ -241,22 +241,23 @@ def down(options: Options) -> None:
     if pid is None:
         print("the node of `majula up` is not running; `majula node stop` stops other nodes")
         return
-    boot = f", and so does the next {service.OCCASION}" if service.is_installed and service.outlasts_login else ""
+    boot = f", and so does the next {service.job.OCCASION}" if service.is_installed and service.outlasts_login else ""
     print(f"{given.get('node_id', 'the node')} is down; `majula up` starts it{boot}")
 
 
-def _disable(service: AnyService, *, is_running: bool) -> None:
+def _disable(service: Service, *, is_running: bool) -> None:
+    job = service.job
     if service.is_installed:
         if not is_running:
             service.stop()  # it may be failing again and again
         service.write("")
-        print(f"{files.quoted(service.path)} is removed: the node does not start at {service.OCCASION} any more", flush=True)
-    elif service.is_name_taken:
-        if not os.path.lexists(service.path):  # Windows keeps a task whose folder was deleted
-            raise NodeExit(USAGE, f"the {service.KIND} is that of a node with other files: remove it in the Task Scheduler")
-        raise NodeExit(USAGE, f"{service.path} starts another file than {folders.node_file()}: set XDG_CONFIG_HOME as for `up`")
+        print(f"{files.quoted(job.path)} is removed: the node does not start at {job.OCCASION} any more", flush=True)
+    elif job.is_name_taken:
+        if not os.path.lexists(job.path):  # Windows keeps a task whose folder was deleted
+            raise NodeExit(USAGE, f"the {job.KIND} is that of a node with other files: remove it in the Task Scheduler")
+        raise NodeExit(USAGE, f"{job.path} starts another file than {folders.node_file()}: set XDG_CONFIG_HOME as for `up`")
     else:
-        print(f"the node has no {service.KIND}, so it does not start at {service.OCCASION}")
+        print(f"the node has no {job.KIND}, so it does not start at {job.OCCASION}")
 
 
 @contextmanager

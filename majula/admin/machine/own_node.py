@@ -15,8 +15,8 @@ import msgspec
 
 from majula import findings, roles
 from majula.admin.machine import background, machine_file
-from majula.admin.machine.login_service import service_of
 from majula.admin.machine.restart import LaunchSpec, Restart, check_restart, start, stop
+from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.api.console_address import console_url
 from majula.config import NodeConfig
@@ -62,7 +62,7 @@ class OwnNode:
     def __init__(self, options: Options) -> None:
         self._options = options
         self.file = folders.node_file()
-        self._service = service_of(self.file)
+        self._service = Service(self.file)
         if options.service:
             self._service.check()
         elif not options.foreground:
@@ -198,13 +198,13 @@ class OwnNode:
         has_edits = bool(self.stored) and in_force != self.stored
         if store is not None and has_links(config) and not self.is_in_mesh:  # its new certificate allows no other name
             in_force = machine_file.with_name(in_force, config.node_id)
-        former = LaunchSpec(in_force, self._read(in_force), service.text, service.is_active)
+        former = LaunchSpec(in_force, self._read(in_force), service.job.text, service.is_active)
         check_restart(pid, self.file, status, former, config)
         if self._options.service:
             service.install()
         # The restart may end the user's last login, and with it a unit that does not outlast logins.
         by_unit = former.by_unit or (service.is_usable and service.outlasts_login)
-        new = LaunchSpec(text, config, service.text, by_unit)
+        new = LaunchSpec(text, config, service.job.text, by_unit)
         gets_new_unit = new.by_unit and (not former.by_unit or former.unit != new.unit)
         if not is_wanted and not gets_new_unit:
             return False
@@ -230,7 +230,7 @@ class OwnNode:
             print(f"  gateway  {gateway}")
             print(f"  console  {console_url(gateway)}   `majula console` opens it")
         print(f"  file     {files.quoted(self.file)}")
-        print(f"  log      {self._service.log_command if self._service.is_active else files.quoted(folders.log_file())}")
+        print(f"  log      {self._service.shown_log}")
         for sentence in findings.sentences(background.findings_of(status), "problem"):
             print(f"  problem  {sentence}")
         sys.stdout.flush()

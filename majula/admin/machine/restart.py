@@ -24,7 +24,7 @@ from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import RunDirError, needs_spare_root, prepare
 from majula.admin.machine import background, machine_file
 from majula.admin.machine.detached import run_detached
-from majula.admin.machine.login_service import AnyService
+from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.api.cli.start import paused_collector
 from majula.api.local_sockets import LOCK
@@ -67,7 +67,7 @@ class LaunchSpec(msgspec.Struct, frozen=True):
     by_unit: bool
 
 
-def start(file: Path, config: NodeConfig, service: AnyService, *, by_unit: bool) -> dict[str, Any]:
+def start(file: Path, config: NodeConfig, service: Service, *, by_unit: bool) -> dict[str, Any]:
     """Start a stopped node. Returns its status, once it is ready."""
     if by_unit:
         service.start(config)
@@ -76,7 +76,7 @@ def start(file: Path, config: NodeConfig, service: AnyService, *, by_unit: bool)
     return background.until_ready(config)
 
 
-def stop(service: AnyService, data_dir: Path, *, kill_after_s: float | None = None) -> None:
+def stop(service: Service, data_dir: Path, *, kill_after_s: float | None = None) -> None:
     """Stop the node, however it was started."""
     background.stop(data_dir, kill_after_s=kill_after_s)
     if service.is_usable:
@@ -139,7 +139,7 @@ def _is_stalled(*directories: Path) -> bool:
 class Restart:
     """One restart. keeps_edits: the file has edits by hand that `former` lacks; the way back puts them aside."""
 
-    def __init__(self, file: Path, service: AnyService, former: LaunchSpec, new: LaunchSpec, *, keeps_edits: bool) -> None:
+    def __init__(self, file: Path, service: Service, former: LaunchSpec, new: LaunchSpec, *, keeps_edits: bool) -> None:
         self._file, self._service, self._former, self._new = file, service, former, new
         self._data_dir = Path(former.config.data_dir)
         self._target = Path(os.path.realpath(file))
@@ -163,7 +163,7 @@ class Restart:
     def _work(self, store: Callable[[], None] | None) -> None:
         former, new = self._former, self._new
         if new.by_unit:
-            self._service.leave_login()
+            self._service.job.leave_login()
         try:
             self._replace(store)
         except Exception as error:
@@ -212,7 +212,7 @@ class Restart:
             kept.append(f"your edits are kept in {files.quoted(self._edits)}")
         if self._spare is not None:
             attempt(partial(files.replace, self._spare, self._target))
-        if self._service.text != former.unit:
+        if self._service.job.text != former.unit:
             attempt(partial(self._service.write, former.unit))
         ways = (True, False) if former.by_unit else (False,)  # if its unit does not start it, try without
         for by_unit in ways:
@@ -220,7 +220,7 @@ class Restart:
             if background.pid_of(self._data_dir) is not None:
                 how = "again" if failures else "as before"
                 if by_unit != former.by_unit:
-                    how = f"again, but outside its {self._service.KIND}"
+                    how = f"again, but outside its {self._service.job.KIND}"
                 return [*failures, *kept, f"{name} runs {how}"]
             attempt(self._stop)
         return [*failures, *kept, f"{name} does not start as before either, and is down"]

@@ -1,7 +1,9 @@
-"""Start a node whenever its user logs in: by an agent of launchd (`macos`), or a task of the Task Scheduler (`windows`).
+"""The job by which the system's service manager starts a node. Modules in reading order:
 
-`shared` has what both have in common, and `task` is the program that the task runs. Linux uses none of this: see
-`majula.admin.machine.systemd` for the unit of systemd.
+- `shared`: what all jobs have in common, and how their managers are called.
+- `macos`: the agent of launchd. It says what the methods of each job promise.
+- `windows`: the task of the Task Scheduler; `task`: the program that it runs.
+- `linux`: the unit of systemd, which starts at boot and not at login; `unit_file`: its text.
 """
 
 from __future__ import annotations

@@ -15,20 +15,16 @@ from typing import Any, Final
 from xml.parsers.expat import ExpatError
 
 from majula.system.clock import lasts
-from majula.system.services.shared import Launch, Refused, output_of, succeeds
+from majula.system.services.shared import NO_DESKTOP, Job, Launch, Refused, output_of, succeeds
 
 _LABEL: Final = "majula.node"
 _EXIT_S: Final = 30  # as TimeoutStopSec of the unit
 
 
-class Agent:
-    """The job that runs a launch. Its methods raise Refused.
+class Agent(Job):
+    """The agent that runs a launch while its user is logged in at the screen."""
 
-    Attributes:
-        path: of the file that describes it.
-    """
-
-    KIND: Final = "launchd agent"
+    KIND = "launchd agent"
 
     def __init__(self, launch: Launch) -> None:
         self._launch = launch
@@ -38,18 +34,13 @@ class Agent:
 
     @property
     def text(self) -> str:
-        """Of the installed job; empty: there is none for this file."""
+        """The text of the installed job; empty: there is none for this file."""
         settings = self._settings()
         return plistlib.dumps(settings).decode() if settings else ""
 
     @property
-    def is_name_taken(self) -> bool:
-        """By any job, also that of another file."""
-        return os.path.lexists(self.path)
-
-    @property
     def python(self) -> Path | None:
-        """That the installed job starts."""
+        """The interpreter that the installed job starts; None: it is not known."""
         settings = self._settings()
         return Path(settings["ProgramArguments"][0]) if settings else None
 
@@ -60,12 +51,12 @@ class Agent:
         return False
 
     @property
-    def has_desktop(self) -> bool:
-        """Whether the user is logged in at the screen. Else the job cannot start, as over SSH after a boot."""
-        return succeeds("launchctl", "print", self._domain)
+    def obstacle(self) -> str:
+        """Why the manager cannot start the job now, as over SSH after a boot, and what helps; empty: it can."""
+        return "" if succeeds("launchctl", "print", self._domain) else NO_DESKTOP.format(self.KIND)
 
     def wanted_text(self) -> str:
-        """For this launch. What the user has changed in the installed job stays."""
+        """The text of the job for this launch. What the user has changed in the installed job stays."""
         launch = self._launch
         settings = self._settings() or {
             "Label": _LABEL,
@@ -84,22 +75,19 @@ class Agent:
         except ValueError:
             raise Refused("an agent cannot name a path with control characters") from None
 
-    def register(self) -> None:
-        """Let the job in `path` start at the next login. launchd finds the file by itself."""
-
     def remove(self) -> None:
-        """The job starts no more. One that runs may be stopped."""
+        """Uninstall the job. One that runs may be stopped."""
         self.path.unlink()
         self.stop()
 
     def start(self) -> None:
-        """Returns when the manager has been asked."""
+        """Ask the manager to start the job."""
         self.stop()  # launchd reads the file only when it loads the job
         output_of("launchctl", "bootstrap", self._domain, str(self.path))
         output_of("launchctl", "kickstart", self._target)  # it may put off RunAtLoad
 
     def stop(self) -> None:
-        """Until the next `start` or login."""
+        """Stop the job until the next `start` or login."""
         if not self._is_loaded():
             return
         # `bootout` returns, or fails, before the job has ended. Until then `bootstrap` fails with "Input/output error".

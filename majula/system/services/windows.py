@@ -22,7 +22,7 @@ from typing import Final
 from majula.system import holders
 from majula.system.clock import lasts
 from majula.system.files.windows_acl import kernel32, own_sid
-from majula.system.services.shared import Launch, Refused, output_of, succeeds
+from majula.system.services.shared import NO_DESKTOP, Job, Launch, Refused, output_of, succeeds
 
 _ENDED_S: Final = 10.0
 _COMMAND: Final = re.compile(r'(?<=<Command>")[^"]+(?="</Command>)')
@@ -53,10 +53,10 @@ _TASK: Final = """\
 """
 
 
-class Task:
-    """The job that runs a launch."""
+class Task(Job):
+    """The task that runs a launch while its user is logged in at the screen."""
 
-    KIND: Final = "scheduled task"
+    KIND = "scheduled task"
 
     def __init__(self, launch: Launch) -> None:
         self._launch = launch
@@ -85,10 +85,11 @@ class Task:
         return holders.holder_of(self._lock) is not None
 
     @property
-    def has_desktop(self) -> bool:
-        """SSH logins and services are in session 0. Without a desktop `/Run` would succeed, and start nothing."""
+    def obstacle(self) -> str:
+        # SSH logins and services are in session 0. Without a desktop `/Run` would succeed, and start nothing.
         session = DWORD()
-        return bool(kernel32.ProcessIdToSessionId(os.getpid(), ctypes.byref(session)) and session.value) or self.is_running
+        has_desktop = kernel32.ProcessIdToSessionId(os.getpid(), ctypes.byref(session)) and session.value
+        return "" if has_desktop or self.is_running else NO_DESKTOP.format(self.KIND)
 
     def wanted_text(self) -> str:
         launch = self._launch

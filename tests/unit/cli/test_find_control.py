@@ -18,7 +18,6 @@ from click.testing import CliRunner
 from majula.api import folders, local_sockets
 from majula.api.cli.control import find_control_socket
 from majula.api.cli.main import main
-from majula.api.cli.unit import unit_text
 from majula.api.local_sockets import SERVICE_ROOT, run_roots
 from majula.api.sdk.address import find_address
 from majula.config.rundir import run_root
@@ -26,6 +25,7 @@ from majula.errors import Conflict, NotFound, Unavailable
 from majula.runner.exits import CANNOT_BIND
 from majula.runner.lock import DirectoryLock
 from majula.storage import write_file
+from majula.system.services.unit_file import unit_text
 
 
 class Nodes:

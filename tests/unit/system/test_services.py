@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from majula.admin.machine import background, commands, login_service
-from majula.admin.machine.login_service import LoginService
+from majula.admin.machine import background, commands
+from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.api.local_sockets import holder_of
 from majula.runner.exits import NodeExit
@@ -37,7 +37,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("HOME", str(tmp_path))
     for name, folder in (("CONFIG", "R & ü"), ("DATA", "data"), ("STATE", "state")):
         monkeypatch.setenv(f"XDG_{name}_HOME", str(tmp_path / folder))
-    monkeypatch.setattr(login_service, "HAS_SYSTEMD", False)
+    monkeypatch.setattr("majula.admin.machine.service.HAS_SYSTEMD", False)
     return tmp_path / "manager"
 
 
@@ -67,7 +67,7 @@ def test_job_runs_in_its_folder_with_its_log_and_ends_at_a_stop_or_a_new_start(t
 
 
 def test_job_needs_no_administrator_and_is_stopped_by_neither_time_nor_batteries(manager: Path) -> None:
-    service = LoginService(folders.node_file())
+    service = Service(folders.node_file())
     service.install()
     if NAME == "Windows":
         wanted = [
@@ -80,17 +80,17 @@ def test_job_needs_no_administrator_and_is_stopped_by_neither_time_nor_batteries
         ]
         assert all(part in (manager / "job").read_text("utf-8") for part in wanted)
     else:
-        assert "Library/LaunchAgents" in str(service.path) and "<key>RunAtLoad</key>\n\t<true/>" in service.text
+        assert "Library/LaunchAgents" in str(service.job.path) and "<key>RunAtLoad</key>\n\t<true/>" in service.job.text
     service.write("")
-    assert not service.is_installed and not service.is_name_taken and not service.path.exists()
+    assert not service.is_installed and not service.job.is_name_taken and not service.job.path.exists()
 
 
 def test_job_of_another_node_is_not_overwritten(tmp_path: Path) -> None:
-    LoginService(tmp_path / "other" / "majula.yaml").install()
+    Service(tmp_path / "other" / "majula.yaml").install()
     with pytest.raises(NodeExit, match="of another node"):
         commands.up(commands.Options(service=True))
     assert not folders.node_file().exists()
-    is_task = LoginService.KIND == "scheduled task"
+    is_task = LoginJob.KIND == "scheduled task"
     with pytest.raises(NodeExit, match="in the Task Scheduler" if is_task else "starts another file"):
         commands.down(commands.Options(disable=True))
 
@@ -99,9 +99,9 @@ def test_job_follows_a_moved_interpreter(tmp_path: Path, monkeypatch: pytest.Mon
     (tmp_path / "pythonw.exe").touch()
     with monkeypatch.context() as patch:
         patch.setattr(sys, "executable", str(tmp_path / "python.exe"))
-        LoginService(folders.node_file()).install()
+        Service(folders.node_file()).install()
     (tmp_path / "pythonw.exe").unlink()
-    service = LoginService(folders.node_file())
+    service = Service(folders.node_file())
     with pytest.raises(NodeExit, match="which is gone: `majula up --service`"):
         service.check_installed()
     service.install()
@@ -110,14 +110,17 @@ def test_job_follows_a_moved_interpreter(tmp_path: Path, monkeypatch: pytest.Mon
 
 def test_refusal_of_the_manager_is_told(manager: Path) -> None:
     (manager / "refuses").touch()
-    service = LoginService(folders.node_file())
+    service = Service(folders.node_file())
     with pytest.raises(NodeExit, match=r"has failed \((FEHLER: Ungültiger|Bootstrap failed)"):
         service.install()
         service.start(None)
 
 
 def test_without_a_login_at_the_screen_nothing_is_written(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(LoginJob, "has_desktop", False)
+    if NAME == "Windows":
+        monkeypatch.setattr("majula.system.services.windows.kernel32.ProcessIdToSessionId", lambda pid, session: 0)
+    else:
+        monkeypatch.setattr("majula.system.services.macos.succeeds", lambda *command: False)
     with pytest.raises(NodeExit, match="needs a login at the screen"):
         commands.up(commands.Options(service=True))
     assert not folders.config_home().exists()
@@ -129,8 +132,8 @@ def test_job_takes_over_once_and_restart_and_down_go_through_it(manager: Path, c
         commands.run([command, json.dumps(options)])
         return holder_of(folders.data_dir())
 
-    def service() -> LoginService:
-        return LoginService(folders.node_file())
+    def service() -> Service:
+        return Service(folders.node_file())
 
     try:
         assert run("up", single=True, port=free_ports(1)[0]) != (taken := run("up", service=True))
@@ -139,7 +142,7 @@ def test_job_takes_over_once_and_restart_and_down_go_through_it(manager: Path, c
         assert run("down") is None and not service().is_active
         assert "so does the next login" in capsys.readouterr().out
         assert run("up") and service().is_active
-        assert run("down", disable=True) is None and not service().is_name_taken
+        assert run("down", disable=True) is None and not service().job.is_name_taken
         assert not lasts(lambda: (manager / "job").exists(), 30)
         assert folders.log_file().read_text().count('"node.ready"') == 4
     finally:

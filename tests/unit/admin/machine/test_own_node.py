@@ -16,7 +16,7 @@ def first_text(tmp_path, monkeypatch):
     """Of the file of a node that seems to run with its first revision."""
     for name in ("CONFIG", "DATA", "STATE"):
         monkeypatch.setenv(f"XDG_{name}_HOME", str(tmp_path / name))
-    monkeypatch.setattr("majula.admin.machine.systemd.SYSTEM_UNITS", tmp_path)
+    monkeypatch.setattr("majula.system.services.linux.SYSTEM_UNITS", tmp_path)
     monkeypatch.setattr(background, "pid_of", lambda data_dir: 2)
     monkeypatch.setattr(background, "status_of", lambda config: {"configuration": {"in_force": 1}})
     monkeypatch.setattr(restart, "run_detached", lambda work, log: pytest.fail("the node would be stopped"))

@@ -1,13 +1,15 @@
-"""The systemd unit that `majula node unit` prints. docs/guides/operations.md explains its lines."""
+"""The text of the unit, for `majula up --service` and `majula node unit`. docs/guides/operations.md explains its lines."""
 
 from __future__ import annotations
 
 import os
 import re
+import sys
 from pathlib import Path
 
-import click
 import msgspec
+
+from majula.system.services.shared import Refused
 
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}")
 
@@ -81,10 +83,10 @@ def unit_text(python: Path, config: Path, user: str | None, *, run_root: str = "
         user: who runs the node; None: it is a unit for a user's own manager.
         run_root: MAJULA_RUN_ROOT of the node; empty: not set.
     Raises:
-        click.UsageError: a unit cannot name the user or a path.
+        Refused: a unit cannot name the user or a path.
     """
     if user is not None and not _USER.fullmatch(user):
-        raise click.UsageError(f"--user: expected up to 31 letters, digits and ._-, got {user!r}")
+        raise Refused(f"--user: expected up to 31 letters, digits and ._-, got {user!r}")
     needed = [python.parent, config.parent, *(config.parent / name for name in _data_directories(config))]
     mounts = " ".join(dict.fromkeys(f'"{_escaped(Path(os.path.realpath(path)))}"' for path in needed))
     return (_USER_UNIT if user is None else _UNIT).format(
@@ -119,13 +121,13 @@ def with_interpreter(unit: str, python: Path) -> str:
 
 def _data_directories(config: Path) -> list[str]:
     """Where the node stores. If it started before their disks are mounted, it would start empty."""
-    import yaml  # noqa: PLC0415  # for this command alone
+    import yaml  # noqa: PLC0415  # few commands write a unit
 
     try:
         # Not by the node's reader, which needs the secrets that only the service has.
         stored = msgspec.convert(yaml.safe_load(config.read_bytes()) or {}, _Stored)
     except (OSError, ValueError, yaml.YAMLError):
-        click.echo(f"warning: {config} is unreadable or invalid; add its data_dir and dbpaths to RequiresMountsFor", err=True)
+        print(f"warning: {config} is unreadable or invalid; add its data_dir and dbpaths to RequiresMountsFor", file=sys.stderr)
         return []
     return [stored.data_dir or "majula-data", *(group.dbpath for group in stored.raft or () if group.dbpath)]
 
@@ -133,5 +135,5 @@ def _data_directories(config: Path) -> list[str]:
 def _escaped(path: Path) -> str:
     text = str(path)
     if not text.isprintable() or set(text) & set("\"'\\"):  # systemd refuses these in a program's path, escaped or not
-        raise click.UsageError(f"a unit cannot name {text!r}: use a path without quotes, backslashes and control characters")
+        raise Refused(f"a unit cannot name {text!r}: use a path without quotes, backslashes and control characters")
     return text.replace("%", "%%")
