@@ -1,8 +1,9 @@
 """The edges: what the outside touches (native port, HTTP, WebSocket, SDK, CLI).
 
 `generate` writes those parts that follow from the declarations of operations. `streams` reads a streamed result, for the Python
-client and for HTTP. `tls` makes every context that verifies a server. This folder is the package `majula.api`; a second
-import name would make second classes of every message.
+client and for HTTP. `tls` makes every context that verifies a server. `folders` and `local_sockets` find the nodes of
+this machine, and `node_status` reads their status. This folder is the package `majula.api`; a second import name would make
+second classes of every message.
 """
 
 if __name__ != "majula.api":

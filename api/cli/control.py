@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -23,6 +23,7 @@ from majula.api.local_sockets import (
     run_roots,
     without_servers,
 )
+from majula.api.node_status import ListenerLine, NodeStatus, read_status
 from majula.errors import Conflict, MajulaError, NoSuchNode, Unavailable, from_code
 from majula.system.files import quoted, user_id
 from majula.system.process import KILL_COMMAND
@@ -103,10 +104,10 @@ def find_control_socket(
 
 def _socket_of_address(running: list[Path], address: str) -> Path | None:
     """The control socket of the node that listens at `address`, else of one that should and cannot."""
-    statuses = {path: status_at(path) for path in running}
-    for key in ("addresses", "closed"):
+    statuses = {path: status for path in running if (status := status_at(path))}
+    for is_open in (True, False):
         for path, status in statuses.items():
-            if _listener_at(status, key, address):
+            if _listener_at(status.addresses if is_open else status.closed, address):
                 return path
     return None
 
@@ -173,43 +174,49 @@ def refuse_stranger(address: str) -> None:
     does. Whatever program answers there must get no token."""
     if not any(host in address for host in (*_LOOPBACK, "127.")):
         return
-    statuses = [status_at(path) for path in find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)]
-    if any(_listener_at(status, "addresses", address) for status in statuses):
+    statuses = list(local_statuses())
+    if any(_listener_at(status.addresses, address) for status in statuses):
         return
     for status in statuses:
-        if closed := _listener_at(status, "closed", address):
+        if closed := _listener_at(status.closed, address):
             step = f"leave out --address and {_ADDRESS} to use its Unix socket"
-            raise Unavailable(f"node {status['node_id']} is not at {address}; {step}. {closed['reason']}")
+            raise Unavailable(f"node {status.node_id} is not at {address}; {step}. {closed.reason}")
 
 
 def _path_of(address: str) -> Path:
     return Path(address.removeprefix(_UNIX).removeprefix("//"))
 
 
-def status_of_up() -> dict[str, Any]:
-    """The status of the node that runs with the file of `majula up`; empty: none answers."""
+def status_of_up() -> NodeStatus | None:
+    """The status of the node that runs with the file of `majula up`; None: none answers."""
     sockets = find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)
-    if (pid := holder_of(folders.data_dir())) is not None:  # its run directory depends on who has started it
-        sockets += [lock.parent / CONTROL for lock in locks_of(pid, folders.data_dir())]
+    sockets += sockets_of_holder(folders.data_dir())
     file = os.path.realpath(folders.node_file())
-    return next((status for status in map(status_at, sockets) if status.get("file") == file), {})
+    return next((status for status in map(status_at, sockets) if status and status.file == file), None)
 
 
-def status_at(path: Path) -> dict[str, Any]:
-    """The status of the node with this control socket; empty: it does not answer."""
+def sockets_of_holder(data_dir: Path) -> list[Path]:
+    """Where the node with this data directory may have its control socket. That depends on who has started it."""
+    pid = holder_of(data_dir)
+    return [] if pid is None else [lock.parent / CONTROL for lock in locks_of(pid, data_dir)]
+
+
+def local_statuses() -> Iterator[NodeStatus]:
+    """The status of each node of this user that answers."""
+    return filter(None, map(status_at, find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)))
+
+
+def status_at(path: Path) -> NodeStatus | None:
+    """The status of the node with this control socket; None: it gives no readable answer."""
     try:
-        return dict(ask(path, {"command": "status"})["status"])
+        return read_status(ask(path, {"command": "status"})["status"])
     except MajulaError:
-        return {}
+        return None
 
 
-def _listener_at(status: Mapping[str, Any], key: str, address: str) -> dict[str, str] | None:
-    """The listener with this address among the `addresses` or the `closed` ones of a status."""
-    for line in status.get(key, ()):
-        is_for_clients = not line["role"].startswith(roles.LINKS)
-        if is_for_clients and _is_same(address, line["address"]):
-            return dict(line)
-    return None
+def _listener_at(lines: Iterable[ListenerLine], address: str) -> ListenerLine | None:
+    """The listener that a client reaches by this address."""
+    return next((line for line in lines if not line.role.startswith(roles.LINKS) and _is_same(address, line.address)), None)
 
 
 def _is_same(given: str, listened: str) -> bool:

@@ -23,10 +23,11 @@ import click
 
 import majula
 from majula import roles, system
-from majula.api.cli.control import CONTROL, ask
+from majula.api.cli.control import CONTROL, ask, status_at
 from majula.api.cli.exits import Stopped, exit_on_error, unfinished
 from majula.api.cli.help_page import Command
 from majula.api.cli.requests import on_stop_signals
+from majula.api.node_status import NodeStatus
 from majula.errors import CallRefused, ConnectionLost, DeadlineExceeded, InternalError, InvalidRequest, Unavailable
 from majula.system import programs
 from majula.system.terminal import held_interrupts
@@ -65,29 +66,28 @@ class _Node:
                 [sys.executable, "-P", "-m", "majula.runner", str(file)], cwd=folder, stdout=subprocess.DEVNULL, stderr=log
             )
 
-    async def status(self) -> dict[str, Any]:
+    async def status(self) -> NodeStatus:
         """The status, once all roles run. The control socket answers before anything else of a node."""
         while self._process.poll() is None:
-            with suppress(Unavailable):
-                status: dict[str, Any] = (await asyncio.to_thread(ask, self._run_dir / CONTROL, {"command": "status"}))["status"]
-                if status["state"] == "serving":
-                    return status
+            status = await asyncio.to_thread(status_at, self._run_dir / CONTROL)
+            if status is not None and status.state == "serving":
+                return status
             await asyncio.sleep(_POLL_S)
         last = " ".join(self._log.read_text("utf-8", "replace").splitlines()[-3:])
         raise Unavailable(f"the demo's node {self.name} ended with exit code {self._process.returncode}: {last}")
 
     async def connect(self, client_id: str) -> majula.Client:
-        addresses = [line["address"] for line in (await self.status())["addresses"]]
-        address = next(address for address in addresses if address.startswith("unix:"))
+        address = (await self.status()).unix_socket
+        assert address is not None  # else the client would look for any node
         return majula.connect(address, client_id=client_id, token="", timeout_s=_PATIENCE_S)
 
     async def pid_of(self, role: str, *, other_than: int = 0) -> int:
         """The process of a role, once it runs."""
         while True:
-            for line in (await self.status())["roles"]:
-                is_running = line["state"] == "running" and line["is_fresh"]
-                if line["role"] == role and is_running and line["pid"] != other_than:
-                    return int(line["pid"])
+            for line in (await self.status()).roles:
+                is_running = line.state == "running" and line.is_fresh
+                if line.role == role and is_running and line.pid != other_than:
+                    return line.pid
             await asyncio.sleep(_POLL_S)
 
     async def begin_to_stop(self) -> None:
@@ -183,7 +183,7 @@ def _expect(what: str, actual: object, expected: object) -> None:
 
 async def _show(home: _Node, laptop: _Node, echo: Echo) -> None:
     for node in (home, laptop):
-        processes = {line["pid"] for line in (await node.status())["roles"]}
+        processes = {line.pid for line in (await node.status()).roles}
         where = f"{len(processes)} supervised processes" if len(processes) > 1 else "one process, below a watchdog"
         echo(f"node {node.name} is serving: its actors run in {where}")
     async with await home.connect("weather") as weather, await laptop.connect("reader") as reader:

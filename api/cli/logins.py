@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from majula.api.cli.output import can_ask, printable
 from majula.api.cli.requests import NodeOptions, ask
+from majula.api.node_status import NodeStatus
 from majula.config import operations as config
 from majula.errors import MajulaError
 from majula.operations import Operation
@@ -65,19 +66,18 @@ def confirm_removal(options: NodeOptions, node: str, *, yes: bool) -> None:
         _confirm(_warning(options, connections, lambda login: [f"it runs over {node}"] if node in login.path else []))
 
 
-def confirm_stop(find_status: Callable[[], dict[str, Any]], *, yes: bool) -> None:
+def confirm_stop(find_status: Callable[[], NodeStatus | None], *, yes: bool) -> None:
     """Ask before a node of this machine stops, if it carries this login. Raises click.Abort.
 
     Args:
-        find_status: returns that of the node's control socket; empty: the node does not run.
+        find_status: returns the node's status; None: the node does not run.
     """
     if yes or not can_ask() or not (connections := _connections()) or not (status := find_status()):
         return
-    sockets = [line["address"] for line in status["addresses"] if line["address"].startswith("unix:")]
-    if not sockets:
+    if status.unix_socket is None:
         _confirm(_undecided("it has no Unix socket"))
         return
-    options = NodeOptions(sockets[0], token="", timeout_s=_ANSWER_S, as_json=False)
+    options = NodeOptions(status.unix_socket, token="", timeout_s=_ANSWER_S, as_json=False)
     _confirm(_warning(options, connections, lambda login: [f"nobody can log in through {login.path[0]} while it is down"]))
 
 

@@ -5,12 +5,10 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any
 
 import click
-import msgspec
 
 import majula
 from majula import findings, roles
@@ -18,10 +16,12 @@ from majula.api.cli import control
 from majula.api.cli.help_page import Command
 from majula.api.cli.output import CLEAR_SCREEN, draw, paragraph, print_json, printable, seconds, size, table, terminal_columns
 from majula.api.cli.requests import NodeOptions, ask, mesh_options
+from majula.api.node_status import NodeStatus, read_status
 from majula.findings import Finding
 from majula.system.files import quoted
 from majula.system.terminal import command_line, is_terminal
 from majula.telemetry import operations as telemetry
+from majula.telemetry.operations import RoleLine, StatusAnswer
 
 _WATCH_S = 1.0
 _SHOWN_DEATHS = 20
@@ -48,18 +48,15 @@ def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) 
         control.check_address(options.address or "")
     socket = None if is_remote else control.find_control_socket(run_dir)
     while True:
-        report: Any
-        room = 0 if wide else terminal_columns()
         if socket is None:
-            answer: telemetry.StatusAnswer = ask(options, telemetry.STATUS, telemetry.StatusRequest())
-            report = msgspec.to_builtins(answer)
-            text = render_answer(answer, room)
+            report = ask(options, telemetry.STATUS, telemetry.StatusRequest())
         else:
             report = control.ask(socket, {"command": "status"})["status"]
-            text = render(report, room)
         if options.as_json:
-            print_json(report, is_line=watch)
+            print_json(report, is_line=watch)  # as it came: another version has other keys
         else:
+            room = 0 if wide else terminal_columns()
+            text = render_answer(report, room) if socket is None else render(read_status(report), room)
             if watch and is_terminal(sys.stdout):
                 draw(CLEAR_SCREEN)
             click.echo(text)
@@ -69,61 +66,57 @@ def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) 
         time.sleep(_WATCH_S)
 
 
-def render(status: Mapping[str, Any], room: int = 0) -> str:
+def render(status: NodeStatus, room: int = 0) -> str:
     """The answer of the control socket as lines of text, without colours. Paths and addresses are quoted for a shell.
 
     Args:
         room: columns of the terminal; 0: the form for a pipe.
     """
     places = [
-        f"  data {quoted(status['data_dir'])}",
-        f"  run  {quoted(status['run_dir'])}",
-        *(f"  {command_line([address['address']]):44} {address['role']}" for address in status["addresses"]),
+        f"  data {quoted(status.data_dir)}",
+        f"  run  {quoted(status.run_dir)}",
+        *(f"  {command_line([address.address]):44} {address.role}" for address in status.addresses),
     ]
-    reported = _findings(status)
-    if "findings" not in status and status.get("version", majula.__version__) != majula.__version__:
-        reported.append(findings.other_version(status["version"], majula.__version__))
-    return _render(status, status["node_id"], f"pid {status['pid']}, up {seconds(status['up_s'])}", reported, places, room=room)
+    reported = status.findings or _findings_of_old_node(status)
+    return _render(status, status.node_id, f"pid {status.pid}, up {seconds(status.up_s)}", reported, places, room=room)
 
 
-def render_answer(answer: telemetry.StatusAnswer, room: int = 0) -> str:
+def render_answer(answer: StatusAnswer, room: int = 0) -> str:
     """The answer to `status.show` in the same form. It has no sockets and directories."""
-    status = msgspec.to_builtins(answer)
-    return _render(
-        status, answer.node, f"version {answer.version}, up {seconds(answer.uptime_s)}", _findings(status), [], room=room
-    )
+    reported = answer.findings or _without_codes([answer.problem], answer.warnings)
+    return _render(answer, answer.node, f"version {answer.version}, up {seconds(answer.uptime_s)}", reported, [], room=room)
 
 
-def _findings(status: Mapping[str, Any]) -> list[Finding]:
-    if status.get("findings"):
-        return msgspec.convert(status["findings"], list[Finding])
-    return _findings_without_codes(status)
+def _findings_of_old_node(status: NodeStatus) -> list[Finding]:
+    """What the details of the status say, if the node is older than version 0.3."""
+    if status.warnings is not None:
+        return []
+    problems = [status.problem, *status.damaged]
+    warnings = []
+    if config := status.configuration:
+        problems += [f"configuration refused, revision {config.revision} stays: {line}" for line in config.refused]
+        if config.restart:
+            warnings.append(f"waits for a restart: {', '.join(config.restart)}")
+    for role in status.roles:
+        if missing := role.statistics.get("missing_names"):
+            warnings.append(f"{role.role} cannot reach {missing}")
+        if warning := role.statistics.get("warning"):
+            warnings.append(f"{role.role}: {warning}")
+    outdated = [] if status.version == majula.__version__ else [findings.other_version(status.version, majula.__version__)]
+    return _without_codes(problems, warnings) + outdated
 
 
-def _findings_without_codes(status: Mapping[str, Any]) -> list[Finding]:
-    """Nodes before version 0.3 have only texts."""
-    problems = [status.get("problem"), *status.get("damaged", ())]
-    warnings = list(status.get("warnings", ()))
-    if "warnings" not in status:  # their control socket has these only in its details
-        config = status.get("configuration") or {}
-        problems += [f"configuration refused, revision {config['revision']} stays: {line}" for line in config.get("refused", ())]
-        if config.get("restart"):
-            warnings.append(f"waits for a restart: {', '.join(config['restart'])}")
-        for role in status["roles"]:
-            statistics = role.get("statistics", {})
-            if missing := statistics.get("missing_names"):
-                warnings.append(f"{role['role']} cannot reach {missing}")
-            if warning := statistics.get("warning"):
-                warnings.append(f"{role['role']}: {warning}")
+def _without_codes(problems: Iterable[str], warnings: Iterable[str]) -> list[Finding]:
+    """Findings for the texts of a node before version 0.3."""
     return [Finding("", text, "problem") for text in problems if text] + [Finding("", text, "warning") for text in warnings]
 
 
 def _render(
-    status: Mapping[str, Any], node: str, details: str, reported: Sequence[Finding], places: Sequence[str], *, room: int
+    status: NodeStatus | StatusAnswer, node: str, details: str, reported: Sequence[Finding], places: Sequence[str], *, room: int
 ) -> str:
-    insecure = [f"  insecure: {line}" for line in status.get("insecure", ())]
-    facts = [*places, *insecure, *_mesh(status["roles"])]
-    lines = [f"node {node}: {findings.condition(status['state'], reported)} ({details})"]
+    insecure = [f"  insecure: {line}" for line in status.insecure]
+    facts = [*places, *insecure, *_mesh(status.roles)]
+    lines = [f"node {node}: {findings.condition(status.state, reported)} ({details})"]
     if room:
         lines += _each_finding(reported, room)
         if reported and facts:
@@ -134,7 +127,7 @@ def _render(
             lines.append(f"  problem: {problem}")
         lines += facts
         lines += [f"  warning: {warning}" for warning in findings.sentences(reported, "warning")]
-    lines += _roles(status["roles"])
+    lines += _roles(status.roles)
     return "\n".join(map(printable, lines))
 
 
@@ -153,15 +146,15 @@ def _each_finding(reported: Iterable[Finding], room: int) -> list[str]:
     return lines
 
 
-def _mesh(listed: Iterable[Mapping[str, Any]]) -> list[str]:
+def _mesh(listed: Iterable[RoleLine]) -> list[str]:
     """Linked nodes, how many nodes are reachable, and which are not; nothing for a node without channels."""
-    figures = {role["role"]: role.get("statistics", {}) for role in listed}
+    figures = {role.role: role.statistics for role in listed}
     links = sorted(role for role in figures if role.startswith(roles.LINKS))
     if not links:
         return []
     router = figures.get(roles.ROUTER, {})
     reached = router.get("nodes_reached", 0)
-    away = router.get("nodes_away", 0) + router.get("nodes_absent", 0)
+    away = int(router.get("nodes_away", 0)) + int(router.get("nodes_absent", 0))
     names = f": {router['unreachable_names']}" if router.get("unreachable_names") else ""
     lines = [f"  mesh {reached} other nodes reachable, {away} unreachable{names} (see `majula nodes` and `majula links`)"]
     for role in links:
@@ -172,7 +165,7 @@ def _mesh(listed: Iterable[Mapping[str, Any]]) -> list[str]:
     return lines
 
 
-def _roles(listed: Sequence[Mapping[str, Any]]) -> list[str]:
+def _roles(listed: Sequence[RoleLine]) -> list[str]:
     return [
         "",
         *table(_COLUMNS, map(_row, listed), 0),
@@ -182,35 +175,31 @@ def _roles(listed: Sequence[Mapping[str, Any]]) -> list[str]:
     ]
 
 
-def _slow_readers(listed: Iterable[Mapping[str, Any]], figure: str, *, command: str) -> list[str]:
-    lines = []
-    for role in listed:
-        names = role.get("statistics", {}).get(figure)
-        if names:
-            lines.append(f"  {role['role']}: {names}")
+def _slow_readers(listed: Iterable[RoleLine], figure: str, *, command: str) -> list[str]:
+    lines = [f"  {role.role}: {role.statistics[figure]}" for role in listed if role.statistics.get(figure)]
     return ["", f"too slow to read their messages (see `majula {command}`):", *lines] if lines else []
 
 
-def _last_deaths(listed: Iterable[Mapping[str, Any]]) -> list[str]:
+def _last_deaths(listed: Iterable[RoleLine]) -> list[str]:
     deaths = []
     for role in listed:
-        deaths += [(death["ago_s"], role["role"], death["reason"]) for death in role["deaths"]]
+        deaths += [(death.ago_s, role.role, death.reason) for death in role.deaths]
     lines = [f"  {seconds(ago_s):>8} ago  {role}: {reason}" for ago_s, role, reason in sorted(deaths)[:_SHOWN_DEATHS]]
     return ["", "ended lately:", *lines] if lines else []
 
 
-def _row(role: Mapping[str, Any]) -> tuple[str, ...]:
-    state = role["state"]
-    if role["retry_in_s"] >= 0:
-        state = f"{state} ({seconds(role['retry_in_s'])})"
-    if not role["is_fresh"]:
+def _row(role: RoleLine) -> tuple[str, ...]:
+    state = role.state
+    if role.retry_in_s >= 0:
+        state = f"{state} ({seconds(role.retry_in_s)})"
+    if not role.is_fresh:
         state = f"{state} (last known: its supervisor does not answer)"
     return (
-        role["role"],
+        role.role,
         state,
-        str(role["pid"] or "-"),
-        seconds(role["up_s"]) if role["up_s"] >= 0 else "-",
-        str(role["restarts"]),
-        size(sum(role["queues"].values())),
-        role["deaths"][0]["reason"] if role["deaths"] else "",
+        str(role.pid or "-"),
+        seconds(role.up_s) if role.up_s >= 0 else "-",
+        str(role.restarts),
+        size(sum(role.queues.values())),
+        role.deaths[0].reason if role.deaths else "",
     )

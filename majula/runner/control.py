@@ -12,6 +12,9 @@ import json
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import msgspec
+
+from majula.api.node_status import NodeStatus
 from majula.system.files import user_id
 from majula.system.sockets import Server, bind_local, peer_uid, serve_local
 
@@ -21,7 +24,7 @@ _MOST_CONNECTIONS = 16
 _BACKLOG = 100
 _IDLE_S = 30.0
 
-StatusSource = Callable[[], Awaitable[dict[str, object]]]
+StatusSource = Callable[[], Awaitable[NodeStatus]]
 
 
 class ControlSocket:
@@ -37,7 +40,6 @@ class ControlSocket:
         self._path = run_dir / NAME
         self._status, self._stop = status, stop
         self._server: Server | None = None
-        self._open = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
@@ -90,7 +92,7 @@ class ControlSocket:
             request = None
         match request:
             case {"command": "status"}:
-                return {"ok": True, "status": await self._status()}
+                return {"ok": True, "status": msgspec.to_builtins(await self._status())}
             case {"command": "stop"}:
                 self._stop(request.get("now") is True)
                 return {"ok": True}

@@ -19,6 +19,7 @@ import msgspec
 from majula import roles
 from majula.actorsystem.process import describe, error_of_callback, freeze
 from majula.api.cli.start import paused_collector
+from majula.api.node_status import NodeStatus
 from majula.config import LoadedConfig
 from majula.config.schema.signaling_server import ServerNode, server_of
 from majula.messages.auth import Unstored
@@ -421,6 +422,6 @@ class Node(ABC):
         self._refuser.end(gone)
         self._listeners.release(gone)
 
-    async def _status(self) -> dict[str, object]:
+    async def _status(self) -> NodeStatus:
         found = await self._board.read(state=self._state, tree=self._tree, trees=self._trees, closed=self._listeners.closed)
-        return {**found, "pid": self._pid, "file": self._file, "configuration": self._reloader.status()}
+        return msgspec.structs.replace(found, pid=self._pid, file=self._file, configuration=self._reloader.status())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from majula import roles
+from majula.api.node_status import ConfigState
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Attach, ClosedListeners, Condition, Reload
 from majula.messages.supervision import RoleEntry
@@ -61,18 +62,12 @@ class ConfigReloader:
         if not condition.restart:
             self._in_force = condition.revision
 
-    def status(self) -> dict[str, object] | None:
+    def status(self) -> ConfigState | None:
         """The state of the configuration for `majula status`; None: not known yet."""
         found = self._condition
         if found is None:
             return None
-        return {
-            "revision": found.revision,
-            "in_force": self._in_force,  # the last one that has waited for no restart
-            "restart": list(found.restart),
-            "refused": list(found.refused),
-            "warnings": list(found.warnings),
-        }
+        return ConfigState(found.revision, self._in_force, found.restart, found.refused, found.warnings)
 
     def _send_reload(self) -> None:
         if self._is_reload_wanted and self._entry is not None:

@@ -15,6 +15,7 @@ import majula
 from majula import findings, roles
 from majula.api.console_address import console_url
 from majula.api.local_sockets import run_roots
+from majula.api.node_status import ListenerLine, NodeStatus
 from majula.config import NodeConfig
 from majula.messages.base import Role
 from majula.messages.supervision import ChildStatus, Death, RoleEntry, Status
@@ -38,7 +39,6 @@ class StatusBoard:
     """Asks the supervisors for their status, and keeps the last answer of each in case it does not answer.
 
     Args:
-        config, listeners, machine: of the node.
         began_at: `time.monotonic()` of the process's start.
     """
 
@@ -54,8 +54,8 @@ class StatusBoard:
         # Here `ago_s` is the moment itself; `_root` turns it into an age.
         self._tree_ends.appendleft(Death(ago_s=at, reason=reason, incarnation=number))
 
-    async def read(self, *, state: State, tree: Tree | None, trees: int, closed: Mapping[str, Closed]) -> dict[str, object]:
-        """The whole status, as JSON values.
+    async def read(self, *, state: State, tree: Tree | None, trees: int, closed: Mapping[str, Closed]) -> NodeStatus:
+        """The status. The caller adds `file` and `configuration`, and the `pid` of a watchdog.
 
         Args:
             state: of the node.
@@ -66,23 +66,24 @@ class StatusBoard:
         lines = [] if tree is None else await self._roles(tree, trees)
         of_machine = await self._machine.read()
         of_node = node_findings(state, lines, (*of_machine, *closed_findings(closed.values())))
-        return {
-            "node_id": self._config.node_id,
-            "version": majula.__version__,
-            "state": state,
-            "problem": findings.joined(findings.sentences(of_node, "problem")),
-            "warnings": findings.sentences(of_node, "warning"),
-            "findings": msgspec.to_builtins(of_node),
-            "up_s": round(time.monotonic() - self._began_at, 3),
-            "data_dir": self._config.data_dir,
-            "run_dir": self._config.run_dir,
-            "addresses": [_address_line(listener) for listener in self.listeners if listener.name not in closed],
-            "closed": [{**_address_line(entry.listener), "reason": entry.text} for entry in closed.values()],
-            "insecure": [*insecure_listeners(self._config), *insecure_paths(lines)],
-            "damaged": [finding.text for finding in of_node if finding.code == findings.FILE_DAMAGED.name],
-            "admin_pid": 0 if tree is None else tree.admin_pid,
-            "roles": msgspec.to_builtins(lines),
-        }
+        return NodeStatus(
+            node_id=self._config.node_id,
+            version=majula.__version__,
+            state=state,
+            problem=findings.joined(findings.sentences(of_node, "problem")),
+            warnings=findings.sentences(of_node, "warning"),
+            findings=of_node,
+            up_s=round(time.monotonic() - self._began_at, 3),
+            data_dir=self._config.data_dir,
+            run_dir=self._config.run_dir,
+            addresses=tuple(_listener_line(listener) for listener in self.listeners if listener.name not in closed),
+            closed=tuple(_listener_line(entry.listener, entry.text) for entry in closed.values()),
+            insecure=(*insecure_listeners(self._config), *insecure_paths(lines)),
+            damaged=tuple(finding.text for finding in of_node if finding.code == findings.FILE_DAMAGED.name),
+            admin_pid=0 if tree is None else tree.admin_pid,
+            roles=tuple(lines),
+            pid=os.getpid(),
+        )
 
     async def _roles(self, tree: Tree, trees: int) -> list[RoleLine]:
         """Every role, below its supervisor. Lines of a supervisor that does not answer are its last ones, marked as not fresh."""
@@ -114,8 +115,8 @@ class StatusBoard:
         )
 
 
-def _address_line(listener: Listener) -> dict[str, str]:
-    return {"name": listener.name, "role": listener.role, "address": address_of(listener)}
+def _listener_line(listener: Listener, reason: str = "") -> ListenerLine:
+    return ListenerLine(listener.name, listener.role, address_of(listener), reason)
 
 
 def summary(

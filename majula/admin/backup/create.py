@@ -29,7 +29,6 @@ import msgspec
 import psutil
 
 import majula
-from majula import findings
 from majula.admin.backup import archive
 from majula.admin.backup.archive import ArchiveWriter, Manifest, NamedFile
 from majula.admin.backup.databases import STORES, Databases
@@ -209,10 +208,8 @@ class _Collector:
         self._manifest.missing += damaged_files(self._data_dir, self._config.node_id)
         if has_foreign_certificate(self._data_dir):
             self._manifest.missing.append(f"its key: the certificate is of another key. Put the former {KEY} back, or join again")
-        for finding in background.findings_of(status):
-            is_revocation = (finding.code, finding.subject) == (findings.AUDIT_NOT_STORED.name, findings.REVOCATIONS)
-            if is_revocation or finding.code == findings.REMOVALS_NOT_STORED.name:
-                self._manifest.missing.append(f"changes that the node has only in memory: {finding.text}")
+        if status is not None:
+            self._manifest.missing += [f"changes that the node has only in memory: {one.text}" for one in status.unstored]
         databases = Databases(self._config, status)
         self._add_stores(databases, without)
         self._add_groups(databases, without)

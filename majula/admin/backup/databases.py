@@ -15,11 +15,12 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
-from typing import IO, Any, Final, TypeVar
+from typing import IO, Final, TypeVar
 
 import majula
 from majula import roles
 from majula.admin.machine import background
+from majula.api.node_status import NodeStatus
 from majula.api.sdk.client import Client
 from majula.api.sdk.store_operations import STEP_S, read_copy, report_damage
 from majula.config import NodeConfig
@@ -54,14 +55,13 @@ class Databases:
     They raise OSError if the disk of the copy is full. A damaged copy is kept, as it may be the last one of all the rest.
 
     Args:
-        status: of the node; empty: it does not answer.
+        status: what the node has answered; None: it does not answer.
     """
 
-    def __init__(self, config: NodeConfig, status: dict[str, Any]) -> None:
+    def __init__(self, config: NodeConfig, status: NodeStatus | None) -> None:
         self._data_dir = Path(config.data_dir)
-        addresses = (line["address"] for line in status.get("addresses", ()))
-        self._socket = next((address for address in addresses if address.startswith("unix:")), None)
-        self._roles = {line["role"] for line in status.get("roles", ())}
+        self._socket = status.unix_socket if status else None
+        self._roles = {line.role for line in status.roles} if status else set()
 
     def copy_store(self, name: str, copy: Path) -> str:
         """Returns what is wrong with the copy, and what to do; empty: it is whole. copy: has the name of the store's file."""

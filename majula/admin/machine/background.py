@@ -7,20 +7,19 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
-from typing import Any, BinaryIO
-
-import msgspec
+from typing import BinaryIO
 
 import majula
 from majula.admin.machine.machine_file import CHANNEL
 from majula.api.cli import control
-from majula.api.local_sockets import LOCK, find_sockets, holder_of, locks_of, run_roots
+from majula.api.local_sockets import LOCK, holder_of, locks_of
+from majula.api.node_status import NodeStatus
 from majula.config import NodeConfig
 from majula.errors import Unavailable
-from majula.findings import RAFT_NO_LEADER, RAFT_NOT_WORKING, Finding
+from majula.findings import RAFT_NO_LEADER, RAFT_NOT_WORKING
 from majula.raft.member_operations import BEING_READ
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
@@ -94,7 +93,7 @@ def _opened(log: Path) -> BinaryIO:
         return open(os.devnull, "ab")
 
 
-def until_ready(config: NodeConfig, check_alive: Callable[[], None] | None = None) -> dict[str, Any]:
+def until_ready(config: NodeConfig, check_alive: Callable[[], None] | None = None) -> NodeStatus:
     """The status of the node, once all its roles run.
 
     Args:
@@ -103,29 +102,29 @@ def until_ready(config: NodeConfig, check_alive: Callable[[], None] | None = Non
         NodeExit: a role is in quarantine, or the node has ended or takes too long (NOT_READY).
     """
     deadline = time.monotonic() + READY_S
-    while (status := status_of(config)).get("state") != "serving":
+    while (status := status_of(config)) is None or status.state != "serving":
         if check_alive is not None:
             check_alive()
         elif (pid := holder_of(Path(config.data_dir))) is None:
             raise NodeExit(NOT_READY, f"{config.node_id} has stopped meanwhile: run `majula up`")
         elif not status and any(lock.name != LOCK for lock in locks_of(pid, Path(config.data_dir))):
             raise NodeExit(NOT_READY, f"{config.node_id} runs, but its sockets were deleted: run `majula restart`")
-        if status.get("state") == "degraded" or time.monotonic() > deadline:
+        if (status and status.state == "degraded") or time.monotonic() > deadline:
             if status:
-                raise NodeExit(NOT_READY, f"{config.node_id} runs, but is {status['state']}: `majula status` says why")
+                raise NodeExit(NOT_READY, f"{config.node_id} runs, but is {status.state}: `majula status` says why")
             raise NodeExit(NOT_READY, f"{config.node_id} runs, but does not answer: run `majula restart`")
         time.sleep(_POLL_S)
     return status
 
 
-def until_groups_settle(config: NodeConfig, status: dict[str, Any]) -> dict[str, Any]:
+def until_groups_settle(config: NodeConfig, status: NodeStatus) -> NodeStatus:
     """The status of a node that has just started, once its Raft groups have read their files and found their leaders.
 
     Args:
         status: the latest one. Problems that last are still in the result.
     """
     began_at = time.monotonic()
-    while problems := [one.text for one in findings_of(status) if one.code in (RAFT_NOT_WORKING.name, RAFT_NO_LEADER.name)]:
+    while problems := [one.text for one in status.findings if one.code in (RAFT_NOT_WORKING.name, RAFT_NO_LEADER.name)]:
         if time.monotonic() - began_at > (_READING_S if BEING_READ in problems else _ELECTING_S):
             break
         time.sleep(_POLL_S)
@@ -133,28 +132,17 @@ def until_groups_settle(config: NodeConfig, status: dict[str, Any]) -> dict[str,
     return status
 
 
-def status_of(config: NodeConfig) -> dict[str, Any]:
-    """Empty: the node does not answer. Its run directory depends on who has started it."""
-    data_dir = Path(config.data_dir)
-    pid = holder_of(data_dir)
-    return {} if pid is None else dict(_ask(pid, data_dir, "status").get("status", {}))
+def status_of(config: NodeConfig) -> NodeStatus | None:
+    """The status of the node; None: it does not answer."""
+    return next(filter(None, map(control.status_at, control.sockets_of_holder(Path(config.data_dir)))), None)
 
 
-def _ask(pid: int, data_dir: Path, command: str) -> dict[str, Any]:
-    """The answer of the control socket of a directory's holder; empty: it does not answer."""
+def _ask_to_stop(pid: int, data_dir: Path) -> bool:
+    """Ask by the control socket. Returns whether the node has answered."""
     for lock in locks_of(pid, data_dir):
         with suppress(Unavailable):
-            return control.ask(lock.parent / control.CONTROL, {"command": command})
-    return {}
-
-
-def gateway_of(status: dict[str, Any]) -> str:
-    """The address of the first gateway that listens; empty: none does."""
-    return next((line["address"] for line in status["addresses"] if line["address"].startswith("http")), "")
-
-
-def findings_of(status: dict[str, Any]) -> list[Finding]:
-    return msgspec.convert(status.get("findings", ()), list[Finding])
+            return bool(control.ask(lock.parent / control.CONTROL, {"command": "stop"}))
+    return False
 
 
 def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | None:
@@ -168,8 +156,8 @@ def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | N
 
 def socket_of(config: NodeConfig) -> str | None:
     """The address of the node's Unix socket; None: it has none, or does not run."""
-    addresses = (line["address"] for line in status_of(config).get("addresses", ()))
-    return next((address for address in addresses if address.startswith("unix:")), None)
+    status = status_of(config)
+    return None if status is None else status.unix_socket
 
 
 def connect(socket: str) -> AbstractAsyncContextManager[majula.Client]:
@@ -196,18 +184,13 @@ def pid_of(data_dir: Path) -> int | None:
     """The running node of this data directory, also if the directory was moved together with its lock."""
     if (pid := holder_of(data_dir)) is not None or (holders.ASKS_KERNEL and (data_dir / LOCK).exists()):
         return pid
-    return next((int(status["pid"]) for status in _statuses() if Path(status["data_dir"]) == data_dir), None)
+    return next((status.pid for status in control.local_statuses() if Path(status.data_dir) == data_dir), None)
 
 
 def data_dir_in_use(file: Path) -> Path | None:
     """That of the node which runs with this file. The file may name another one by now."""
-    return next((Path(status["data_dir"]) for status in _statuses() if status.get("file") == os.path.realpath(file)), None)
-
-
-def _statuses() -> Iterator[dict[str, Any]]:
-    for path in find_sockets(run_roots(os.environ, files.user_id()), files.user_id(), control.CONTROL):
-        with suppress(Unavailable):
-            yield control.ask(path, {"command": "status"})["status"]
+    path = os.path.realpath(file)
+    return next((Path(status.data_dir) for status in control.local_statuses() if status.file == path), None)
 
 
 def stop(data_dir: Path, *, kill_after_s: float | None = None) -> None:
@@ -223,7 +206,7 @@ def stop(data_dir: Path, *, kill_after_s: float | None = None) -> None:
     if not programs.stop_program(
         pid,
         is_meant=lambda: pid_of(data_dir) == pid,
-        ask=lambda: bool(_ask(pid, data_dir, "stop")),
+        ask=lambda: _ask_to_stop(pid, data_dir),
         kill_after_s=kill_after_s,
         patience_s=STOPPED_S,
     ):

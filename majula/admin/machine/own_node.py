@@ -9,7 +9,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -19,6 +18,7 @@ from majula.admin.machine.restart import LaunchSpec, Restart, check_restart, sta
 from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.api.console_address import console_url
+from majula.api.node_status import NodeStatus
 from majula.config import NodeConfig
 from majula.config.changes.compare import active_config
 from majula.config.changes.revisions import RevisionStore
@@ -211,12 +211,12 @@ class OwnNode:
         Restart(self.file, service, former, new, keeps_edits=has_edits).run(store)
         return True
 
-    def _text_in_force(self, status: dict[str, Any]) -> bytes:
+    def _text_in_force(self, status: NodeStatus | None) -> bytes:
         """The file before the edits that wait for a restart.
 
         If anything else has changed with them or since, the file as it is: to go back must not return a right that was withdrawn.
         """
-        number = (status.get("configuration") or {}).get("in_force")
+        number = status.configuration.in_force if status and status.configuration else 0
         with suppress(ConfigError, NodeExit):  # it is damaged, or names a secret that is gone
             if number and (found := RevisionStore(self.data_dir / "config").read(number)):
                 running = self._read(found[1])
@@ -224,14 +224,14 @@ class OwnNode:
                     return found[1]
         return self.stored
 
-    def _say(self, words: str, status: dict[str, Any]) -> None:
-        print(status["node_id"], words)
-        if gateway := background.gateway_of(status):
+    def _say(self, words: str, status: NodeStatus) -> None:
+        print(status.node_id, words)
+        if gateway := status.gateway_url:
             print(f"  gateway  {gateway}")
             print(f"  console  {console_url(gateway)}   `majula console` opens it")
         print(f"  file     {files.quoted(self.file)}")
         print(f"  log      {self._service.shown_log}")
-        for sentence in findings.sentences(background.findings_of(status), "problem"):
+        for sentence in findings.sentences(status.findings, "problem"):
             print(f"  problem  {sentence}")
         sys.stdout.flush()
 

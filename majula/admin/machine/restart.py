@@ -15,11 +15,10 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from urllib.parse import urlsplit
 
 import msgspec
 
-from majula import findings
 from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import RunDirError, needs_spare_root, prepare
 from majula.admin.machine import background, machine_file
@@ -28,6 +27,7 @@ from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.api.cli.start import paused_collector
 from majula.api.local_sockets import LOCK
+from majula.api.node_status import NodeStatus
 from majula.config import NodeConfig
 from majula.config.channels import has_links
 from majula.config.files import replace_file, unusable
@@ -67,7 +67,7 @@ class LaunchSpec(msgspec.Struct, frozen=True):
     by_unit: bool
 
 
-def start(file: Path, config: NodeConfig, service: Service, *, by_unit: bool) -> dict[str, Any]:
+def start(file: Path, config: NodeConfig, service: Service, *, by_unit: bool) -> NodeStatus:
     """Start a stopped node. Returns its status, once it is ready."""
     if by_unit:
         service.start(config)
@@ -83,16 +83,14 @@ def stop(service: Service, data_dir: Path, *, kill_after_s: float | None = None)
         service.stop()  # its manager may be about to restart a node that has failed
 
 
-def check_restart(pid: int, file: Path, status: dict[str, Any], former: LaunchSpec, config: NodeConfig) -> None:
+def check_restart(pid: int, file: Path, status: NodeStatus | None, former: LaunchSpec, config: NodeConfig) -> None:
     """Refuse if it is known already that the node would not come back, or would lose a revocation."""
     name, data_dir = former.config.node_id, Path(former.config.data_dir)
     if not former.by_unit and programs.is_run_by_init(pid):
         raise NodeExit(USAGE, f"{name} is the command of a container or another service (pid {pid}): restart it there")
-    for one in background.findings_of(status):
-        is_revocation = (one.code, one.subject) == (findings.AUDIT_NOT_STORED.name, findings.REVOCATIONS)
-        if is_revocation or one.code == findings.REMOVALS_NOT_STORED.name:
-            raise NodeExit(CANNOT_WRITE, f"{name} keeps running, as {one.text}. Make room first")
-    if _is_stalled(data_dir, file.parent, folders.log_file().parent, Path(status.get("run_dir", config.run_dir))):
+    if status is not None and status.unstored:
+        raise NodeExit(CANNOT_WRITE, f"{name} keeps running, as {status.unstored[0].text}. Make room first")
+    if _is_stalled(data_dir, file.parent, folders.log_file().parent, Path(status.run_dir if status else config.run_dir)):
         raise NodeExit(CANNOT_WRITE, f"{name} keeps running, as it would not start again: a disk with its files does not answer")
     problems = [*damaged_files(data_dir, name, only_fatal=True), *_unusable_paths(former)]
     try:
@@ -187,7 +185,7 @@ class Restart:
             store()
         status = start(self._file, new.config, self._service, by_unit=new.by_unit)
         port = new.config.majula_servers[0].port
-        if port != former.config.majula_servers[0].port and f":{port}/" not in background.gateway_of(status):
+        if port != former.config.majula_servers[0].port and urlsplit(status.gateway_url or "").port != port:
             raise NodeExit(CANNOT_BIND, f"the gateway has not got the port {port}")
         if must_link and not _is_linked(new.config, channel, RELINK_S):
             raise NodeExit(NOT_READY, "the node has not linked again")

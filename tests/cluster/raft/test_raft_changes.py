@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from benchmarks.raftfailover import HANGING_DISK
 from majula.api.cli.status import render
+from majula.api.node_status import read_status
 from majula.errors import ConfigError, Conflict, NoSuchNode, NotFound, Unavailable
 from majula.raft.member_operations import ADD_MEMBER, CONFIGURE, ConfigureRequest, MemberRequest
 from majula.raft.operations import CHANGES, ChangesRequest
@@ -76,7 +77,7 @@ def printed_command(text: str) -> str:
 async def until_shown(node: NodeRig, text: str) -> None:
     """Wait until `majula status` has it. Its figures come once a second."""
     async with asyncio.timeout(PATIENCE_S):
-        while text not in render(await node.status()):
+        while text not in render(read_status(await node.status())):
             await asyncio.sleep(0.05)
 
 

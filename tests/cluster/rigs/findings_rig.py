@@ -26,6 +26,7 @@ import aiohttp
 import msgspec
 
 from majula.api.cli.status import render, render_answer
+from majula.api.node_status import read_status
 from majula.errors import MajulaError
 from majula.findings import Code, Finding
 from majula.telemetry.operations import EventsAnswer, StatusAnswer
@@ -174,7 +175,7 @@ class Channels:
 
     async def socket(self, expected) -> None:
         status = await self._node.status()
-        self._check_status(msgspec.convert(status["findings"], list[Finding]), render(status), expected)
+        self._check_status(msgspec.convert(status["findings"], list[Finding]), render(read_status(status)), expected)
 
     async def metrics(self, expected) -> None:
         """`majula_node_degraded` must agree with the first line of the status."""

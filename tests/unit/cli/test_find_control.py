@@ -12,6 +12,7 @@ from pathlib import Path
 from socketserver import StreamRequestHandler, ThreadingUnixStreamServer
 from threading import Thread
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
@@ -19,6 +20,7 @@ from majula.api import folders, local_sockets
 from majula.api.cli.control import find_control_socket
 from majula.api.cli.main import main
 from majula.api.local_sockets import SERVICE_ROOT, run_roots
+from majula.api.node_status import ListenerLine
 from majula.api.sdk.address import find_address
 from majula.config.rundir import run_root
 from majula.errors import Conflict, NotFound, Unavailable
@@ -26,6 +28,7 @@ from majula.runner.exits import CANNOT_BIND
 from majula.runner.lock import DirectoryLock
 from majula.storage import write_file
 from majula.system.services.unit_file import unit_text
+from tests.statuses import node_status
 
 
 class Nodes:
@@ -36,8 +39,8 @@ class Nodes:
 
     def alive(self, name: str, *addresses: str) -> Path:
         """A node that listens at these addresses."""
-        lines = [{"role": "gateway:1", "address": address} for address in addresses]
-        status = json.dumps({"ok": True, "status": {"addresses": lines}}).encode() + b"\n"
+        lines = [ListenerLine("http-1", "gateway:1", address) for address in addresses]
+        status = json.dumps({"ok": True, "status": msgspec.to_builtins(node_status(addresses=lines))}).encode() + b"\n"
 
         class Answer(StreamRequestHandler):
             def handle(self) -> None:

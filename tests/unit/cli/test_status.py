@@ -11,8 +11,15 @@ import pytest
 import majula
 from majula import findings
 from majula.api.cli.output import seconds, size
-from majula.api.cli.status import render, render_answer
+from majula.api.cli.status import render as render_status
+from majula.api.cli.status import render_answer
+from majula.api.node_status import read_status
+from majula.errors import Unavailable
 from majula.telemetry.operations import RoleLine, StatusAnswer
+
+
+def render(values: dict[str, Any], room: int = 0) -> str:
+    return render_status(read_status(values), room)
 
 
 def role(**fields: Any) -> dict[str, Any]:
@@ -33,6 +40,7 @@ def role(**fields: Any) -> dict[str, Any]:
 def status(*roles: dict[str, Any]) -> dict[str, Any]:
     return {
         "node_id": "n1",
+        "version": majula.__version__,
         "state": "serving",
         "pid": 1,
         "up_s": 60.0,
@@ -104,6 +112,27 @@ def test_answer_of_another_node_is_shown_as_that_of_this_one() -> None:
     shown = render_answer(StatusAnswer("far", "1.2", "serving", 60.0, (line,), insecure=("open",)))
     assert shown.startswith("node far: serving (version 1.2, up 60 s)\n  insecure: open\n")
     assert "  gateway:1: ann" in shown.splitlines()
+
+
+def test_later_version_is_shown_with_its_unknown_states_codes_and_levels() -> None:
+    found = [{"code": "later", "text": "news", "level": "notice", "since_s": 1}]
+    line = role(state="asleep", findings=found, statistics={"a": [1], "b": None, "c": True}, colour="red")
+    shown = render(status(line) | {"state": "moving", "findings": found, "zone": {}, "configuration": {"revision": 1, "a": 2}})
+    assert shown.startswith("node n1: moving (") and "  warning: news" in shown and "asleep" in shown
+
+
+def test_node_between_two_trees_is_shown() -> None:
+    assert render(status() | {"state": "recovering", "configuration": None}).startswith("node n1: recovering (")
+
+
+def test_path_that_is_not_utf_8_is_kept() -> None:
+    assert msgspec.to_builtins(read_status(status() | {"file": "/\udcff"}))["file"] == "/\udcff"
+
+
+@pytest.mark.parametrize("odd", [{"roles": None}, {"roles": [1]}, {"findings": [{}]}, {"pid": "one"}])
+def test_malformed_status_counts_as_no_answer(odd: dict[str, Any]) -> None:
+    with pytest.raises(Unavailable, match="cannot read the status"):
+        read_status(status() | odd)
 
 
 def test_queues_are_summed_up() -> None:

@@ -30,6 +30,7 @@ from majula.admin.backup.next_steps import left_to_do
 from majula.admin.backup.restore import RestoreOptions, place_files
 from majula.admin.machine import background
 from majula.api import folders
+from majula.api.node_status import ListenerLine
 from majula.config import NodeConfig, load_node_config
 from majula.config.changes.editing import edited
 from majula.datadir import CACHES, FILES, store_file, with_checksum, without_checksum
@@ -43,6 +44,7 @@ from majula.signaling.forward_proxy import ProxyVariables
 from majula.system import files
 from tests.named import REPOSITORY
 from tests.small_disk import mounted
+from tests.statuses import node_status
 
 pytestmark = pytest.mark.slow
 
@@ -348,7 +350,9 @@ def test_other_user_than_that_of_a_running_node_is_told_so(data: Path, monkeypat
     config = load_node_config(folders.node_file(), directory=folders.node_file().parent).config
     monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
     with pytest.raises(Unavailable, match=f"run this as user {os.getuid()}"):
-        Databases(config, {"addresses": [{"address": f"unix:{data}/closed"}]}).copy_group(config.raft[0], Path("copy"))
+        Databases(config, node_status(addresses=[ListenerLine("", "", f"unix:{data}/closed")])).copy_group(
+            config.raft[0], Path("copy")
+        )
 
 
 def test_store_and_group_can_be_left_out_on_purpose_and_the_group_does_not_begin_empty(data: Path, enter: Enter) -> None:

@@ -1,14 +1,15 @@
 """What a restart of the node of `majula up` decides before it stops anything."""
 
-import msgspec
 import pytest
 
 from majula import findings
 from majula.admin.machine import background, machine_file, restart
 from majula.admin.machine.own_node import Options, OwnNode
 from majula.api import folders
+from majula.api.node_status import ConfigState
 from majula.config.changes.revisions import Entry, RevisionStore
 from majula.runner.exits import USAGE, NodeExit
+from tests.statuses import node_status
 
 
 @pytest.fixture
@@ -18,7 +19,9 @@ def first_text(tmp_path, monkeypatch):
         monkeypatch.setenv(f"XDG_{name}_HOME", str(tmp_path / name))
     monkeypatch.setattr("majula.system.services.linux.SYSTEM_UNITS", tmp_path)
     monkeypatch.setattr(background, "pid_of", lambda data_dir: 2)
-    monkeypatch.setattr(background, "status_of", lambda config: {"configuration": {"in_force": 1}})
+    monkeypatch.setattr(
+        background, "status_of", lambda config: node_status(configuration=ConfigState(3, in_force=1), run_dir=config.run_dir)
+    )
     monkeypatch.setattr(restart, "run_detached", lambda work, log: pytest.fail("the node would be stopped"))
     text = machine_file.first_text("home", folders.data_dir())
     for folder in (folders.node_file().parent, folders.data_dir()):
@@ -47,7 +50,7 @@ def test_way_back_undoes_only_edits_that_wait_for_the_restart(first_text, later,
     ids=["revocation", "removal"],
 )
 def test_node_with_a_revocation_in_memory_is_not_stopped(first_text, monkeypatch, finding):
-    monkeypatch.setattr(background, "status_of", lambda config: {"findings": msgspec.to_builtins([finding])})
+    monkeypatch.setattr(background, "status_of", lambda config: node_status(findings=(finding,)))
     with pytest.raises(NodeExit, match="keeps running, as it waits"):
         OwnNode(Options()).apply(first_text, restarts=True)
 
