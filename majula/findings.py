@@ -341,6 +341,8 @@ RAFT_NOT_WORKING: Final = _declare(
     "A member of a Raft group lacks its majority, its copy or its disk, or has stopped for another group of its name.",
     "Do what the text says; `majula raft status GROUP` shows all members.",
 )
+READING: Final = "reading"
+"""The subject of `raft_not_working` while a member reads its file at its start."""
 RAFT_NO_LEADER: Final = _declare(
     "raft_no_leader",
     "problem",

@@ -75,6 +75,7 @@ class RaftGroupActor(MajulaActor):
         self._policy = RemotePolicy(config.remote_policy)
         self._member: RaftMember | None = None
         self._file_problem = BEING_READ
+        self._has_file_failed = False
         self._throttle = EventThrottle()
         self._paths: dict[str, tuple[int, int]] = {}
         self._splits = Splits(self.node_id, config.group)
@@ -119,6 +120,7 @@ class RaftGroupActor(MajulaActor):
                 try:
                     store, state = await disk.open(is_sole=self.settings.peers == (self.node_id,))
                 except (ConfigError, DiskFull) as error:
+                    self._has_file_failed = True
                     if error.message != self._file_problem:
                         self._file_problem = error.message
                         self.event("raft.stopped", group=config.group, reason=error.message)
@@ -388,7 +390,8 @@ class RaftGroupActor(MajulaActor):
     def findings(self) -> Iterator[Finding]:
         member = self._member
         if problem := self._problem():
-            yield findings.RAFT_NOT_WORKING(problem.text)
+            is_reading = member is None and not self._has_file_failed
+            yield findings.RAFT_NOT_WORKING(problem.text, subject=findings.READING if is_reading else "")
         elif member is not None and not member.core.leader:
             yield findings.RAFT_NO_LEADER(f"{self.role} has no leader")
         if member is not None:
