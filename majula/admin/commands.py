@@ -13,7 +13,7 @@ from pathlib import Path
 from majula.admin.tokens import create_token
 from majula.api import folders
 from majula.auth.operations import TokenCreateRequest
-from majula.config.checks.check import CLOSED, REFUSED, Checked, check_file
+from majula.config.checks.check import Checked, check_file
 from majula.config.files import generated_name, replace_file, shown
 from majula.config.load import Surroundings, load_node_config, read_node_config
 from majula.config.template import first_node_file, node_template, signaling_template
@@ -216,8 +216,8 @@ def _verdict(checked: Checked) -> str:
         return "can be used"
     if checked.problems:
         return "cannot be used"
-    if any(f": {REFUSED}: " in line for line in checked.warnings):
+    if checked.is_refused:
         return "is refused at start"
-    if any(f": {CLOSED}: " in line for line in checked.warnings):
+    if checked.has_closed_listener:
         return "leaves a listener closed"
     return "leaves an issuer without its key"

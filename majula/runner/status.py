@@ -151,7 +151,7 @@ def summary(
         if is_server and listener.is_gateway_port:
             what, address = "metrics", address.removesuffix("/majula") + "/metrics"
         lines.append(f"  {what:10} {quoted(address)}   {listener.role}")
-    gateways = [address for address in map(address_of, listeners) if address.startswith("http")]
+    gateways = [address_of(listener) for listener in listeners if listener.is_gateway_port]
     if gateways and not is_server:
         lines.append(f"  console    {quoted(console_url(gateways[0]))}   `majula console` opens it")
     lines += [f"  closed     {one.text}" for one in closed.values()]

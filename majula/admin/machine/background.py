@@ -19,8 +19,7 @@ from majula.api.local_sockets import LOCK, holder_of, locks_of
 from majula.api.node_status import NodeStatus
 from majula.config import NodeConfig
 from majula.errors import Unavailable
-from majula.findings import RAFT_NO_LEADER, RAFT_NOT_WORKING
-from majula.raft.member_operations import BEING_READ
+from majula.findings import RAFT_NO_LEADER, RAFT_NOT_WORKING, READING
 from majula.routing.operations import LinkLine
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.process import LOG_FILE
@@ -124,8 +123,8 @@ def until_groups_settle(config: NodeConfig, status: NodeStatus) -> NodeStatus:
         status: the latest one. Problems that last are still in the result.
     """
     began_at = time.monotonic()
-    while problems := [one.text for one in status.findings if one.code in (RAFT_NOT_WORKING.name, RAFT_NO_LEADER.name)]:
-        if time.monotonic() - began_at > (_READING_S if BEING_READ in problems else _ELECTING_S):
+    while subjects := [one.subject for one in status.findings if one.code in (RAFT_NOT_WORKING.name, RAFT_NO_LEADER.name)]:
+        if time.monotonic() - began_at > (_READING_S if READING in subjects else _ELECTING_S):
             break
         time.sleep(_POLL_S)
         status = status_of(config) or status

@@ -17,9 +17,6 @@ from majula.config.schema.signaling_server import is_server_file
 from majula.errors import ConfigError
 from majula.messages.base import Role
 
-REFUSED = "refused at start"
-CLOSED = "its listener stays closed"
-
 FileKind = Literal["node", "signaling server"]
 
 Certificate = Callable[[str, str], str]
@@ -39,6 +36,10 @@ class Checked(Struct, frozen=True):
     """A line for each listener: its address, who can reach it, and its protection."""
     starts: bool = False
     """Whether a node starts with the file, and has the certificates of its listeners and the keys of its issuers."""
+    is_refused: bool = False
+    """Whether a node refuses to start with the file, although it is valid."""
+    has_closed_listener: bool = False
+    """Whether a listener stays closed, because its certificate cannot be used."""
 
 
 def check_file(
@@ -62,13 +63,15 @@ def check_file(
         loaded = load_node_config(path, environment=environment, uid=uid, directory=directory, keeps_name=False)
     except ConfigError as error:
         return Checked(kind, error.problems)
-    refusals = [_labelled(line, loaded.source, REFUSED) for line in loaded.refusals]
-    refusals += [_labelled(line, loaded.source, CLOSED) for line in unusable_certificates(loaded, certificate)]
+    refusals = [_labelled(line, loaded.source, "refused at start") for line in loaded.refusals]
+    closed = [_labelled(line, loaded.source, "its listener stays closed") for line in unusable_certificates(loaded, certificate)]
     return Checked(
         kind,
-        warnings=(*refusals, *loaded.warnings),
+        warnings=(*refusals, *closed, *loaded.warnings),
         reachable=reachable(loaded.config),
-        starts=not refusals and not loaded.missing_keys,
+        starts=not refusals and not closed and not loaded.missing_keys,
+        is_refused=bool(refusals),
+        has_closed_listener=bool(closed),
     )
 
 
