@@ -24,7 +24,7 @@ from majula.inbound.tls import TlsServer
 _log = logging.getLogger(__name__)
 
 HANDSHAKE_S = 5.0
-"""A handshake takes a client two round trips."""
+"""The timeout of a TLS handshake. A handshake takes a client two round trips."""
 
 # Without a usable certificate, a connection makes the listener read the files again, at most this often.
 _READ_AGAIN_S = 1.0
@@ -106,7 +106,7 @@ class TcpListener:
             connection.abort()
 
     def statistics(self, transport: str) -> dict[str, int]:
-        """Counted since the start; the names begin with the transport's."""
+        """The listener's figures, with totals since the start. Their names begin with that of the transport."""
         return {
             f"{transport}_handshakes": len(self._handshakes),
             f"{transport}_handshakes_failed_total": self._failed,
@@ -200,7 +200,7 @@ class _NewConnection(asyncio.Protocol):
 
 
 class RefusedConnection(asyncio.Protocol):
-    """Ends at once. It stands in for a closed port where `stop_listening` cannot close one."""
+    """A connection that ends at once. It stands in for a closed port where `stop_listening` cannot close one."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         cast(asyncio.Transport, transport).abort()

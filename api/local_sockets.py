@@ -12,7 +12,7 @@ from majula.system import HAS_SYSTEMD, files, holders
 from majula.system.sockets import is_local_socket
 
 LOCK = "node.lock"
-"""In the data directory and in the run directory of a node. It contains the pid, unless the disk is full."""
+"""The lock file in the data directory and in the run directory of a node. It contains the pid, unless the disk is full."""
 
 _SERVER_MARK = "signaling-server"
 
@@ -42,7 +42,7 @@ def run_roots(environment: Mapping[str, str], uid: int, *, temporary: Path = Pat
 
 
 def spare_root(uid: int) -> Path:
-    """Holds the run directories of nodes that have started while the usual root was full, or another user's."""
+    """The folder for the run directories of nodes that have started while the usual root was full, or another user's."""
     return Path(f"/dev/shm/majula-{uid}")  # noqa: S108  # as for /tmp
 
 
@@ -76,15 +76,17 @@ def is_server(run_dir: Path) -> bool:
 
 
 def preferred(run_dirs: list[Path]) -> list[Path]:
-    """Those of several running nodes that a client without an address may mean: that of `majula up`, else all but mere signaling
-    servers."""
+    """The running nodes that a client without an address may mean: that of `majula up`, else all but mere signaling servers."""
     pid = _locked_by(folders.data_dir()) or holder_of(folders.data_dir())
     own = [run_dir for run_dir in run_dirs if pid and _locked_by(run_dir) == pid]
     return own or without_servers(run_dirs)
 
 
 def run_dir_of_up(roots: Iterable[Path]) -> Path | None:
-    """That of the node of `majula up`, if it runs in these roots. It keeps its locks while a restart has closed its sockets."""
+    """The run directory of the node of `majula up`, if it runs in these roots.
+
+    It keeps its locks while a restart has closed its sockets.
+    """
     if (pid := _locked_by(folders.data_dir())) is None:
         return None
     run_dirs = (directory for root in roots for directory in root.glob("*"))
@@ -92,7 +94,7 @@ def run_dir_of_up(roots: Iterable[Path]) -> Path | None:
 
 
 def without_servers(run_dirs: list[Path]) -> list[Path]:
-    """All but mere signaling servers, unless there is nothing else."""
+    """The run directories without those of mere signaling servers, unless there is nothing else."""
     return [run_dir for run_dir in run_dirs if not is_server(run_dir)] or run_dirs
 
 

@@ -22,7 +22,7 @@ from majula.wire.values import Encoded
 HEADER: Final = STREAM
 
 LONGEST_S: Final = 3_600.0
-"""Of a stream, as of any call."""
+"""The longest time that a stream may take, as any call."""
 
 _PAUSE_S: Final = 0.05
 
@@ -61,7 +61,7 @@ async def read_parts(start: Start, *, timeout_s: float, first_timeout_s: float) 
     """The parts of a stream. One is fetched ahead. It ends without an error only after the provider has said that it is complete.
 
     Raises:
-        MajulaError: of a call, after the parts before it.
+        MajulaError: a call has failed; the parts before it come first.
     """
     calls = _Calls(start, timeout_s)
     try:
@@ -141,7 +141,10 @@ class _Calls:
                 _error_of(call)  # else asyncio logs it
 
     def _keep_held(self, first: Batch) -> None:
-        """A refused hold is repeated by a timer too: the next pull may come later than the provider waits."""
+        """Keep the stream held.
+
+        A refused hold is repeated by a timer too: the next pull may come later than the provider waits.
+        """
 
         def ended(hold: asyncio.Future[Encoded]) -> None:
             if isinstance(error := _error_of(hold), Overloaded):

@@ -11,8 +11,10 @@ it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends
 - `mesh`: nodes, links, routes, why. `ping`: ping, trace. `top`. `channels`, `cluster`, `config`, `token`, `debug` (and log).
 - `access`: expose, share, allow, deny. `tunnels`. `raft`, `raft_members`. `election`: elect.
 - `ssh`, with `ssh_config` (its settings, `--config`) and `ssh_keys` (names of host keys).
-- `node`: run, stop, join, forget, init. A process of the runner does the work: this package also works where only the client is
-  wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
-- `machine`: up, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.
+- `node`: run, stop, join, forget, unit, init. A process of the runner does the work: this package also works where only the
+  client is wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
+- `machine`: up, restart, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.
+- `store`. `transfers`: cp, ls, transfers. `proxies` and `serve`, with `passwords`. `signaling`. `removing`: remove.
+- `logins`: asks before a command cuts the remote login in which it is typed.
 - `demo`: two private nodes and their traffic. `reference` writes docs/reference/cli.md.
 """

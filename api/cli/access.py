@@ -147,7 +147,7 @@ def _known_nodes(
 
 
 def _names(to: Sequence[str]) -> tuple[str, ...]:
-    """Each value of --to may list several nodes, with commas."""
+    """The names in the values of --to, each of which may list several nodes, with commas."""
     return tuple(node.strip() for node in ",".join(to).split(","))
 
 
@@ -263,7 +263,7 @@ def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remov
 
 
 def _refuse_scope_as_node(to: str | None) -> None:
-    """Without NODE the first scope takes its place, and the command would only list the rules."""
+    """Refuse a scope in the place of NODE: the command would only list the rules."""
     if to is not None and ":" in to:
         raise click.UsageError(f"NODE is missing before {to!r}: name a node, or '*' for all.")
 
@@ -328,7 +328,7 @@ def _unenforced(options: NodeOptions, to: str, scopes: Sequence[str]) -> list[st
 
 
 def _print_rules(options: NodeOptions, node: str) -> None:
-    """All rules, or the one for this node."""
+    """Print all rules, or the one for this node."""
     rules = _in_force(options)["mesh"]["remote_policy"] or [{"nodes": _ALL_NODES, "allow": REMOTE_SCOPES, "deny": ()}]
     if node:
         rules = _rule_for(node, rules)
@@ -349,7 +349,7 @@ def _change(options: NodeOptions, operation: Operation, request: msgspec.Struct,
 
 
 def _refuse_change(argument: str, *given: object) -> None:
-    """Options of a change must not end in a list and exit code 0."""
+    """Refuse the options of a change without its argument: they must not end in a list and exit code 0."""
     if any(given):
         raise click.UsageError(f"Missing argument '{argument}'.")
 

@@ -36,7 +36,7 @@ from majula.system.terminal import HAS_OWN_DESKTOP, command_line
 from majula.telemetry import operations as telemetry
 
 VALID_MINUTES = 5
-"""Long enough to forward a port first."""
+"""How long the link signs in: long enough to forward a port first."""
 
 BROWSER_S = 20.0
 """How long the private file waits for the browser."""

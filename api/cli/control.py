@@ -37,14 +37,14 @@ _LOOPBACK = ("127.0.0.1", "::1", "localhost")
 _EVERYWHERE = ("0.0.0.0", "::")  # noqa: S104  # compared, not bound
 
 _LIMIT_BYTES = 16 << 20
-"""More than the status of thousands of roles."""
+"""The limit of an answer: more than the status of thousands of roles."""
 
 
 def ask(path: Path, question: dict[str, object], *, timeout_s: float = 5.0) -> dict[str, Any]:
     """Send one request to a control socket; return the answer, a JSON object.
 
     Args:
-        path: of the control socket.
+        path: the path of the control socket.
         question: `{"command": "status"}` or `{"command": "stop"}`.
         timeout_s: seconds for each read.
     Raises:

@@ -35,7 +35,8 @@ from majula.system.terminal import held_interrupts
 Echo = Callable[[str], None]
 
 _PATIENCE_S = 120.0
-"""Of the whole show, of each request, and of each node's end: a guard against a hang, also on a slow and busy machine."""
+"""The timeout of the whole show, of each request, and of each node's end: a guard against a hang, also on a slow and busy
+machine."""
 
 _POLL_S = 0.05
 _GROUP = "settings"
@@ -98,7 +99,7 @@ class _Node:
         self._process.terminate()
 
     def wait(self) -> int:
-        """The exit code."""
+        """Wait for the end of the process, and return its exit code."""
         try:
             return self._process.wait(_PATIENCE_S)
         except subprocess.TimeoutExpired:
@@ -107,7 +108,7 @@ class _Node:
 
 
 async def _run(echo: Echo, *, keep: bool) -> None:
-    """Signals cancel only the show, so that none of them cuts the tidying short."""
+    """Run the demo. Signals cancel only the show, so that none of them cuts the tidying short."""
     interrupted: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     def interrupt(number: int) -> None:
@@ -161,7 +162,7 @@ def _reserved_port() -> Iterator[int]:
 
 
 def _configurations(home: int, laptop: int, link: int) -> dict[str, dict[str, Any]]:
-    """The arguments are the ports of the two gateways and of the link."""
+    """The settings of both nodes, given the ports of the two gateways and of the link."""
     both = {
         "token": secrets.token_hex(32),
         "log": {"level": "warning", "format": "console"},

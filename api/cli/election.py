@@ -159,7 +159,7 @@ def join(options: NodeOptions, group: str, command: tuple[str, ...], **settings:
 
 
 def stand_by(options: NodeOptions, group: str, command: tuple[str, ...], **settings: Any) -> None:
-    """Do what `join` describes, and exit. settings: of `Client.election`."""
+    """Do what `join` describes, and exit. settings: the arguments of `Client.election`."""
     if command and not programs.HAS_SIGNALS:
         raise InvalidRequest(f"a command needs Linux or macOS, and this is {system.NAME}: let the program hold the duty itself")
     if command and shutil.which(command[0]) is None:

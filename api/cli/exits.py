@@ -68,7 +68,7 @@ MEANINGS: Mapping[int, str] = {
     CLOSED_PIPE: "the reader of the output has left, and work was left or had failed",
     TERMINATED: "SIGTERM; any other signal also gives 128 and its number",
 }
-"""For docs/reference/cli.md."""
+"""The meaning of each exit code, for docs/reference/cli.md."""
 
 # The first match counts, so a subclass stands before its parent.
 _CODES: tuple[tuple[type[MajulaError], int], ...] = (
@@ -209,7 +209,7 @@ def _permission_hint(error: PermissionDenied) -> str:
 
 
 def _connection_hint() -> str:
-    """For a node that this command could not connect to."""
+    """The next step if this command could not connect to its node."""
     context = click.get_current_context(silent=True)
     command = "" if context is None else context.command_path
     if command.endswith("node stop"):

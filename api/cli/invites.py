@@ -138,7 +138,7 @@ def _print_revoked(line: identity.InviteLine) -> None:
 
 
 def _ask_authority(options: NodeOptions, operation: Operation, request: msgspec.Struct) -> Any:
-    """As `ask`, with the next step for a node that has no such operation."""
+    """Ask the node, and name the next step for a node that has no such operation."""
     try:
         return ask(options, operation, request)
     except NotFound as error:

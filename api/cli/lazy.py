@@ -21,7 +21,7 @@ class LazyGroup(Group):
     """A group of commands.
 
     Args:
-        modules: by command, the module of `majula.api.cli` that has a function of the same name.
+        modules: the module of `majula.api.cli` for each command; it has a function of the command's name.
         words: the words of the command line that lead to this group; empty for `majula` itself.
     """
 
@@ -31,7 +31,7 @@ class LazyGroup(Group):
         self._words = words
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Ctrl-C while a command is being loaded has the same exit code as Ctrl-C in the command."""
+        """Run the command. Ctrl-C while a command is being loaded has the same exit code as Ctrl-C in the command."""
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:

@@ -93,7 +93,7 @@ def _confirm(warning: str) -> None:
 
 
 def _warning(options: NodeOptions, connections: Iterable[SshConnection], losses: Callable[[_Carried], Iterable[str]]) -> str:
-    """Empty: no login loses anything."""
+    """The warning that a login may end; empty: no login loses anything."""
     try:
         for login in _carried(options._replace(node=""), connections):
             if lost := "; ".join(losses(login)):

@@ -81,7 +81,7 @@ _SECTIONS = {
 """The headings of `--help`, and the commands under each."""
 
 _LAST_SECTION = "Other commands"
-"""For a command that an operation declares and `_SECTIONS` does not name yet."""
+"""The heading for a command that an operation declares and `_SECTIONS` does not name yet."""
 
 _LISTING = (
     *("allow", "audit", "clients", "deny", "events", "expose", "invites", "links", "metrics", "nodes", "routes", "services"),

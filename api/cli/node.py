@@ -109,7 +109,7 @@ def stop_node(run_dir: Path | None, *, now: bool, yes: bool) -> None:
 
 
 def _config_of_unit(context: click.Context, parameter: click.Parameter, given: Path | None) -> Path:
-    """Without systemd, do not ask for a file first."""
+    """Find the file for `node unit`. Without systemd, refuse before a file is asked for."""
     if not HAS_SYSTEMD:
         raise click.UsageError(f"{needs_linux('a systemd unit')}: `majula up --service` starts a node at each login")
     return given_or_found(context, parameter, given)

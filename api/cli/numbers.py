@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
+# An error names such a `metavar`: a user who typed `500ms` would otherwise try `500`, and wait 500 seconds.
 _UNITS = ("SECONDS", "MILLISECONDS", "BYTES")
-"""An error names such a `metavar`: a user who typed `500ms` would otherwise try `500`, and wait 500 seconds."""
 
 
 class Bounded(click.ParamType):  # type: ignore[type-arg]  # not generic in click 8.2
@@ -22,7 +22,7 @@ class Bounded(click.ParamType):  # type: ignore[type-arg]  # not generic in clic
         self.most = most
 
     def describe_range(self) -> str:
-        """Such as `from 1 to 65535`; empty for a number without bounds."""
+        """The bounds in words, such as `from 1 to 65535`; empty for a number without bounds."""
         if self.least is None:
             return "" if self.most is None else f"up to {self.most}"
         return f"from {self.least} up" if self.most is None else f"from {self.least} to {self.most}"

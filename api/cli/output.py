@@ -22,14 +22,14 @@ T = TypeVar("T")
 CLEAR_SCREEN = "\x1b[2J\x1b[1;1H"
 
 _GAP = 2
+# A longer cell is a sentence and may be folded. A folded address or figure could be neither read nor copied.
 _PROSE = 32
-"""A longer cell is a sentence and may be folded. A folded address or figure could be neither read nor copied."""
 
+# A sentence is not folded into less, even if the terminal is narrower.
 _NARROW = 12
-"""A sentence is not folded into less, even if the terminal is narrower."""
 
+# With less room beside its row, a note stands below it.
 _BESIDE = 24
-"""With less room beside its row, a note stands below it."""
 
 
 def printable(text: str) -> str:
@@ -247,7 +247,7 @@ def payload_as_json(value: Any) -> Any:
 
 
 def _with_json_keys(value: Any) -> Any:
-    """MessagePack has keys that JSON lacks, such as arrays and bytes. They become text."""
+    """The value with text in place of the keys that MessagePack has and JSON lacks, such as arrays and bytes."""
     if isinstance(value, dict):
         keys = (key if isinstance(key, str | int | float | None) else payload_as_text(key) for key in value)
         return dict(zip(keys, map(_with_json_keys, value.values()), strict=True))
@@ -289,7 +289,7 @@ def seconds(value: float) -> str:
 
 
 def size(value: float) -> str:
-    """Bytes: 5 B, 5 KiB, 4.8 MiB."""
+    """A size for people: 5 B, 5 KiB, 4.8 MiB."""
     if value < 1_024:
         return f"{value:.0f} B"
     return f"{value / 1_024:.0f} KiB" if value < 1 << 20 else f"{value / (1 << 20):.1f} MiB"
@@ -301,7 +301,7 @@ def rate(value: float) -> str:
 
 
 def milliseconds(value: float) -> str:
-    """Milliseconds; empty where they are unknown (negative)."""
+    """A time in milliseconds as text; empty where it is unknown (negative)."""
     if value < 0:
         return ""
     return f"{value:.2f} ms" if value < 100 else f"{value:.0f} ms"

@@ -45,7 +45,7 @@ def read_password() -> str:
 
 
 def tell_user(user: str, urls: Iterable[str]) -> None:
-    """Say on standard error how visitors log in. user: of the stored entry; empty: it has no password."""
+    """Say on standard error how visitors log in. user: the name in the stored entry; empty: it has no password."""
     if user:
         click.echo(f"Visitors log in as {user}.", err=True)
         if any(url.startswith("http:") for url in urls):

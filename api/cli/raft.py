@@ -271,7 +271,7 @@ def backup(options: NodeOptions, group: str, file: Path) -> None:
 
 
 async def _write_backup(options: NodeOptions, group: str, file: str) -> int:
-    """Returns its revision."""
+    """Write the backup of a group, and return its revision."""
     from majula.api.sdk.backup_file import backup_file  # noqa: PLC0415  # `--help` loads no client
     from majula.raft.restore import verify_file  # noqa: PLC0415
 

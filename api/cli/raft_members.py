@@ -41,7 +41,10 @@ _PATIENT = {"default_map": {"timeout_s": 60.0}}
 """A longer default for `--timeout`: these commands wait for other nodes, and for copies and elections."""
 
 _NAMED = 8
-"""Most warnings about single nodes. There may be one for each: by default no node of a mesh grants `admin:raft` to another."""
+"""The limit of warnings about single nodes.
+
+There may be one for each: by default no node of a mesh grants `admin:raft` to another.
+"""
 
 
 @click.command(cls=Command, context_settings=_PATIENT)

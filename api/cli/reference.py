@@ -93,7 +93,7 @@ def _shared_rows(contexts: Iterable[click.Context]) -> list[_Row]:
 
 
 def _long_name(row: _Row) -> str:
-    """`--node` of `-n, --node NODE`."""
+    """The long name of an option: `--node` of `-n, --node NODE`."""
     return next(word for word in row[0].split() if word.startswith("--"))
 
 

@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+# A shell waits for the completion: a node that does not answer at once completes nothing.
 _COMPLETION_S = 1.0
-"""A shell waits for the completion: a node that does not answer at once completes nothing."""
 
 _connection_option = partial(click.option, cls=ConnectionOption)
 
@@ -47,7 +47,7 @@ class NodeOptions(NamedTuple):
     """The options that most commands have."""
 
     address: str | None
-    """As `majula.connect` takes it; None: that finds the node."""
+    """The node's address, as `majula.connect` takes it; None: that finds the node."""
     token: str | None
     """The token, or where it is (`file:PATH`, `env:NAME`); None: `majula.connect` looks at MAJULA_TOKEN."""
     timeout_s: float
@@ -179,7 +179,7 @@ class Ending:
         self._lost: ConnectionLost | None = None
 
     def on_state(self, state: State) -> None:
-        """The client closes by itself if its node refuses it."""
+        """Note a new state of the client. The client closes by itself if its node refuses it."""
         if state.name == "closed" and not self._ended.is_set():
             self._lost = ConnectionLost(state.reason, cause=state.code)
             self._ended.set()
@@ -241,7 +241,7 @@ def ask(options: NodeOptions, operation: Operation, request: msgspec.Struct) -> 
 
 
 async def connect_and_ask(options: NodeOptions, operation: Operation, request: msgspec.Struct) -> Any:
-    """`ask` in an event loop."""
+    """Connect to the node and return its answer, as `ask` does outside an event loop."""
     async with AsyncExitStack() as stack:
         with default_outcome(NOT_APPLIED, is_write=operation.name in WRITES):
             client = await stack.enter_async_context(connect(options))

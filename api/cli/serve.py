@@ -46,7 +46,7 @@ _PORTS = {"http": 80, "https": 443}
 _SERVICE = re.compile(r"(?:http://)?(?:(?P<host>localhost|[0-9.]+|\[[0-9a-f:.]+\]):)?(?P<port>[0-9]{1,5})/?")
 _POLL_S = 0.25
 _REFUSALS = (Conflict, InvalidRequest, LimitReached, NotFound, PermissionDenied)
-"""After these nothing was stored."""
+"""The errors after which nothing was stored."""
 
 
 def _listener(text: str) -> str:
@@ -192,7 +192,7 @@ def disable(options: NodeOptions, *, yes: bool, dry_run: bool) -> None:
 
 
 def _host(text: str) -> str:
-    """In the one spelling that scopes know."""
+    """The host name in the one spelling that scopes know."""
     host = re.sub(r"^https?://|\.?/?$", "", text.strip().lower())
     if not re.match(f"{proxy.SITE_HOST}{END}", host) or len(host) > proxy.HOST_CHARACTERS:
         raise click.BadParameter(

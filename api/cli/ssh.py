@@ -42,8 +42,8 @@ _SSH_OPTIONS = "46AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W
 
 _DESTINATION = re.compile(r"(?:(?P<user>.+)@)?(?P<node>[^-@:\s][^@:\s]*)(?::(?P<service>\S+))?")
 
+# macOS allows 103 bytes for the path of a socket, and ssh adds 17 while it makes one.
 _CONTROL_PATH_BYTES = 86
-"""macOS allows 103 bytes for the path of a socket, and ssh adds 17 while it makes one."""
 
 
 class Login(NamedTuple):
@@ -53,11 +53,11 @@ class Login(NamedTuple):
     behind: str
     """The machine of the ssh server as `node` sees it; empty: the node's own."""
     port: str
-    """Empty: ssh chooses it."""
+    """The port of the ssh server; empty: ssh chooses it."""
     options: list[tuple[str, str]]
-    """For ssh, each with its value."""
+    """The options for ssh, each with its value."""
     command: list[str]
-    """To run there; empty: a shell."""
+    """The command to run on the server; empty: a shell."""
 
     def service(self, port: str) -> str:
         """The target of a tunnel to this port."""
@@ -97,7 +97,7 @@ def _read_options(words: Sequence[str]) -> tuple[list[tuple[str, str]], list[str
 
 
 def _without_scheme(destination: str) -> str:
-    """ssh also takes `ssh://ada@home:2222`."""
+    """The destination without `ssh://`: ssh also takes `ssh://ada@home:2222`."""
     return unquote(destination.removeprefix("ssh://").removesuffix("/")) if destination.startswith("ssh://") else destination
 
 
@@ -218,7 +218,10 @@ async def _connect_ssh(options: NodeOptions, login: Login, stack: ExitStack) -> 
 
 
 async def _wait_for_greeting(connection: socket.socket, timeout_s: float) -> None:
-    """The greeting shows that the tunnel has accepted the connection, and may close its port. It stays unread, for ssh."""
+    """Wait until the server greets.
+
+    The greeting shows that the tunnel has accepted the connection, and may close its port. It stays unread, for ssh.
+    """
     loop = asyncio.get_running_loop()
     readable = asyncio.Event()
     loop.add_reader(connection, readable.set)

@@ -23,10 +23,10 @@ _NAME = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,127}")
 """The names of nodes that are no option. None of these characters is special for a shell, or in the file of ssh."""
 
 _PROGRAM = "majula.api.cli.start"
-"""Users' files name this module, so it must stay."""
+"""The module that a `ProxyCommand` runs. Users' files name it, so it must stay."""
 
 _VARIABLES = ("MAJULA_RUN_ROOT", "XDG_RUNTIME_DIR", "XDG_DATA_HOME")
-"""A command without an address finds its node by these."""
+"""The variables by which a command without an address finds its node."""
 
 _HEADER = """\
 # Printed by `majula ssh --config`; repeat that when machines have joined, or Majula has moved.
@@ -46,7 +46,7 @@ def read_settings(program: str, arguments: Sequence[str]) -> dict[str, str]:
 
 
 def ssh_environment() -> dict[str, str]:
-    """Ours. But ssh runs a `ProxyCommand` by `$SHELL`, and the account of a service has none."""
+    """The environment for ssh, with a shell: ssh runs a `ProxyCommand` by `$SHELL`, and the account of a service has none."""
     shell = os.environ.get("SHELL", "")
     is_usable = os.access(shell, os.X_OK) and os.path.basename(shell) not in ("nologin", "false")
     return dict(os.environ) if is_usable else {**os.environ, "SHELL": "/bin/sh"}
@@ -61,7 +61,7 @@ def shell_command(words: Sequence[str]) -> str:
 
 
 def check_node_name(name: str) -> None:
-    """Raises InvalidRequest unless ssh may be given this name."""
+    """Raise InvalidRequest unless ssh may be given this name."""
     if not _NAME.fullmatch(name):
         raise InvalidRequest(f"for ssh, a node's name has 1 to 128 characters of A-Z a-z 0-9 . _ -, and no - first; got {name!r}")
 

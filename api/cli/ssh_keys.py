@@ -36,7 +36,7 @@ def name_of_port(host: str, port: str) -> str:
 
 
 async def choose_name(host: str, port: str, settings: Mapping[str, str], scan: Scan) -> str:
-    """The name with whose keys ssh must compare that of this port. settings: of `ssh -G`."""
+    """The name with whose keys ssh must compare that of this port. settings: what `ssh -G` prints."""
     own_name = name_of_port(host, port)
     if own_name == host:
         return host
@@ -72,7 +72,7 @@ async def scan_keys(address: str) -> set[str]:
 
 
 def _paths(setting: str) -> list[Path]:
-    """`ssh -G` joins paths by spaces, and does not quote those within a path."""
+    """The paths in a setting. `ssh -G` joins paths by spaces, and does not quote those within a path."""
     paths = _SPACE_BEFORE_PATH.split(setting)
     return [Path(os.path.expanduser(path)) for path in paths if path not in ("", "none")]
 
@@ -106,7 +106,7 @@ def _keys(lines: list[str]) -> set[str]:
 
 
 def _hashed(name: str) -> str:
-    """As `HashKnownHosts` writes it. `ssh-keygen -H` would hash all other names of the file too."""
+    """The name as `HashKnownHosts` writes it. `ssh-keygen -H` would hash all other names of the file too."""
     salt = os.urandom(20)
     return f"|1|{b64encode(salt).decode()}|{b64encode(hmac.digest(salt, name.encode(), 'sha1')).decode()}"
 

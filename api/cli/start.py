@@ -45,7 +45,7 @@ class EscapingTerminal(io.TextIOWrapper):
 
 
 def main() -> None:
-    """`majula`."""
+    """Run the program `majula`."""
     begin()
     with paused_collector():
         from majula.api.cli.exits import Stopped  # noqa: PLC0415  # see above

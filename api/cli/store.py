@@ -247,7 +247,7 @@ def _as_json(message: majula.StoredMessage) -> dict[str, object]:
 
 
 def _payload_json(payload: object) -> object:
-    """As a fetch by HTTP has it."""
+    """The payload in the form that a fetch by HTTP gives it."""
     return payload_as_json(payload) if isinstance(payload, bytes) else json.loads(to_json_or_msgpack(encode_value(payload)[1]))
 
 
@@ -271,7 +271,7 @@ def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
     rows: list[dict[str, object]] = []
 
     async def run() -> int:
-        """Returns the first sequence that is not shown; 0: there is none."""
+        """Print the messages. Returns the first sequence that is not shown; 0: there is none."""
         left = count
         at = start
         async with connect(options) as client:
@@ -299,7 +299,7 @@ def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
 
 
 def _print_filled_columns(rows: list[dict[str, object]]) -> None:
-    """Only dead letters and delayed messages fill all columns."""
+    """Print the table without its empty columns. Only dead letters and delayed messages fill all columns."""
     columns = {}
     for name in rows[0]:
         cells = [row[name] for row in rows]

@@ -85,7 +85,7 @@ def cp(options: NodeOptions, sources: tuple[str, ...], target: str, *, outward_l
 
 
 def _split(word: str) -> tuple[str, str]:
-    """Node and path. As for scp, a colon behind a slash belongs to a local name."""
+    """The node and the path in an argument. As for scp, a colon behind a slash belongs to a local name."""
     if not word:
         raise InvalidRequest("a path cannot be empty; . is the current directory")
     node, colon, path = word.partition(":")
@@ -119,7 +119,7 @@ def ls(options: NodeOptions, place: str) -> None:
 
 
 async def _list_files(options: NodeOptions, peer: str, path: str) -> None:
-    """Lines are printed as their pages come; JSON is one answer with all."""
+    """List files at another node. Lines are printed as their pages come; JSON is one answer with all."""
     files: list[FileLine] = []
     after = ""
     async with connect(options) as client:
@@ -187,7 +187,7 @@ def cancel(options: NodeOptions, ids: tuple[str, ...], peer: str) -> None:
 
 
 async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], Transfer]]) -> int:
-    """Returns the exit code of the first failure; the others go on."""
+    """Follow the transfers to their ends. Returns the exit code of the first failure; the others go on."""
     code = 0
     waiting = deque(starts)
     started: deque[tuple[TransferLine, Transfer]] = deque()

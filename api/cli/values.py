@@ -139,7 +139,10 @@ async def _lines() -> AsyncIterator[bytes]:
 
 
 async def _read_in_thread() -> bytes:
-    """Not by `asyncio.to_thread`: Python would wait for that thread at the end, so Ctrl-C would wait for the next line."""
+    """Read standard input in a thread of its own.
+
+    Not by `asyncio.to_thread`: Python would wait for that thread at the end, so Ctrl-C would wait for the next line.
+    """
     chunk: Future[bytes] = Future()
 
     def read() -> None:

@@ -90,28 +90,28 @@ def init(arguments: list[str]) -> int:
 
 
 def authority(arguments: list[str]) -> int:
-    """`authority [CONFIG]`: see `majula.admin.joining`."""
+    """`authority [CONFIG]`: make a node the authority of a new mesh."""
     from majula.admin.joining import init_cluster  # noqa: PLC0415 - few commands need cryptography
 
     return init_cluster(arguments)
 
 
 def join(arguments: list[str]) -> int:
-    """`join ADDRESS [CONFIG] [--token SOURCE]`: see `majula.admin.joining`."""
+    """`join ADDRESS [CONFIG] [--token SOURCE]`: get a certificate with an invite."""
     from majula.admin.joining import join_cluster  # noqa: PLC0415 - likewise
 
     return join_cluster(arguments)
 
 
 def run_cluster(arguments: list[str]) -> int:
-    """`cluster FOLDER [--data FOLDER]`: see `majula.admin.local_cluster`."""
+    """`cluster FOLDER [--data FOLDER]`: run all nodes of a folder on this machine."""
     from majula.admin.local_cluster import cluster  # noqa: PLC0415 - likewise
 
     return cluster(arguments)
 
 
 def machine(arguments: list[str]) -> int:
-    """`machine up|join|restart|down OPTIONS`: see `majula.admin.machine.commands`."""
+    """`machine up|join|restart|down OPTIONS`: start or stop the node of this machine."""
     from majula.admin.machine.commands import run  # noqa: PLC0415 - it needs cryptography
 
     return run(arguments)
@@ -192,7 +192,10 @@ COMMANDS: Mapping[str, Callable[[list[str]], int]] = {
     "machine": machine,
     "archive": archive,
 }
-"""By first argument, in place of a configuration file. A file with such a name must be given as `./check`."""
+"""The commands by their names, which stand in place of a configuration file.
+
+A file with such a name must be given as `./check`.
+"""
 
 
 def _parts(found: Checked) -> dict[str, list[str]]:

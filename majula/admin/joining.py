@@ -173,7 +173,7 @@ def _typed_lines() -> Iterator[str]:
 
 @contextmanager
 def _without_echo() -> Iterator[None]:
-    """Unlike `getpass`, which discards all but the first line of a paste."""
+    """Hide what is typed. `getpass` would discard all but the first line of a paste."""
     try:
         with terminal.without_echo(sys.stdin):
             yield

@@ -46,7 +46,7 @@ class Member(Struct, frozen=True):
     name: str
     """The node id."""
     address: str
-    """Of its first gateway."""
+    """The address of its first gateway."""
 
 
 def node_files(folder: Path) -> tuple[Path, ...]:
@@ -136,7 +136,7 @@ def _make_keys(documents: list[dict[str, Any]], state: Path) -> None:
 
 
 def _data_dirs(documents: list[dict[str, Any]], state: Path) -> dict[str, Path]:
-    """By node id. The files cannot be loaded yet, because the keys that they name may be missing."""
+    """The data directories by node id. The files cannot be loaded yet, because the keys that they name may be missing."""
     around = Surroundings.own(directory=state)
     data_dirs = {}
     for document in documents:

@@ -32,7 +32,7 @@ def create_token(data_dir: Path, request: TokenCreateRequest, *, who: str = "") 
 
     Args:
         data_dir: created if necessary.
-        who: for the audit; empty: the user of this process, `uid:1000`.
+        who: the name in the audit; empty: the user of this process, `uid:1000`.
     Raises:
         NodeExit: the node is running (ALREADY_RUNNING, with its pid), or the directory cannot be used.
         ConfigError: the file of tokens is damaged.

@@ -35,7 +35,7 @@ class _Health(msgspec.Struct):
 
 
 def variables_for(data_dir: Path) -> ProxyVariables:
-    """Those of this command; if it has none, those that are kept."""
+    """The proxy variables of this command; if it has none, those that are kept."""
     with suppress(ValueError):  # the node reports a damaged file
         return variables_of(os.environ) or proxy_file.read_variables(data_dir)
     return ProxyVariables()
@@ -85,7 +85,7 @@ def keep_proxy(config: NodeConfig) -> None:
 
 
 def _why_unreached(config: NodeConfig, variables: ProxyVariables) -> str:
-    """Empty: the server answers."""
+    """Why the signaling server cannot be reached; empty: it answers."""
     from majula.actors.io import approaching, resolving  # noqa: PLC0415 - aiohttp takes long to load
 
     parts = urlsplit(config.signaling_server.url)
@@ -102,13 +102,16 @@ def _why_unreached(config: NodeConfig, variables: ProxyVariables) -> str:
 
 
 def warn_of_proxy(problem: str) -> None:
-    """The server was reached although the proxy has this problem; empty: it has none."""
+    """Warn that the server was reached only without the proxy, unless `problem` is empty."""
     if problem:
         print(f"warning: the server is reached only without the proxy: {problem}", file=sys.stderr)
 
 
 def await_link(config: NodeConfig, patience_s: float) -> LinkLine | None:
-    """As `background.link_of` for the public node. It waits longer while the relay may still come about."""
+    """Wait for the link to the public node, as `background.link_of` does.
+
+    It waits longer while the relay may still come about.
+    """
     deadline = time.monotonic() + _RELAY_S
     link = background.link_of(config, machine_file.CHANNEL, patience_s)
     while link is not None and link.state not in ("up", "refused") and time.monotonic() < deadline:
@@ -124,7 +127,7 @@ def await_link(config: NodeConfig, patience_s: float) -> LinkLine | None:
 
 
 def way_in_words(link: LinkLine) -> str:
-    """Of a link that is up."""
+    """The way of a link that is up, in words."""
     if link.way == "relayed":
         return f"relayed, by {link.address}; it becomes direct when the network allows that"
     return f"direct, by {link.protocol.upper()} to {link.address}"

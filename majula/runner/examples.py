@@ -19,7 +19,7 @@ from majula.storage import make_file
 from majula.system.terminal import command_line
 
 CLUSTERS = Path("majula-clusters")
-"""Holds the data directory of each layout. Git ignores it."""
+"""The folder with the data directory of each layout. Git ignores it."""
 
 _SECRET_FILE = "mesh.token"  # noqa: S105 - the name of a file
 _WITH_SECRET = ("line", "pair", "pair-kcp", "raft", "signaling", "star", "triangle", "two-sites")

@@ -35,7 +35,7 @@ MEANINGS = {
     "BAD_CONFIG": "the configuration, or a directory in it, cannot be used, or a stored file is damaged; the message lists every "
     "problem",
 }
-"""By the name of the code."""
+"""The meaning of each exit code, by its name."""
 
 _PAGE = """\
 # Exit codes of a node

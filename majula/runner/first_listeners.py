@@ -48,7 +48,10 @@ def unbindable(last: NodeConfig, wanted: NodeConfig) -> Iterator[str]:
 
 
 def _unusable_certificates(config: NodeConfig) -> dict[Role, str]:
-    """The reasons, by gateway. Each gateway checks this too, but only after the decision whether the node starts."""
+    """Why a certificate is unusable, by gateway.
+
+    Each gateway checks this too, but only after the decision whether the node starts.
+    """
     found = {}
     for entry in config.majula_servers:
         if entry.tls is not None and (reason := why_unusable(entry.tls.cert_file, entry.tls.key_file)):

@@ -30,7 +30,7 @@ from majula.system.process import LogDescriptor, age_s
 
 
 def run_forked(loaded: LoadedConfig, plan: Plan) -> int:
-    """See `Node.run`."""
+    """Run a node of several processes until it stops. It returns and raises as `Node.run`."""
     return ForkedNode(loaded, plan).run()
 
 

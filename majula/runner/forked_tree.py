@@ -38,8 +38,8 @@ class ForkedTree(Tree):
     """Starts the actor system and the process of the root supervisor. Blocks; no asyncio loop may run.
 
     Args:
-        run_dir: of the node; its lock is held.
-        has_logger: see `System`.
+        run_dir: the node's run directory; its lock is held.
+        has_logger: whether Thespian starts its logger process.
     Raises:
         TreeEnded: it did not start.
     """
@@ -65,7 +65,7 @@ class ForkedTree(Tree):
         return self._system.admin.pid
 
     async def serve(self, settings: SupervisorSettings) -> None:
-        """See `Tree`. It watches the admin too."""
+        """Start the root supervisor, and watch it and Thespian's admin until the tree ends."""
         loop = asyncio.get_running_loop()
         self._end = loop.create_future()
         self._pings = settings.pings
@@ -134,7 +134,10 @@ class ForkedTree(Tree):
                         os.kill(pid, signal.SIGKILL)
 
     async def _check_root_start(self) -> None:
-        """Before the root supervisor has sent its pid, only an undeliverable message shows that it died."""
+        """Check that the root supervisor has not died at its start.
+
+        Before the root supervisor has sent its pid, only an undeliverable message shows that it died.
+        """
         try:
             await self._outside.ask(self._root, Ping(0), self._pings.interval_s)
         except Unavailable:

@@ -44,18 +44,18 @@ class Listener(Struct, frozen=True):
     """One socket to bind."""
 
     name: str
-    """Unique in the node; the actor requests the socket by it."""
+    """A name that is unique in the node; the actor requests the socket by it."""
     role: Role
-    """Of the actor that serves it."""
+    """The role of the actor that serves it."""
     host: str = ""
-    """Of a TCP or UDP socket, with `port`; empty: a Unix socket at `path`."""
+    """The host of a TCP or UDP socket, with `port`; empty: a Unix socket at `path`."""
     port: int = 0
     path: str = ""
-    """Of a Unix socket; a stale file there is replaced."""
+    """The path of a Unix socket; a stale file there is replaced."""
     has_tls: bool = False
-    """For the shown address."""
+    """Whether the shown address has a scheme with TLS."""
     is_udp: bool = False
-    """It receives datagrams; the kernel keeps some of them while the actor restarts."""
+    """Whether it receives datagrams; the kernel keeps some of them while the actor restarts."""
 
     @property
     def shown(self) -> str:
@@ -76,11 +76,11 @@ class Closed(Struct, frozen=True):
 
     listener: Listener
     cause: str
-    """Why, and what helps."""
+    """Why the listener is closed, and what helps."""
 
     @property
     def text(self) -> str:
-        """Role, address and cause."""
+        """A sentence with role, address and cause."""
         return f"{self.listener.role} cannot listen on {self.listener.shown}: {self.cause}"
 
 
@@ -103,7 +103,7 @@ class Listeners:
         self._sockets: dict[str, socket.socket] = {}
         self._paths: dict[str, tuple[str, int, int]] = {}
         self.closed: dict[str, Closed] = {}
-        """By name."""
+        """The listeners without a socket, by name."""
         self.bind(wanted)
 
     def bind(self, wanted: Iterable[Listener]) -> None:
@@ -189,7 +189,7 @@ def _why_not(listener: Listener, error: OSError, held: list[socket.socket], lowe
 
     Args:
         held: the sockets that the node uses.
-        lowest_port: of all that it lacks, so that one command allows them all.
+        lowest_port: the lowest of all ports that it lacks, so that one command allows them all.
     """
     if error.errno == errno.EACCES and listener.port and PORT_DENIED:
         return f"permission denied; {PORT_DENIED}"

@@ -38,7 +38,7 @@ class DirectoryLock:
                 raise unusable(self.path, error) from error
             opened.enter_context(holders.announced(self.path, self._file))
             self.descriptors = (*of_folder, self._file)
-            """Those that hold the lock."""
+            """The descriptors that hold the lock."""
             self._opened = opened.pop_all()
 
     def release(self) -> None:
@@ -50,7 +50,7 @@ class DirectoryLock:
 
 
 def _open(path: Path) -> int:
-    """Without O_TRUNC: a process that does not get the lock reads the pid of its holder."""
+    """Open the lock file, without O_TRUNC: a process that does not get the lock reads the pid of its holder."""
     try:
         return files.open_private(path, os.O_RDWR | os.O_CREAT)
     except OSError as error:

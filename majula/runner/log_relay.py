@@ -30,14 +30,17 @@ _RESTART_S: Final = 1.0
 
 
 class LogRelay:
-    """From `start` to the end of the process, no write to standard error waits. log: it writes to descriptor 2."""
+    """Passes the log to a process that writes it.
+
+    From `start` to the end of the process, no write to standard error waits. log: it writes to descriptor 2.
+    """
 
     def __init__(self, log: NodeLog) -> None:
         self._log = log
         self._target = self._reading = self._writer = -1
 
     def start(self) -> None:
-        """Call it before the first fork.
+        """Start the relay. Call it before the first fork.
 
         Raises:
             OSError: no process could be started.
@@ -92,7 +95,7 @@ class LogRelay:
         self.watch(loop)
 
     def _finish(self) -> None:
-        """Whoever sees this process end finds its last line in the log, unless the disk stalls."""
+        """Wait for the writer. Whoever sees this process end finds its last line in the log, unless the disk stalls."""
         sys.stderr.flush()
         self._log.close()
         null = os.open(os.devnull, os.O_WRONLY)

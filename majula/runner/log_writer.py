@@ -22,7 +22,7 @@ class LineWriter:
         self._is_torn = False
 
     def write(self, line: bytes, lost: int = 0) -> None:
-        """line: without its line break. lost: lines that were dropped before it."""
+        """Write a line. line: without its line break. lost: lines that were dropped before it."""
         line, dropped = _without_count(line)
         self._dropped += dropped + lost
         data = b"\n" * self._is_torn + _with_count(line, self._dropped) + b"\n"

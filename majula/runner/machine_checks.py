@@ -119,7 +119,7 @@ def _share_problem(folder: str, mounted: set[str], *, is_written: bool) -> str:
 
 
 def stored_files(data_dir: Path, node_id: str) -> Iterator[Finding]:
-    """Damaged files. It reads them all."""
+    """The findings of damaged files. It reads all files."""
     try:
         yield from map(findings.FILE_DAMAGED, damaged_files(data_dir, node_id))
     except OSError as error:
@@ -131,7 +131,7 @@ class Installation(NamedTuple):
 
     version: str
     build: int
-    """Tells two builds of one version apart; 0: a checkout, which has no list of its files."""
+    """A number that tells two builds of one version apart; 0: a checkout, which has no list of its files."""
 
 
 def installation(package: Path = Path(majula.__file__).parent) -> Installation:
@@ -146,7 +146,7 @@ def installation(package: Path = Path(majula.__file__).parent) -> Installation:
 
 
 def version(running: Installation, installed: Installation) -> Iterator[Finding]:
-    """Roles that restart would load a mixture of both."""
+    """A finding if the installation is not the one that runs: roles that restart would load a mixture of both."""
     if not installed.version:
         yield findings.VERSION_OUTDATED(f"the node runs version {running.version}, which is not installed any more")
     elif installed.version != running.version:

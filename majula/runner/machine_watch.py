@@ -36,7 +36,7 @@ class MachineWatch:
     Args:
         report: gets the findings every few seconds, and at each change.
         modules: that a start of the node imports.
-        secret_files: as in `LoadedConfig`.
+        secret_files: the files with secrets, as `LoadedConfig` lists them.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class MachineWatch:
         secret_files: tuple[str, ...] = (),
     ) -> None:
         self.paths = watched_paths(config, secret_files)
-        """By the configuration in force."""
+        """The paths to check, by the configuration in force."""
         self._data_dir, self._run_dir = Path(config.data_dir), Path(config.run_dir)
         self._running = checks.installation()._replace(version=majula.__version__)
         self._next_start = StartCheck(partial(try_imports, sys.executable, modules), installed_paths())

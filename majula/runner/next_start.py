@@ -46,7 +46,7 @@ class StartCheck:
     """The finding `next_start_fails`.
 
     Args:
-        attempt: as `try_imports`.
+        attempt: tries the imports of a start, as `try_imports` does.
         paths: their signatures change with the installation.
         clock: monotonic seconds.
     """
@@ -61,7 +61,7 @@ class StartCheck:
         """Why a start would fail; empty: it would not."""
 
     def findings(self) -> Iterator[Finding]:
-        """Call it every few seconds. It blocks."""
+        """The finding, if the next start would fail. Call it every few seconds. It blocks."""
         if not self._has_changed() and self._clock() >= self._due_at:
             problem = self._attempt() and self._attempt()  # twice, as somebody may have killed the first process
             if not self._has_changed():

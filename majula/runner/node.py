@@ -54,7 +54,7 @@ class Node(ABC):
     Args:
         loaded: its configuration.
         plan: made from it.
-        pid: of the process that holds its locks. started_at: `time.monotonic()` of that one's start.
+        pid: the process that holds its locks. started_at: `time.monotonic()` of that one's start.
         is_terminal: whether the log goes to one.
     """
 
@@ -113,11 +113,11 @@ class Node(ABC):
 
     @abstractmethod
     def _new_tree(self, start: Start, callbacks: TreeCallbacks) -> Tree:
-        """Raises TreeEnded if it does not start."""
+        """Make a tree. Raises TreeEnded if it does not start."""
 
     @abstractmethod
     def _tree_ended(self, ended: TreeEnded) -> None:
-        """Return if the next tree may start, or the node stops."""
+        """Handle the end of a tree. Return if the next tree may start, or the node stops."""
 
     @abstractmethod
     def _notify(self, state: str) -> None:
@@ -134,7 +134,10 @@ class Node(ABC):
             self._say("config.warning", "warning", reason=line)
 
     def _raise_descriptor_limit(self) -> None:
-        """On many systems the soft limit is 1,024, and a gateway needs far more; the hard limit allows it."""
+        """Allow enough descriptors.
+
+        On many systems the soft limit is 1,024, and a gateway needs far more; the hard limit allows it.
+        """
         wanted = max(entry.limits.connections for entry in self._config.majula_servers) + _OWN_DESCRIPTORS
         if server := server_of(self._config):
             wanted = max(wanted, server.node_management.max_nodes + _OWN_DESCRIPTORS)
@@ -203,7 +206,7 @@ class Node(ABC):
             self._release_others(())  # bound for a change that did not finish
 
     def _pause(self, reason: str, delay_s: float) -> None:
-        """Before the next tree. Meanwhile the control socket answers. A signal ends the wait."""
+        """Wait before the next tree. Meanwhile the control socket answers. A signal ends the wait."""
         self._state = "recovering"
         self._say("tree.restarting", "warning", reason=reason, in_s=round(delay_s, 3))
         if delay_s:

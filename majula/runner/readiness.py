@@ -14,7 +14,7 @@ from majula.messages.base import Role
 from majula.messages.supervision import Happening, Report, RoleEntry
 
 Verdict = Literal["incomplete", "degraded", "serving"]
-"""`incomplete`: a role is down. `degraded`: all roles that are down are in quarantine."""
+"""How ready the node is. `incomplete`: a role is down. `degraded`: all roles that are down are in quarantine."""
 
 _ENDS: frozenset[Happening] = frozenset({"child.died", "child.start_failed", "child.hung", "child.stopped", "child.quarantined"})
 

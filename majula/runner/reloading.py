@@ -16,7 +16,7 @@ class ConfigReloader:
     request waits for the next one.
 
     Args:
-        drain_s: of the configuration at the start.
+        drain_s: the time for draining in the configuration at the start.
         send: to an actor; returns False if the message was not accepted.
     """
 

@@ -28,7 +28,10 @@ from majula.system import process, terminal
 COMMAND = [sys.executable, "-P", "-m", "majula.runner.single_node"]
 
 HUNG_S: Final = 10.0
-"""One loop does all the work of the node, and a restart costs every connection, so it gets longer than a role's process."""
+"""How long the process may be silent before it counts as hung.
+
+One loop does all the work of the node, and a restart costs every connection, so it gets longer than a role's process.
+"""
 
 _ENDS_KEPT: Final = 64
 # On a small machine the restart of a process takes so long that the usual window would never fill.
@@ -41,7 +44,7 @@ class End(msgspec.Struct, frozen=True):
     """The end of one process."""
 
     at: float
-    """By `time.monotonic`."""
+    """When it has ended, by `time.monotonic`."""
     reason: str
     tree: int
     culprit: Role = ""
@@ -52,16 +55,16 @@ class RestartState(msgspec.Struct):
     """What the runner of the other layouts keeps from one tree to the next. The watchdog keeps it for this one."""
 
     version: str
-    """Of Majula at the start of the node."""
+    """The version of Majula at the start of the node."""
     node_id: str
     start: ConfigActorSettings
     """The configuration at the start of the node."""
     config_path: str = msgspec.field(name="path")  # after an update, a watchdog of 0.3.0 hands over this name
     warnings: tuple[str, ...]
     plan: Plan
-    """With the newest settings."""
+    """The plan with the newest settings."""
     drain_s: float
-    """By the newest settings."""
+    """The time for draining, by the newest settings."""
     started_at: float
     is_terminal: bool
     was_ready: bool = False
@@ -69,7 +72,7 @@ class RestartState(msgspec.Struct):
     incarnations: dict[Role, int] = {}
     unstored: dict[Role, bytes] = {}
     ends: list[End] = []
-    """The latest ones, oldest first."""
+    """The latest ends of processes, oldest first."""
 
     def encode(self) -> bytes:
         """Encode the state as base64, which fits into one line of the watchdog's pipe."""
@@ -77,7 +80,7 @@ class RestartState(msgspec.Struct):
 
     @staticmethod
     def decode(word: bytes) -> RestartState:
-        """Raises msgspec.ValidationError if another version has written it."""
+        """Read what `encode` has written. Raises msgspec.ValidationError if another version has written it."""
         return msgspec.msgpack.decode(base64.b64decode(word), type=RestartState)
 
     def note_end(self, reason: str, culprit: Role = "") -> None:
@@ -101,7 +104,7 @@ def run_watched(loaded: LoadedConfig, plan: Plan) -> int:
     """Become the watchdog of this node. Returns its exit code.
 
     Raises:
-        NodeExit: as `locked`.
+        NodeExit: `locked` cannot take the node's directories.
     """
     config = loaded.config
     state = RestartState(

@@ -56,13 +56,13 @@ with paused_collector():
 _log = logging.getLogger("majula.runner.single_node")
 
 _THREADS = 64
-"""At most. All roles share them, so a stalled disk or resolver must leave some for the others."""
+"""The limit of threads. All roles share them, so a stalled disk or resolver must leave some for the others."""
 
 _DESCRIPTORS = 1 << 20
-"""If the system allows it: gateways, links and tunnels share one limit."""
+"""The limit of descriptors to ask for, if the system allows it: gateways, links and tunnels share one limit."""
 
+# Long enough for its supervisor to put a role into quarantine, and over before that one tries it again.
 _QUARANTINE_S = BudgetLimits().retry_s / 2
-"""Long enough for its supervisor to put a role into quarantine, and over before that one tries it again."""
 
 
 class WatchdogPipe:
@@ -78,7 +78,7 @@ class WatchdogPipe:
             os._exit(CRASHED)
         pid, state, reason = line[:-1].split(b" ", 2)
         self.pid = int(pid)
-        """Of the watchdog."""
+        """The pid of the watchdog."""
         self.state = state
         """What the watchdog was last told to keep."""
         self.reason = reason.decode()
@@ -105,7 +105,7 @@ class WatchdogPipe:
 
 
 class SingleTree(Tree):
-    """The supervisors and actors on the runner's loop. quarantine_reason: see `SingleSystem`."""
+    """The supervisors and actors on the runner's loop. quarantine_reason: the argument of `SingleSystem`."""
 
     def __init__(
         self, endpoint: LocalEndpoint, start: Start, callbacks: TreeCallbacks, *, quarantine_reason: Callable[[Role], str]
@@ -130,7 +130,7 @@ class SingleTree(Tree):
         return await super().stop(patience_s)
 
     def end(self) -> None:
-        """The end of the process does the rest."""
+        """Stop the endpoint. The end of the process does the rest."""
         self._endpoint.stopped = True
 
     def _on_fatal_crash(self, role: Role, reason: str) -> bool:
@@ -201,7 +201,7 @@ class SingleNode(Node):
             raise TreeEnded(describe(error)) from error
 
     def _unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """A callback of an actor ends that actor, as in the other layouts."""
+        """Handle an exception that the loop has caught. A callback of an actor ends that actor, as in the other layouts."""
         if self._tree is not None and (error := error_of_callback(context)) is not None:
             frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
             if mailbox := self._tree.system.whose(reversed(frames)):
@@ -220,7 +220,7 @@ class SingleNode(Node):
         os._exit(CRASHED)
 
     def _recover(self) -> None:
-        """A role that has spent its budget stays out, and the others start at once."""
+        """Go on after the end of the former process. A role that has spent its budget stays out, and the others start at once."""
         end = self._restart_state.ends[-1]
         self._say("tree.died", "error", reason=end.reason)
         delay_s = self._delays[end.culprit][1]
@@ -249,7 +249,7 @@ class SingleNode(Node):
         os._exit(CRASHED)
 
     def _close_loop(self) -> None:
-        """Nothing: it may have tasks of actors that were not stopped, and the process ends."""
+        """Leave the loop open: it may have tasks of actors that were not stopped, and the process ends."""
 
     def _notify(self, state: str) -> None:
         self._watchdog.say(b"notify", state.encode())

@@ -29,7 +29,7 @@ from majula.telemetry.operations import RoleLine
 from majula.telemetry.roles import insecure_paths, role_line
 
 State = Literal["starting", "serving", "degraded", "recovering", "draining", "stopping"]
-"""`degraded`: a role is in quarantine, the others work. `recovering`: a role is down and restarts."""
+"""The state of a node. `degraded`: a role is in quarantine, the others work. `recovering`: a role is down and restarts."""
 
 _WHAT = {roles.kind_of(roles.LINKS): "link", roles.SIGNALING: "signaling", roles.TUNNEL: "tunnel", roles.PROXY_MANAGER: "proxy"}
 """Roles, by kind, whose listeners are not for clients, and their name in the summary."""
@@ -49,7 +49,7 @@ class StatusBoard:
         self._tree_ends: deque[Death] = deque(maxlen=8)
 
     def tree_ended(self, reason: str, number: int, at: float) -> None:
-        """Forget the answers of this tree, and remember its end. at: by `time.monotonic`."""
+        """Forget the answers of this tree, and remember its end. at: its time, by `time.monotonic`."""
         self._known.clear()
         # Here `ago_s` is the moment itself; `_root` turns it into an age.
         self._tree_ends.appendleft(Death(ago_s=at, reason=reason, incarnation=number))
@@ -58,7 +58,7 @@ class StatusBoard:
         """The status. The caller adds `file` and `configuration`, and the `pid` of a watchdog.
 
         Args:
-            state: of the node.
+            state: the node's state.
             tree: the running one; None: it restarts.
             trees: the number of trees since the start of the node.
             closed: the listeners without a socket, by name.

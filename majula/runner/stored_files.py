@@ -19,7 +19,7 @@ from majula.system import files
 
 
 def damaged_files(data_dir: Path, node_id: str, *, only_fatal: bool = False) -> tuple[str, ...]:
-    """As `find_damage`, and also the files whose content their role would refuse."""
+    """What `find_damage` finds, and also the files whose content their role would refuse."""
     return find_damage(data_dir, partial(_check, node_id), only_fatal=only_fatal)
 
 

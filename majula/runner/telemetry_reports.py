@@ -22,10 +22,12 @@ _ENDS: Final = frozenset({"child.died", "child.hung", "child.stopped", "child.qu
 
 
 class TelemetryReports:
-    """While telemetry is away, the newest 256 events wait for it: enough for a start, and for the reason of its absence.
+    """Sends the events, state and findings of the main process to telemetry.
+
+    While telemetry is away, the newest 256 events wait for it: enough for a start, and for the reason of its absence.
 
     Args:
-        config: of the node.
+        config: the node's configuration.
         began_at: `time.monotonic()` of the process's start.
         send: to an actor; returns False if the message was not accepted.
     """

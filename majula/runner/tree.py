@@ -33,8 +33,8 @@ from majula.messages.telemetry import SetLevel
 from majula.supervision import SupervisorSettings
 
 _ROOT_STARTS_S: Final = 10.0
+# `status` does not wait longer for a supervisor, because it must answer while one hangs.
 _STATUS_S: Final = 0.5
-"""`status` does not wait longer for a supervisor, because it must answer while one hangs."""
 
 
 class TreeEnded(Exception):
@@ -69,7 +69,7 @@ class Tree(ABC):
     """The runner's side of the root supervisor.
 
     Args:
-        start: of the root supervisor, without its settings. Its incarnation is the number of the tree since the start of the
+        start: the root supervisor's `Start`, without settings. Its incarnation is the tree's number since the start of the
         node.
         outside: gives its messages to `_take`.
     """
@@ -87,7 +87,7 @@ class Tree(ABC):
 
     @property
     def admin_pid(self) -> int:
-        """Of Thespian's admin; 0: this layout has no admin."""
+        """The pid of Thespian's admin; 0: this layout has no admin."""
         return 0
 
     @abstractmethod

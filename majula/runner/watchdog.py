@@ -53,7 +53,7 @@ class Watchdog:
         self._has_kept = False
 
     def run(self) -> int:
-        """Until the node ends. Returns its exit code."""
+        """Run until the node ends. Returns its exit code."""
         for number in (*self._order["stop_signals"], *self._order["reload_signals"]):
             if signal.getsignal(number) != signal.SIG_IGN:  # nohup, or a job in the background
                 signal.signal(number, self._on_signal)
@@ -149,7 +149,7 @@ class _Log:
         self._writer = _begin(self._write, path)
 
     def finish(self) -> None:
-        """Whoever sees this process end finds its last line in the log, unless the disk stalls."""
+        """Wait until the log is written. Whoever sees this process end finds its last line in the log, unless the disk stalls."""
         os.close(self.entrance)
         self._writer.join(_FLUSH_S)
 
@@ -202,7 +202,7 @@ def _print(text: str) -> None:
 
 
 def _reap_orphans(child: int) -> None:
-    """The first process of a container gets them."""
+    """Collect the orphans that have ended. The first process of a container adopts them."""
     from majula.system.process import reap_others  # noqa: PLC0415 - it stays small elsewhere
 
     reap_others(child)

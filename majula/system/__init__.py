@@ -23,7 +23,7 @@ import sys
 from typing import Final
 
 NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.platform, sys.platform)
-"""For people."""
+"""The name of this system for people."""
 
 CAN_FORK_ROLES: Final = sys.platform == "linux"
 """Whether a node can have a process for each role."""
@@ -38,7 +38,7 @@ HAS_WINDOWS_PATHS: Final = sys.platform == "win32"
 """Whether paths have backslashes and no control characters, and users write variables in them as `%NAME%`."""
 
 RUNS_NODES: Final = sys.platform in ("linux", "darwin", "win32")
-"""On other systems only clients run."""
+"""Whether this system can run a node. On other systems only clients run."""
 
 FULL_DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """A write fails with one of these at the limit of the disk, of a quota, or of a file's size."""

@@ -45,7 +45,10 @@ class OpenDatabase:
 
 
 class _OpenFile:
-    """databases: how many `OpenDatabase` have it. descriptors: of `close_file`; they are closed with the last of these."""
+    """A database file.
+
+    databases: how many `OpenDatabase` have it. descriptors: those given to `close_file`; they are closed with the last database.
+    """
 
     def __init__(self) -> None:
         self.databases = 0
@@ -62,7 +65,7 @@ def is_open_database(found: os.stat_result) -> bool:
 
 
 def close_file(descriptor: int) -> None:
-    """As `os.close`, but a descriptor of an `OpenDatabase` stays open as long as that."""
+    """Close a descriptor. One of an `OpenDatabase` stays open as long as that."""
     try:
         found = os.fstat(descriptor)
     except OSError:  # such as a stale file of NFS

@@ -20,7 +20,10 @@ REQUIREMENTS: Final[dict[Extra, list[str]]] = {
     "nats": ["nats-py[nkeys]>=2.17,<2.18"],
     "otel": ["opentelemetry-api>=1.30,<2"],
 }
-"""As in `pyproject.toml`; a test compares. The installed metadata of a clone would be out of date after `git pull`."""
+"""The packages of each extra, as in `pyproject.toml`; a test compares.
+
+The installed metadata of a clone would be out of date after `git pull`.
+"""
 
 
 def advice_to_install(extra: Extra, *pinned: str) -> str:

@@ -18,7 +18,7 @@ from typing import Final
 assert sys.platform == "linux"
 
 OLDEST_KERNEL: Final = "5.4"
-"""The first one whose `waitid` takes a pidfd."""
+"""The first kernel whose `waitid` takes a pidfd."""
 
 P_PIDFD: Final = 3  # linux/wait.h
 _MFD_CLOEXEC: Final = 1  # linux/memfd.h

@@ -26,7 +26,10 @@ def why_unsafe(path: Path) -> str:
 
 
 def _why_replaceable(folder: Path) -> str:
-    """A user who owns a directory, or can write to it, can rename its files; in a sticky one (`/tmp`) only their own."""
+    """Why another user could replace the files of a folder; empty: nobody can.
+
+    A user who owns a directory, or can write to it, can rename its files; in a sticky one (`/tmp`) only their own.
+    """
     if sys.platform != "win32":  # Windows renames no folder above an open file, and the node keeps its lock file open
         found = os.stat(folder)
         if found.st_uid not in (0, os.geteuid()):

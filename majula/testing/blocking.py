@@ -53,17 +53,17 @@ class SyncNode:
 
     @property
     def folder(self) -> Path:
-        """Folder of its configuration and data."""
+        """The folder of the node's configuration and data."""
         return self._node.folder
 
     @property
     def ports(self) -> list[int]:
-        """HTTP and WebSocket ports of its gateways."""
+        """The HTTP and WebSocket ports of the node's gateways."""
         return self._node.ports
 
     @property
     def events(self) -> list[dict[str, Any]]:
-        """Its log, each line as a map."""
+        """The node's log, each line as a map."""
         return self._node.events
 
     def address(self, gateway: int = 0) -> str:

@@ -19,7 +19,10 @@ from majula.testing.node import PATIENCE_S, POLL_S, Node
 from majula.testing.processes import free_ports
 
 Shape = Literal["line", "ring", "star", "full"]
-"""line: each node links to the next. ring: also the last to the first. star: all to the first. full: each to each."""
+"""How the nodes of a mesh are linked.
+
+line: each node links to the next. ring: also the last to the first. star: all to the first. full: each to each.
+"""
 
 
 class Mesh:
@@ -32,13 +35,13 @@ class Mesh:
     Args:
         nodes: number of nodes, or their ids.
         shape: which nodes are linked.
-        folder: for the configuration and data of all nodes; it is kept. None: a temporary one, removed at the end.
+        folder: holds the configuration and data of all nodes; it is kept. None: a temporary one, removed at the end.
         tls: whether links use TLS. Programs notice no difference, but a test takes longer.
         extra: further lines of every node's configuration, as YAML, except `channels` and `token`.
-        options: for each `Node`: `gateways`, `entry`, `environment`.
+        options: the arguments of each `Node`: `gateways`, `entry`, `environment`.
 
     Attributes:
-        nodes: by id.
+        nodes: the nodes by their ids.
     """
 
     def __init__(

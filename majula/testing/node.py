@@ -43,7 +43,7 @@ class Node:
     exception that leaves the block gets the end of the node's log as a note.
 
     Args:
-        folder: for its configuration, data and sockets; it is kept. None: a temporary one, removed at the end.
+        folder: holds its configuration, data and sockets; it is kept. None: a temporary one, removed at the end.
         gateways: number of gateways.
         node_id: its id.
         extra: further lines of configuration, as YAML.
@@ -282,7 +282,7 @@ class Node:
         return not CAN_FORK_ROLES or given_values(self.config.read_bytes()).get("processes") == "single"
 
     async def _next_status(self) -> dict[str, Any]:
-        """As `status`, but it waits while a watchdog replaces the process that answers."""
+        """The status. It waits while a watchdog replaces the process that answers."""
         while True:
             try:
                 return await self.status()

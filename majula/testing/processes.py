@@ -14,8 +14,11 @@ import psutil
 from majula.system.programs import claim_name
 
 _PORTS = range(10_100, 32_768, 2)
-"""Below the range for outgoing connections, so that none of them takes a port before the node has bound it. Every second one,
-because a public node also takes the port after its own. Above 10080, the highest of the ports that browsers refuse."""
+"""The ports that `free_ports` chooses from.
+
+Below the range for outgoing connections, so that none of them takes a port before the node has bound it. Every second one,
+because a public node also takes the port after its own. Above 10080, the highest of the ports that browsers refuse.
+"""
 
 _KEPT_CLAIMS = 128
 _claims: deque[int] = deque()  # descriptors

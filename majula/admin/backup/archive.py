@@ -56,7 +56,7 @@ _NO_BACKUP: Final = "it is no archive of `majula backup`, or its beginning is da
 
 
 class BadArchive(Exception):
-    """The text says why an archive cannot be used."""
+    """An archive cannot be used. The text says why."""
 
 
 class NamedFile(msgspec.Struct, frozen=True):
@@ -65,9 +65,9 @@ class NamedFile(msgspec.Struct, frozen=True):
     place: tuple[str, ...]
     """The keys that lead to its name."""
     path: str
-    """Where it was."""
+    """The path that the file had."""
     entry: str
-    """Of the archive."""
+    """The name of its entry in the archive."""
 
 
 class Manifest(msgspec.Struct, kw_only=True):
@@ -78,18 +78,18 @@ class Manifest(msgspec.Struct, kw_only=True):
     """The version that wrote it."""
     node_id: str
     made_at: Annotated[int, msgspec.Meta(ge=0, le=253_402_300_799)]
-    """Seconds since 1970, up to the year 9999."""
+    """When it was made, in seconds since 1970, up to the year 9999."""
     directory: str
     """Where the relative paths of the configuration began."""
     named_files: list[NamedFile] = []
     voters: dict[str, tuple[str, ...]] = {}
-    """Of each Raft group in the archive, by its log."""
+    """The voters of each Raft group in the archive, by its log."""
     missing: list[str] = []
     """A sentence for each thing that belongs in the archive, but could not be included."""
     left_out: list[str] = []
     """A sentence for each thing that the operator did not want in the archive."""
     sha256: dict[str, str] = {}
-    """Of each entry."""
+    """The digest of each entry, by its name."""
 
 
 def path_of_origin(path: str) -> PurePath:
@@ -130,7 +130,7 @@ class ArchiveWriter:
         self._write(_FORMAT_ENTRY, io.BytesIO(b"majula backup %d\n" % FORMAT))
 
     def add(self, name: str, content: IO[bytes]) -> None:
-        """content: a file that nobody changes meanwhile."""
+        """Add an entry. content: a file that nobody changes meanwhile."""
         self._manifest.sha256[name] = self._write(name, content)
 
     def finish(self) -> None:
@@ -210,7 +210,10 @@ def _decompressed(source: io.BufferedReader) -> Any:
 
 
 def _unpack(tar: tarfile.TarFile, folder: Path) -> Manifest:
-    """An archive that was extracted and packed again has its entries in any order, and also folders."""
+    """Unpack the entries, and return the manifest.
+
+    An archive that was extracted and packed again has its entries in any order, and also folders.
+    """
     digests: dict[str, str] = {}
     manifest = None
     has_format = False
@@ -299,7 +302,7 @@ def _check_entries(manifest: Manifest, digests: dict[str, str]) -> None:
 
 
 def _check_end(tar: tarfile.TarFile) -> None:
-    """Only zeros follow the manifest, up to the end of a record."""
+    """Check that only zeros follow the manifest, up to the end of a record."""
     assert tar.fileobj is not None
     while piece := tar.fileobj.read(tarfile.RECORDSIZE):
         if any(piece):

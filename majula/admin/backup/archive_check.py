@@ -147,7 +147,7 @@ def _load_config(text: bytes, stage: Path, manifest: Manifest) -> LoadedConfig:
 
 
 def _load_identity(config: NodeConfig) -> None:
-    """Raises ConfigError if the node lacks the certificate that it needs, or that is of another key."""
+    """Raise ConfigError if the node lacks the certificate that it needs, or that is of another key."""
     if has_links(config):
         settings = IdentitySettings(node_id=config.node_id, data_dir=config.data_dir, mode=config.mesh.auth)
         load_identity(settings, secrets.token_bytes)

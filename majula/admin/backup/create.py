@@ -76,17 +76,17 @@ LEFT_OUT: Final = {
 _IN_MEMORY_BYTES: Final = 1 << 20
 _GZIP_SUFFIXES: Final = (".gz", ".tgz")
 _OTHER_SUFFIXES: Final = (".xz", ".txz", ".bz2", ".tbz2", ".zst", ".lz4", ".zip", ".7z", ".gpg", ".age", ".enc")
-"""They promise a compression or an encryption that the archive would not have."""
+"""The suffixes that promise a compression or an encryption that the archive would not have."""
 
 
 class BackupOptions(msgspec.Struct, frozen=True):
     """The options of the command line."""
 
     file: str
-    """`-` for standard output."""
+    """The path of the archive; `-` for standard output."""
     config: str | None = None
     without: tuple[str, ...] = ()
-    """Names of stores and Raft groups."""
+    """The names of the stores and Raft groups to leave out."""
 
 
 def backup(options: BackupOptions) -> None:
@@ -136,7 +136,7 @@ def named_files(given: Any, key: str = "", place: tuple[str, ...] = ()) -> Itera
 
 @contextmanager
 def _scratch_folder(parent: Path) -> Iterator[Path]:
-    """A private one. On Windows, not every Python makes a `TemporaryDirectory` private."""
+    """A private temporary folder. On Windows, not every Python makes a `TemporaryDirectory` private."""
     with TemporaryDirectory(prefix=".majula-backup-", dir=parent) as outer:
         scratch = Path(outer, secrets.token_hex(4))
         files.make_private_folder(scratch)
@@ -231,7 +231,7 @@ class _Collector:
                 self._manifest.named_files.append(NamedFile(place, str(path), entries[path]))
 
     def _add_folder(self, folder: Path, prefix: str, skipped: set[str]) -> None:
-        """Links are followed, as the node follows them. skipped: real paths."""
+        """Add the files below a folder. Links are followed, as the node follows them. skipped: real paths."""
         skipped = skipped | {os.path.realpath(folder)}  # a link to a folder above would never end
         try:
             names = sorted(os.listdir(folder))
@@ -248,7 +248,7 @@ class _Collector:
                 self._add_file(path, f"{archive.DATA}/{relative}", may_vanish=not os.path.islink(path))
 
     def _add_file(self, path: Path, entry: str, *, may_vanish: bool = False) -> None:
-        """By a copy, as the header has the size and a log may grow or shrink."""
+        """Add a file by a copy, as the header has the size and a log may grow or shrink."""
         with SpooledTemporaryFile(_IN_MEMORY_BYTES, dir=str(self._scratch)) as copy:
             try:
                 if not entry.isprintable():
@@ -347,7 +347,7 @@ def _to_output(write: _Write) -> None:
 
 
 def _to_file(write: _Write, target: Path, manifest: Manifest) -> Path:
-    """Returns the file that was written."""
+    """Write the archive to disk, and return the path of its file."""
     try:
         with NewFile(target) as new:
             if files.exposure(new.path, new.out.fileno()):

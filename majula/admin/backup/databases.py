@@ -42,7 +42,7 @@ from majula.wire.backup import START, pack_name, pack_part
 T = TypeVar("T")
 
 STORES: Final = "stores"
-"""Their folder in the data directory."""
+"""The folder of the stores in the data directory."""
 
 _BROKEN_LOG: Final = (
     "the copy lacks the end of {log}. After a crash that is a write that was never confirmed; else the disk has damaged it. "
@@ -51,8 +51,10 @@ _BROKEN_LOG: Final = (
 
 
 class Databases:
-    """Its methods write the file `copy`, may use the folder of that file, and raise a MajulaError that says why they cannot.
-    They raise OSError if the disk of the copy is full. A damaged copy is kept, as it may be the last one of all the rest.
+    """Copies the stores and Raft groups of a node.
+
+    Its methods write the file `copy`, may use the folder of that file, and raise a MajulaError that says why they cannot. They
+    raise OSError if the disk of the copy is full. A damaged copy is kept, as it may be the last one of all the rest.
 
     Args:
         status: what the node has answered; None: it does not answer.
@@ -64,7 +66,10 @@ class Databases:
         self._roles = {line.role for line in status.roles} if status else set()
 
     def copy_store(self, name: str, copy: Path) -> str:
-        """Returns what is wrong with the copy, and what to do; empty: it is whole. copy: has the name of the store's file."""
+        """Copy a store.
+
+        Returns what is wrong with the copy, and what to do; empty: it is whole. copy: has the name of the store's file.
+        """
         original = self._data_dir / STORES / copy.name
         with _explained(copy.parent, original.parent):
             damage = None
@@ -83,7 +88,7 @@ class Databases:
         return _BROKEN_LOG.format(log=log_of(original)) if has_broken_log or foreign_log_of(copy).exists() else ""
 
     def copy_group(self, group: RaftGroup, copy: Path) -> tuple[tuple[str, ...], str]:
-        """Returns its voters, and what is wrong as `copy_store` does."""
+        """Copy a Raft group. Returns its voters, and what is wrong as `copy_store` does."""
         original = Path(group.dbpath, FILE)
         member = Path(mkdtemp(dir=copy.parent))
         has_broken_log = False
@@ -122,7 +127,10 @@ class Databases:
 
 
 async def _copy_running_store(client: Client, name: str, copy: Path) -> str | None:
-    """Returns the damage of the copy. None: the store gives no copy, because it has found damage itself and closed its file."""
+    """Let the node copy a store.
+
+    Returns the damage of the copy. None: the store gives no copy, because it has found damage itself and closed its file.
+    """
     ask = partial(client.ask, timeout_s=STEP_S)
     try:
         with copy.open("wb") as out:

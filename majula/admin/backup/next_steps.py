@@ -86,7 +86,7 @@ def _network(config: NodeConfig) -> Iterator[str]:
 
 
 def _moves(config: NodeConfig) -> Iterator[str]:
-    """The archive does not know of a later `majula up --public`."""
+    """The steps for a changed public address: the archive does not know of a later `majula up --public`."""
     if public := config.public:
         if public.former:
             yield f"members that have missed a move dial {', '.join(public.former)}: if you can, let that lead here too"

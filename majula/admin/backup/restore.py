@@ -51,13 +51,13 @@ class RestoreOptions(msgspec.Struct, frozen=True):
     """The options of the command line."""
 
     file: str
-    """`-` for standard input."""
+    """The path of the archive; `-` for standard input."""
     port: int | None = None
-    """As for `up`."""
+    """The gateway's port, as for `up`."""
     service: bool = False
-    """As for `up`."""
+    """Whether to install a service, as for `up`."""
     above: int | None = None
-    """As for `raft restore`."""
+    """The value of `--above`, as for `raft restore`."""
 
 
 def restore(options: RestoreOptions) -> None:
@@ -87,14 +87,17 @@ def restore(options: RestoreOptions) -> None:
 
 
 def _up_command(options: RestoreOptions) -> str:
-    """The restored file has neither option."""
+    """The `majula up` that starts the node with these options, which the restored file does not have."""
     port = "" if options.port is None else f" --port {options.port}"
     service = " --service" if options.service else ""
     return f"majula up{port}{service}"
 
 
 def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str, Path]]:
-    """Returns also the configuration, and the new place of each file that it names, by the old one."""
+    """Put the files in place.
+
+    Returns the manifest, the configuration, and the new place of each file that it names, by the old one.
+    """
     file, data_dir = folders.node_file(), folders.data_dir()
     _refuse_a_node(file, data_dir)
     try:
@@ -241,7 +244,7 @@ def _change_of_folders(given: dict[str, Any], manifest: Manifest) -> Change:
 
 
 def _meaning(path: str) -> Path | None:
-    """Of a path in this user's file. None: its variable is not set."""
+    """What a path in this user's file means. None: its variable is not set."""
     try:
         return Surroundings.own(directory=folders.node_file().parent).path(path)
     except ValueError:
@@ -270,7 +273,9 @@ def _set(change: Change, place: tuple[str, ...], value: object) -> None:
 
 
 def _prepare_groups(stage: Path, manifest: Manifest, config: NodeConfig, above: int | None) -> None:
-    """Only a group without another voter gets the keys of the archive, and it first looks for a successor.
+    """Prepare the files of the Raft groups.
+
+    Only a group without another voter gets the keys of the archive, and it first looks for a successor.
 
     Any other member begins with a new file, and so with a new id: its votes count again when it has the whole log.
     """
@@ -311,7 +316,7 @@ def _remove_if_empty(folder: Path) -> None:
 
 
 def _empty(data_dir: Path) -> None:
-    """It had no file of a node when it was locked."""
+    """Empty a data directory, which had no file of a node when it was locked."""
     with held_interrupts():
         for path in data_dir.iterdir():
             if path.name == "lost+found":

@@ -41,13 +41,13 @@ _CONNECT_S = 3.0
 
 
 def refuse_edited_address(node: OwnNode) -> None:
-    """A start must not apply an edit that the running node refuses."""
+    """Refuse an edit of the address that strands members: a start must not apply what the running node refuses."""
     if has_members(node.config.data_dir) and (reason := strands_members(_last_config(node), node.config)):
         raise NodeExit(BAD_CONFIG, f"{node.file}: {reason}")
 
 
 def _last_config(node: OwnNode) -> NodeConfig:
-    """That with which the node runs, or ran last. Its file may have been edited since."""
+    """The configuration with which the node runs, or ran last. Its file may have been edited since."""
     for _, text in RevisionStore(node.data_dir / "config").newest_first():
         with suppress(ConfigError):  # it names a secret that is gone
             return read_node_config(text, shown(node.file), Surroundings.own(directory=node.file.parent)).config
@@ -56,7 +56,7 @@ def _last_config(node: OwnNode) -> NodeConfig:
 
 
 def checked(node: OwnNode, text: bytes) -> NodeConfig:
-    """As `OwnNode.check`. The node may hold other ports than its file names, if it has refused an edit."""
+    """Check a text as `OwnNode.check` does. The node may hold other ports than its file names, if it has refused an edit."""
     running = copy(node)
     running.config = _last_config(node)
     return running.check(text)
@@ -204,7 +204,7 @@ def _advice(member: MemberAddress, *, has_former: bool) -> str:
 
 
 def _by_hand(address: str) -> str:
-    """Former versions need the restart."""
+    """The commands that give a member this address by hand. Former versions need the restart."""
     keys = {f"signaling_server.{key}": value for key, value in signaling_keys(address).items()}
     words = ["majula", "config", "apply", "--set", f"channels.{PUBLIC_CHANNEL}.remote_addr={link_address(address)}"]
     for key, value in keys.items():
@@ -213,7 +213,10 @@ def _by_hand(address: str) -> str:
 
 
 def at_present_address(node: OwnNode, invitation: Invitation) -> Invitation:
-    """A container repeats its first invite at every start. That must not undo a move which the node has followed."""
+    """The invite with the public node's present address.
+
+    A container repeats its first invite at every start. That must not undo a move which the node has followed.
+    """
     book = load_address_book(node.data_dir)
     if book.notice is None or not book.in_file or not node.dials_public_node:
         return invitation

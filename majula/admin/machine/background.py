@@ -77,7 +77,7 @@ def reasons_in(log: Path, offset: int) -> list[str]:
 
 
 def why_not_started(log: Path, offset: int) -> str:
-    """For a node that has ended. offset: the size of its log before."""
+    """Why a node has ended at its start. offset: the size of its log before."""
     unknown = ["the log has no reason, as on a full disk: `majula up --foreground` prints it"]
     return "\n".join([f"the node did not start; its log is {files.quoted(log)}", *(reasons_in(log, offset)[-10:] or unknown)])
 
@@ -160,7 +160,7 @@ def socket_of(config: NodeConfig) -> str | None:
 
 
 def connect(socket: str) -> AbstractAsyncContextManager[majula.Client]:
-    """A client for a command. socket: of `socket_of`."""
+    """A client for a command. socket: the address that `socket_of` returns."""
     return majula.connect(socket, token="", agent=f"{COMMAND_AGENT}{majula.__version__}")
 
 
@@ -187,7 +187,7 @@ def pid_of(data_dir: Path) -> int | None:
 
 
 def data_dir_in_use(file: Path) -> Path | None:
-    """That of the node which runs with this file. The file may name another one by now."""
+    """The data directory of the node which runs with this file. The file may name another one by now."""
     path = os.path.realpath(file)
     return next((Path(status.data_dir) for status in control.local_statuses() if status.file == path), None)
 

@@ -195,7 +195,10 @@ def _explained(error: JoinFailed, node: OwnNode, invitation: Invitation) -> str:
 
 
 def _check_clock(issued_at: float) -> None:
-    """A clock that is ahead accepts the new certificate, but would refuse those of others before their end."""
+    """Refuse if this machine's clock differs from the authority's.
+
+    A clock that is ahead accepts the new certificate, but would refuse those of others before their end.
+    """
     now = time.time()
     if abs(now - issued_at) > SKEW_S:
         clocks = f"this machine's clock says {rfc3339(now)}, the authority's {rfc3339(issued_at)}"
@@ -262,7 +265,7 @@ def _disable(service: Service, *, is_running: bool) -> None:
 
 @contextmanager
 def _alone() -> Iterator[None]:
-    """One command at a time."""
+    """Hold the lock that allows one command at a time."""
     folder = folders.log_file().with_name("command")  # its parent may be the data directory too
     with ExitStack() as locks:
         try:

@@ -22,7 +22,7 @@ def run_detached(work: Callable[[], None], log: Path) -> None:
         work: it must be fit for pickle.
         log: gets the reason of a failure too, since the command may be gone by then.
     Raises:
-        NodeExit: as the work has.
+        NodeExit: the work has raised it.
     """
     said = programs.run_detached(partial(_outcome, work, log))
     code, reason = json.loads(said) if said else (CRASHED, "the process that restarts the node was killed: run `majula up`")

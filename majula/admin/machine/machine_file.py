@@ -75,7 +75,10 @@ def as_member(text: bytes, address: str) -> bytes:
 
 
 def with_signaling_peer(text: bytes, node_id: str) -> bytes:
-    """The member registers only at a signaling server that has the mesh's certificate for this name."""
+    """The file with the name of the signaling server.
+
+    The member registers only at a signaling server that has the mesh's certificate for this name.
+    """
     return _changed(text, {"signaling_server": {"peer_id": node_id}})
 
 

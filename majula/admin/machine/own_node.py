@@ -48,7 +48,7 @@ class Options(msgspec.Struct, frozen=True):
     port: int | None = None
     public: str | None = None
     source: str | None = None
-    """Of the invite."""
+    """Where the invite is read from."""
     compact: bool = False
     single: bool = False
     service: bool = False
@@ -86,7 +86,7 @@ class OwnNode:
             refuse_vanished_certificate(self.data_dir)
             raise NodeExit(USAGE, f"`majula up --public HOST` was interrupted here: run it again. {self.how_to_leave()}")
         self.authority = None if is_unfinished else load_authority(self.data_dir)
-        """None: this node is not the authority."""
+        """The authority of the mesh; None: this node is not the authority."""
 
     @property
     def is_in_mesh(self) -> bool:
@@ -182,7 +182,10 @@ class OwnNode:
         self._say(words, background.until_groups_settle(self.config, background.until_ready(self.config)))
 
     def _need_valid_file(self) -> None:
-        """The last revision only brings a stopped node back. A change would overwrite the edits, and a restart ignore them."""
+        """Raise ConfigError if the node's file is refused.
+
+        The last revision only brings a stopped node back. A change would overwrite the edits, and a restart ignore them.
+        """
         if self._problems:
             raise ConfigError(problems=self._problems)
 
@@ -250,7 +253,7 @@ class OwnNode:
 
 
 def _store(file: Path, text: bytes, data_dir: Path, store_keys: Callable[[], object] | None, *, is_new: bool) -> None:
-    """Ctrl-C waits until both keys and file are stored."""
+    """Store the keys and the file. Ctrl-C waits until both are stored."""
     files.make_private_folder(file.parent)
     with held_interrupts():
         lock = DirectoryLock(data_dir)

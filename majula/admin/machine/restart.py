@@ -59,7 +59,7 @@ class LaunchSpec(msgspec.Struct, frozen=True):
     """How a node is started."""
 
     text: bytes
-    """Of its file."""
+    """The content of its file."""
     config: NodeConfig
     """What `text` says."""
     unit: str
@@ -104,7 +104,10 @@ def check_restart(pid: int, file: Path, status: NodeStatus | None, former: Launc
 
 
 def _unusable_paths(former: LaunchSpec) -> Iterator[str]:
-    """The running node has opened its files long ago. A start needs them anew."""
+    """Why a start could not use the node's files and folders.
+
+    The running node has opened its files long ago. A start needs them anew.
+    """
     config, data_dir = former.config, Path(former.config.data_dir)
     if has_links(config):
         certificates = [NODE_CERTIFICATE] if config.mesh.auth == "authority" else []

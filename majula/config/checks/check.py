@@ -27,11 +27,10 @@ class Checked(Struct, frozen=True):
     """The result of a check."""
 
     kind: FileKind
-    """Of the file."""
     problems: tuple[str, ...] = ()
-    """`file:line:column: message`; empty: the file is valid."""
+    """The errors, each as `file:line:column: message`; empty: the file is valid."""
     warnings: tuple[str, ...] = ()
-    """In the form of `problems`. A node does not start with one that says `refused at start` (exit code 78)."""
+    """The warnings, in the form of `problems`. A node does not start with one that says `refused at start` (exit code 78)."""
     reachable: tuple[str, ...] = ()
     """A line for each listener: its address, who can reach it, and its protection."""
     starts: bool = False
@@ -53,8 +52,8 @@ def check_file(
     """Check the file of a node or of a signaling server; its keys show which.
 
     Args:
-        environment, uid, directory: as for `load_node_config`.
-        certificate: see `Certificate`.
+        environment, uid, directory: the arguments of `load_node_config`.
+        certificate: says why a certificate cannot be used.
     """
     kind: FileKind = "node"
     try:

@@ -164,7 +164,7 @@ def why_not_private(path: Path | str, descriptor: int | None = None) -> str:
     """Why another user than this one and root could read or change a file or folder, and what to do; empty: none can.
 
     Args:
-        descriptor: of `path`, if it is open. Then the open file is checked, which nobody can exchange.
+        descriptor: the descriptor of `path`, if it is open. Then the open file is checked, which nobody can exchange.
     """
     if (owner := owner_of(path if descriptor is None else descriptor)) not in (user_id(), 0):
         return f"{path} belongs to another user (uid {owner})"

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def load_key(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
-    """By a temporary file. The key in it is encrypted, and the password never leaves the memory."""
+    """Load a key by way of a temporary file. The key in it is encrypted, and the password never leaves the memory."""
     import tempfile  # noqa: PLC0415 - slow to import
 
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415 - a node without channels does not load it

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import ssl
 
 PRIVATE_DISK_ADVICE: Final = "mount it with umask=077"
-"""For a disk on which no file is private."""
+"""The next step for a disk on which no file is private."""
 
 SPARE_AUTHORITIES: Final[str] = ""
 """A file with the system's certificate authorities, for a Python that finds none; empty: there is no such file."""
@@ -29,7 +29,7 @@ def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: b
     """How others than its owner and root have access to a file or folder; None: they have none.
 
     Args:
-        descriptor: of `path`, if it is open.
+        descriptor: the descriptor of `path`, if it is open.
         allows_group: access for a chosen group is no exposure.
     """
     return exposure_by_mode(path, descriptor, allows_group=allows_group)  # the mode covers the entries of an ACL too
@@ -45,12 +45,12 @@ def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposur
 
 
 def comparable(name: str) -> str:
-    """The same text for all names or paths that the system's usual disks take for the same."""
+    """A text that is equal for all names or paths that the system's usual disks take for the same."""
     return name
 
 
 def load_key(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
-    """As `load_cert_chain`, but from PEM in memory. No disk gets the key in plain text."""
+    """Load certificate and key as `load_cert_chain` does, but from PEM in memory. No disk gets the key in plain text."""
     from majula.system import linux  # noqa: PLC0415 - it loads ctypes
 
     descriptor = linux.memfd_create("link")  # OpenSSL reads keys only from files

@@ -20,8 +20,8 @@ from majula.system.files.results import Exposure
 
 PRIVATE_DISK_ADVICE: Final = "use a disk with APFS that does not ignore ownership"
 
+# The Python of python.org has no authorities until its user installs some.
 SPARE_AUTHORITIES: Final[str] = "/etc/ssl/cert.pem"
-"""The Python of python.org has no authorities until its user installs some."""
 
 _F_FULLFSYNC: Final = 51  # sys/fcntl.h
 _NOT_OFFERED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
@@ -30,7 +30,7 @@ _MAX_ROOT_BYTES: Final = 60  # leaves room for the name of a run directory, and 
 
 
 def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: bool = False) -> Exposure | None:
-    """By the mode, the ACL and the disk."""
+    """How other users have access, by the mode, the ACL and the disk."""
     by_mode = exposure_by_mode(path, descriptor, allows_group=allows_group)
     return by_mode or _exposure_by_acl(path, descriptor) or _exposure_by_disk(Path(path))
 
@@ -41,12 +41,12 @@ def _exposure_by_acl(path: Path | str, descriptor: int | None) -> Exposure | Non
 
 
 def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposure | None:
-    """New files inherit from its ACL, whatever their modes."""
+    """How a folder exposes new files: they inherit from its ACL, whatever their modes."""
     return _exposure_by_acl(folder, None) or _exposure_by_disk(folder)
 
 
 def _exposure_by_disk(path: Path) -> Exposure | None:
-    """By default an external disk shows each user as the owner of all its files."""
+    """The exposure by a disk that ignores owners. By default an external disk shows each user as the owner of all its files."""
     import psutil  # noqa: PLC0415 - slow to import
 
     real = path.resolve()
@@ -58,12 +58,12 @@ def _exposure_by_disk(path: Path) -> Exposure | None:
 
 
 def comparable(name: str) -> str:
-    """APFS ignores case unless it was formatted otherwise."""
+    # APFS ignores case unless it was formatted otherwise.
     return name.casefold()
 
 
 def sync(descriptor: int) -> None:
-    """`fsync` alone leaves the data in the cache of the drive."""
+    """Sync a file. `fsync` alone leaves the data in the cache of the drive."""
     try:
         fcntl.fcntl(descriptor, _F_FULLFSYNC)
     except OSError as error:
@@ -73,7 +73,6 @@ def sync(descriptor: int) -> None:
 
 
 def sync_folder(path: Path) -> None:
-    """As `sync`."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         sync(descriptor)
@@ -82,14 +81,14 @@ def sync_folder(path: Path) -> None:
 
 
 def allocate(descriptor: int, size_bytes: int) -> None:
-    """By writing: a file that is merely extended takes no room."""
+    """Take the room by writing: a file that is merely extended takes no room."""
     view = memoryview(bytes(size_bytes))
     while view:
         view = view[os.write(descriptor, view) :]
 
 
 def usual_folder(kind: Literal["config", "data", "log"]) -> Path:
-    """Below `~/Library`."""
+    """Majula's folder for such files, below `~/Library`."""
     home = os.path.expanduser("~")
     with suppress(OSError, KeyError):
         if os.geteuid() == 0 and os.stat(home).st_uid != 0:  # `sudo` keeps HOME, and root's files there would lock that user out
@@ -98,7 +97,8 @@ def usual_folder(kind: Literal["config", "data", "log"]) -> Path:
 
 
 def run_roots(uid: int) -> list[Path]:
-    """In the home directory, if its path is short enough for sockets: macOS deletes old files in all temporary folders."""
+    """The places for run directories: in the home directory, if its path is short enough for sockets: macOS deletes old files
+    in all temporary folders."""
     temporary = Path(f"/tmp/majula-{uid}")  # noqa: S108  # its users check owner and mode
     try:
         root = Path(pwd.getpwuid(uid).pw_dir, ".majula", "run")

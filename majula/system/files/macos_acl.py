@@ -13,7 +13,7 @@ _HARMLESS: Final = {"readattr", "readextattr", "readsecurity", "execute", "searc
 
 @cache
 def _libc() -> Any:
-    """None: this Unix has no such calls."""
+    """The C library with its calls for ACLs; None: this Unix has no such calls."""
     import ctypes  # noqa: PLC0415 - slow to import
 
     libc = ctypes.CDLL(None)
@@ -26,7 +26,7 @@ def _libc() -> Any:
 
 
 def text_of(path: Path | str, descriptor: int | None) -> str:
-    """As acl_to_text(3) gives it; empty: the file has no ACL."""
+    """The ACL of a file as acl_to_text(3) gives it; empty: the file has no ACL."""
     import ctypes  # noqa: PLC0415 - slow to import
 
     if (libc := _libc()) is None:

@@ -17,11 +17,11 @@ from typing import Final, Literal
 
 from majula.system.files.results import Disk, Exposure
 
+# Linux allows 107 bytes (sun_path, unix(7)), BSD and macOS 103. The rest is for a temporary name.
 MAX_SOCKET_PATH_BYTES: Final = 100
-"""Linux allows 107 bytes (sun_path, unix(7)), BSD and macOS 103. The rest is for a temporary name."""
 
 AND_THEN: Final = " && "
-"""Joins commands that the user is told to run."""
+"""The text that joins commands that the user is told to run."""
 
 
 def user_id() -> int:
@@ -40,7 +40,9 @@ def home_of(name: str, environment: Mapping[str, str], uid: int) -> str:
 
 
 def open_private(path: Path | str, flags: int) -> int:
-    """As `os.open`, but always binary and never through a symbolic link. A file that it makes is private to this user.
+    """Open a file as `os.open` does, but always binary and never through a symbolic link.
+
+    A file that it makes is private to this user.
 
     Also an `opener` for `open`.
     """
@@ -53,7 +55,7 @@ def open_to_read(path: Path | str) -> int:
 
 
 def read_bytes(path: Path) -> bytes:
-    """As `Path.read_bytes`, for a file that somebody may `replace` at this moment."""
+    """The content of a file that somebody may `replace` at this moment."""
     return path.read_bytes()
 
 
@@ -63,7 +65,7 @@ def make_private_folder(path: Path) -> None:
 
 
 def exposure_by_mode(path: Path | str, descriptor: int | None, *, allows_group: bool) -> Exposure | None:
-    """See `linux.exposure`."""
+    """How the mode of a file or folder gives other users access; None: it does not."""
     mode = os.stat(path if descriptor is None else descriptor).st_mode
     if not mode & (0o007 if allows_group else 0o077):
         return None
@@ -71,7 +73,6 @@ def exposure_by_mode(path: Path | str, descriptor: int | None, *, allows_group: 
 
 
 def set_mode(descriptor: int, mode: int) -> None:
-    """As `os.fchmod`."""
     os.fchmod(descriptor, mode)
 
 
@@ -98,12 +99,12 @@ def lock(descriptor: int, *, waits: bool = False) -> None:
 
 
 def read_at(descriptor: int, size: int, position: int) -> bytes:
-    """As `os.pread`. Afterwards the descriptor's own position is undefined."""
+    """Read at a position, as `os.pread` does. Afterwards the descriptor's own position is undefined."""
     return os.pread(descriptor, size, position)
 
 
 def write_at(descriptor: int, data: bytes, position: int) -> int:
-    """As `os.pwrite`. Afterwards the descriptor's own position is undefined."""
+    """Write at a position, as `os.pwrite` does. Afterwards the descriptor's own position is undefined."""
     return os.pwrite(descriptor, data, position)
 
 
@@ -150,7 +151,7 @@ def disk_of(folder: Path | str) -> Disk:
 
 
 def large_temporary_folder() -> Path:
-    """For temporary files of any size."""
+    """The folder for temporary files of any size."""
     return Path(os.environ.get("TMPDIR") or "/var/tmp")  # noqa: S108 - /tmp is often memory
 
 

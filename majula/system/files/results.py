@@ -10,7 +10,7 @@ class Disk(NamedTuple):
 
     size_bytes: int
     free_bytes: int
-    """For this user: without what is reserved for root."""
+    """The room for this user, without what is reserved for root."""
     inodes: int = 0
     free_inodes: int = 0
     is_read_only: bool = False
@@ -20,9 +20,9 @@ class Exposure(NamedTuple):
     """Other users have access to a file or folder."""
 
     detail: str
-    """As `mode 0644`."""
+    """What gives them access, such as `mode 0644`."""
     command: str
-    """Makes it private."""
+    """The command that makes it private."""
 
     def __str__(self) -> str:
         """The end of a sentence that names the file."""

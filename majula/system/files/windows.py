@@ -25,8 +25,8 @@ from majula.system.files import windows_acl
 from majula.system.files.results import Disk, Exposure
 from majula.system.files.windows_acl import declared, kernel32, last_error, own_sid, private_attributes
 
+# A local socket is a plain file here. Paths have at most 259 characters, unless the administrator allows more.
 MAX_SOCKET_PATH_BYTES: Final = 240
-"""A local socket is a plain file here. Paths have at most 259 characters, unless the administrator allows more."""
 
 AND_THEN: Final = "\n  "  # the PowerShell that Windows comes with has no &&
 PRIVATE_DISK_ADVICE: Final = "use a disk with NTFS"
@@ -77,7 +77,7 @@ def user_id() -> int:
 
 
 def owner_of(file: Path | str | int) -> int:
-    """0 is SYSTEM or the Administrators, who own what elevated programs make."""
+    """The `user_id` of the owner. 0 is SYSTEM or the Administrators, who own what elevated programs make."""
     return _number(_access(file).owner)
 
 
@@ -93,7 +93,7 @@ def home_of(name: str, environment: Mapping[str, str], uid: int) -> str:
 
 
 def open_private(path: Path | str, flags: int) -> int:
-    """The file can be renamed or deleted while it is open, but not replaced."""
+    """Open a file; a new one is private. The file can be renamed or deleted while it is open, but not replaced."""
     access = _READ | _WRITE if flags & os.O_RDWR else _WRITE | _READ_ATTRIBUTES if flags & os.O_WRONLY else _READ
     creation = _OPEN_EXISTING if not flags & os.O_CREAT else _CREATE_NEW if flags & os.O_EXCL else _OPEN_ALWAYS
     descriptor = descriptor_of(
@@ -111,17 +111,16 @@ def open_private(path: Path | str, flags: int) -> int:
 
 
 def _is_link(path: Path | str) -> bool:
-    """Other reparse points are plain files, as in OneDrive."""
+    """Whether the path stands for another name. Other reparse points are plain files, as in OneDrive."""
     return bool(os.lstat(path).st_reparse_tag & _NAME_SURROGATE)
 
 
 def open_to_read(path: Path | str) -> int:
-    """Unlike `open`, it does not fail while another process renames the file."""
+    """Open a file for reading. Unlike `open`, it does not fail while another process renames the file."""
     return descriptor_of(patiently(lambda: open_handle(path, _READ), _SHARING_VIOLATION))
 
 
 def read_bytes(path: Path) -> bytes:
-    """By `open_to_read`."""
     with open(open_to_read(path), "rb") as file:
         return file.read()
 
@@ -129,7 +128,10 @@ def read_bytes(path: Path) -> bytes:
 def open_handle(
     path: Path | str, access: int, *, shared: int = _SHARE_ALL, creation: int = _OPEN_EXISTING, flags: int = 0
 ) -> int:
-    """`CreateFileW`; a new file is private. `_winapi.CreateFile` of an early Python 3.11 finds only paths in ASCII."""
+    """Open a file by `CreateFileW`; a new file is private.
+
+    `_winapi.CreateFile` of an early Python 3.11 finds only paths in ASCII.
+    """
     handle: int = _create_file(_name(path), access, shared, byref(private_attributes(is_folder=False)), creation, flags, None)
     if handle == HANDLE(-1).value:
         raise last_error(path)
@@ -152,7 +154,10 @@ def _name(path: Path | str) -> str:
 
 
 def make_private_folder(path: Path) -> None:
-    """Missing parents are private too: below `C:\\` all users could rename them. New files in the folder inherit its ACL."""
+    """Make a private folder.
+
+    Missing parents are private too: below `C:\\` all users could rename them. New files in the folder inherit its ACL.
+    """
     if path.is_dir():
         return
     if path.parent != path:
@@ -164,7 +169,10 @@ def make_private_folder(path: Path) -> None:
 
 
 def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: bool = False) -> Exposure | None:
-    """By the ACL; of a folder, also by what new files in it inherit. Another user who owns it counts too: they set the ACL."""
+    """How other users have access, by the ACL; of a folder, also by what new files in it inherit.
+
+    Another user who owns it counts too: they set the ACL.
+    """
     access = _access(path if descriptor is None else descriptor)
     if allows_group:
         access = access._replace(others=[sid for sid in access.others if sid in _WIDE_GROUPS or sid.endswith(_DOMAIN_USERS)])
@@ -172,7 +180,10 @@ def exposure(path: Path | str, descriptor: int | None = None, *, allows_group: b
 
 
 def exposure_by_folder(folder: Path, *, allows_reading: bool = False) -> Exposure | None:
-    """Files that SQLite makes inherit its ACL. And outside of profiles, all users can write to a new folder."""
+    """How a folder exposes new files.
+
+    Files that SQLite makes inherit its ACL. And outside of profiles, all users can write to a new folder.
+    """
     return _exposure(folder, _access(folder, allows_reading=allows_reading))
 
 
@@ -198,24 +209,25 @@ def _access(file: Path | str | int, *, allows_reading: bool = False) -> windows_
 
 
 def set_mode(descriptor: int, mode: int) -> None:
-    """There are no modes. It fails if the mode is a private one, and the file is not private already."""
+    """Fail if the mode is a private one, and the file is not private already. Windows has no modes."""
     if not mode & 0o077 and _access(descriptor).others:
         raise OSError(errno.EINVAL, "other users have access to the file")
 
 
 def copy_access(source: Path, target: Path, descriptor: int) -> None:
-    """The ACL. The owner stays this user."""
+    """Copy the ACL. The owner stays this user."""
     windows_acl.copy_acl(_name(source), _name(target))
 
 
 def mark_of(path: Path) -> int:
-    """With the id of the file: tools copy all its times, and a new file gets the time of creation of one just deleted."""
+    """A mark that includes the id of the file: tools copy all its times, and a new file gets the time of creation of one just
+    deleted."""
     found = path.stat()
     return found.st_mtime_ns << 64 | found.st_ino % (1 << 64)
 
 
 def lock(descriptor: int, *, waits: bool = False) -> None:
-    """The lock belongs to this process: a child that inherits the descriptor does not keep it."""
+    """Lock a file. The lock belongs to this process: a child that inherits the descriptor does not keep it."""
     flags = LOCK_EXCLUSIVE if waits else LOCK_EXCLUSIVE | LOCK_AT_ONCE
     if not lock_file(msvcrt.get_osfhandle(descriptor), flags, 0, 1, 0, byref(Overlapped(position=_LOCKED_BYTE))):
         error = last_error()
@@ -223,7 +235,7 @@ def lock(descriptor: int, *, waits: bool = False) -> None:
 
 
 def read_at(descriptor: int, size: int, position: int) -> bytes:
-    """In one call, so that threads may share the descriptor."""
+    """Read at a position in one call, so that threads may share the descriptor."""
     buffer, count = ctypes.create_string_buffer(size), DWORD()
     is_read = _read_file(msvcrt.get_osfhandle(descriptor), buffer, size, byref(count), byref(Overlapped(position=position)))
     if not is_read and ctypes.get_last_error() != _END_OF_FILE:
@@ -232,7 +244,7 @@ def read_at(descriptor: int, size: int, position: int) -> bytes:
 
 
 def write_at(descriptor: int, data: bytes, position: int) -> int:
-    """In one call, so that threads may share the descriptor."""
+    """Write at a position in one call, so that threads may share the descriptor."""
     count = DWORD()
     if not _write_file(msvcrt.get_osfhandle(descriptor), data, len(data), byref(count), byref(Overlapped(position=position))):
         raise last_error()
@@ -240,12 +252,12 @@ def write_at(descriptor: int, data: bytes, position: int) -> int:
 
 
 def replace(source: Path, target: Path) -> None:
-    """The new name is on the disk when this returns."""
+    """Rename a file, also over another. The new name is on the disk when this returns."""
     patiently(lambda: _move(source, target, _MOVE_REPLACING), _ACCESS_DENIED, _SHARING_VIOLATION)
 
 
 def rename_new(source: Path, target: Path) -> None:
-    """As `replace`."""
+    """Rename a file unless the target exists. The new name is on the disk when this returns."""
     patiently(lambda: _move(source, target, 0), _ACCESS_DENIED, _SHARING_VIOLATION)
 
 
@@ -255,7 +267,7 @@ def _move(source: Path, target: Path, flags: int) -> None:
 
 
 def remove(path: Path) -> None:
-    """It waits briefly for others who have the file open."""
+    """Delete a file, if there is one. It waits briefly for others who have the file open."""
     patiently(lambda: path.unlink(missing_ok=True), _SHARING_VIOLATION)
 
 
@@ -272,51 +284,51 @@ def patiently(call: Callable[[], T], *passing: int) -> T:
 
 
 def sync(descriptor: int) -> None:
-    """FlushFileBuffers also empties the cache of the drive."""
+    """Sync a file. FlushFileBuffers also empties the cache of the drive."""
     os.fsync(descriptor)
 
 
 def sync_folder(path: Path) -> None:
-    """Windows documents no sync of a folder. `replace` syncs the name that it gives."""
+    """Do nothing: Windows documents no sync of a folder. `replace` syncs the name that it gives."""
 
 
 def allocate(descriptor: int, size_bytes: int) -> None:
-    """A file has no holes unless it asks for them."""
+    # A file has no holes unless it asks for them.
     os.ftruncate(descriptor, size_bytes)
 
 
 def disk_of(folder: Path | str) -> Disk:
-    """Without inodes; and a read-only disk shows only when a write fails."""
+    """The room on a disk, without inodes. A read-only disk shows only when a write fails."""
     disk = shutil.disk_usage(folder)
     return Disk(disk.total, disk.free)
 
 
 def usual_folder(kind: Literal["config", "data", "log"]) -> Path:
-    """Below %LOCALAPPDATA%. %APPDATA% roams, and the key of a node must not get to another machine."""
+    """Majula's folder below %LOCALAPPDATA%. %APPDATA% roams, and the key of a node must not get to another machine."""
     local = os.environ.get("LOCALAPPDATA", "")
     return (Path(local) if os.path.isabs(local) else Path.home() / "AppData" / "Local") / "majula" / kind
 
 
 def run_roots(uid: int) -> list[Path]:
-    """In the user's profile."""
+    """The place for run directories, in the user's profile."""
     return [usual_folder("config").with_name("run")]
 
 
 def large_temporary_folder() -> Path:
-    """The usual one is on a disk."""
+    """The usual temporary folder, which is on a disk."""
     return Path(tempfile.gettempdir())
 
 
 def comparable(name: str) -> str:
-    """NTFS ignores case, and `/` means `\\`."""
+    # NTFS ignores case, and `/` means `\`.
     return os.path.normcase(name)
 
 
 def quoted(path: Path | str) -> str:
-    """For cmd and PowerShell. No path contains a double quote."""
+    """A path as one word for cmd and PowerShell. No path contains a double quote."""
     return f'"{path}"'
 
 
 def command_for(action: Literal["copy", "move"], source: Path | str, target: Path | str) -> str:
-    """cmd and PowerShell both know these names."""
+    """The command that the user is told to run, by names that both cmd and PowerShell know."""
     return f"{action} {quoted(source)} {quoted(target)}"

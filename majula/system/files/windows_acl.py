@@ -13,7 +13,7 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 
 ROOTS: Final = ("S-1-5-18", "S-1-5-32-544")
-"""SYSTEM and Administrators. Like root, they can take any file."""
+"""The SIDs of SYSTEM and Administrators. Like root, they can take any file."""
 
 EVERYONE: Final = "S-1-1-0"
 
@@ -73,7 +73,7 @@ class _Entry(ctypes.Structure):
 
 
 class Access(NamedTuple):
-    """Of a file or folder. others: who can read or change it, or new files in it, besides this user and `ROOTS`."""
+    """The access to a file or folder. others: who can read or change it, or new files in it, besides this user and `ROOTS`."""
 
     owner: str
     others: list[str]
@@ -108,7 +108,7 @@ def private_attributes(*, is_folder: bool) -> ctypes.Structure:
 
 
 def access_of(handle: int, *, allows_reading: bool = False) -> Access:
-    """Entries that deny are ignored, so this may name too many, but never too few."""
+    """Who has access to an open file. Entries that deny are ignored, so this may name too many, but never too few."""
     owner, entries, descriptor = c_void_p(), POINTER(_List)(), c_void_p()
     if code := _get_security(
         handle, _SE_FILE_OBJECT, _OWNER | _DACL, byref(owner), None, byref(entries), None, byref(descriptor)

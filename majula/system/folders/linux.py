@@ -24,7 +24,7 @@ _SLOW_S: Final = 1.0
 
 
 def spelling(name: bytes) -> bytes:
-    """Equal for names that the usual disks of this system take for one."""
+    """A key that is equal for names that the usual disks of this system take for one."""
     return name
 
 
@@ -34,7 +34,7 @@ def open_root(path: str) -> int:
 
 
 def open_folder(parent: int, name: bytes) -> int:
-    """As `open_root`. A link or a file raises ENOTDIR or ELOOP."""
+    """Open a folder within another, for the same use as `open_root`. A link or a file raises ENOTDIR or ELOOP."""
     return os.open(name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
 
 
@@ -44,12 +44,12 @@ def open_for_mode(folder: int, name: bytes) -> int:
 
 
 def set_mode(descriptor: int, mode: int) -> None:
-    """Of exactly what was opened. `fchmod` refuses a descriptor of O_PATH, and by name a link could be followed."""
+    """Set the mode of exactly what was opened. `fchmod` refuses a descriptor of O_PATH, and by name a link could be followed."""
     os.chmod(f"/proc/self/fd/{descriptor}", mode)
 
 
 def read_umask() -> int:
-    """Of this process. `os.umask` would change it for a moment, also for other threads."""
+    """The umask of this process. `os.umask` would change it for a moment, also for other threads."""
     with open("/proc/self/status", "rb") as status:
         return next((int(line.split()[1], 8) for line in status if line.startswith(b"Umask:")), 0o077)
 
@@ -68,17 +68,17 @@ def release_cache(file: int, offset: int, size: int) -> None:
 
 
 def start_sync(file: int) -> None:
-    """Begin to write it, so that the syncs of several files wait only once."""
+    """Begin to write a file, so that the syncs of several files wait only once."""
     release_cache(file, 0, 0)
 
 
 def sync_data(file: int) -> None:
-    """Put its bytes and its size on the disk."""
+    """Put the bytes and the size of a file on the disk."""
     os.fdatasync(file)
 
 
 def sync_folder(folder: int) -> None:
-    """Put its names on the disk."""
+    """Put the names in a folder on the disk."""
     readable = os.open(".", os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
     try:
         os.fsync(readable)
@@ -87,8 +87,11 @@ def sync_folder(folder: int) -> None:
 
 
 class BulkSync:
-    """One `syncfs` costs about as much as a few `fsync`. But it also waits for what other programs have written, so a transfer
-    stops using it once it was slow."""
+    """Syncs many files at once.
+
+    One `syncfs` costs about as much as a few `fsync`. But it also waits for what other programs have written, so a transfer stops
+    using it once it was slow.
+    """
 
     def __init__(self) -> None:
         release = os.uname().release.partition("-")[0].split(".")[:2]

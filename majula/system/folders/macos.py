@@ -12,8 +12,8 @@ from typing import Final
 from majula.system.files import sync
 from majula.system.folders.posix import open_file
 
+# `/Users` and others are firmlinks into this volume, which `realpath` does not show.
 ROOT_ALIASES: Final[tuple[str, ...]] = ("/System/Volumes/Data",)
-"""`/Users` and others are firmlinks into this volume, which `realpath` does not show."""
 
 
 def open_root(path: str) -> int:
@@ -33,7 +33,7 @@ def set_mode(descriptor: int, mode: int) -> None:
 
 
 def read_umask() -> int:
-    """From the mode of a new folder."""
+    """The umask, from the mode of a new folder."""
     import tempfile  # noqa: PLC0415 - clients do not need it
 
     with tempfile.TemporaryDirectory(prefix="majula-") as private:
@@ -42,7 +42,7 @@ def read_umask() -> int:
 
 
 def start_sync(file: int) -> None:
-    """This reaches only the cache of the drive, which the first `sync` then empties for all files."""
+    """Begin to write a file. This reaches only the cache of the drive, which the first `sync` then empties for all files."""
     os.fsync(file)
 
 

@@ -24,12 +24,12 @@ def problem_on_linux(name: str) -> str:
 
 
 def problem_on_macos(name: str) -> str:
-    """As `problem_on_linux`. APFS refuses other bytes, and HFS+ would change them."""
+    """Why macOS cannot have this name; empty: it can. APFS refuses bytes that are not UTF-8, and HFS+ would change them."""
     return "macOS allows only names in UTF-8" if _NOT_TEXT.search(name) else problem_on_linux(name)
 
 
 def problem_on_windows(name: str) -> str:
-    """As `problem_on_linux`, also for each name that Windows would take for another file, a stream or a device."""
+    """Why Windows cannot have this name, or would take it for another file, a stream or a device; empty: the name is valid."""
     if problem := problem_on_linux(name):
         return problem
     if _NOT_TEXT.search(name):
@@ -46,7 +46,7 @@ def problem_on_windows(name: str) -> str:
 
 
 def folded(name: bytes) -> bytes:
-    """Equal for names that some disk takes for one, by case or by Unicode form."""
+    """A key that is equal for names that some disk takes for one, by case or by Unicode form."""
     if name.isascii():
         return name.lower()
     text = unicodedata.normalize("NFD", _IGNORED.sub("", name.decode(errors="surrogateescape")))

@@ -11,7 +11,7 @@ _PIECE_BYTES: Final = 256 << 10
 
 
 class BulkSync:
-    """No call syncs a whole file system and reports its errors."""
+    """Leaves each sync to the caller: no call here syncs a whole file system and reports its errors."""
 
     def sync(self, folder: int, count: int) -> bool:
         return False
@@ -22,10 +22,10 @@ def spelling(name: bytes) -> bytes:
 
 
 def is_hole(file: int, offset: int, end: int) -> bool:
-    """By reading: if a disk called data a hole, the copy would be wrong and nobody would know."""
+    """Whether a range has only zeros, by reading: if a disk called data a hole, the copy would be wrong and nobody would know."""
     sizes = ((at, min(_PIECE_BYTES, end - at)) for at in range(offset, end, _PIECE_BYTES))
     return all(read_at(file, size, at) == bytes(size) for at, size in sizes)
 
 
 def release_cache(file: int, offset: int, size: int) -> None:
-    """The system decides."""
+    """Do nothing: the system manages its cache."""

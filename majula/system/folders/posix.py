@@ -71,7 +71,7 @@ def can_read(folder: int) -> bool:
 
 
 def status_at(folder: int, name: bytes) -> os.stat_result:
-    """Of a link itself."""
+    """The status of a name in a folder. A link is not followed."""
     return os.stat(name, dir_fd=folder, follow_symlinks=False)
 
 
@@ -107,7 +107,7 @@ def make_link(folder: int, name: bytes, target: bytes, modified_ns: int) -> None
 
 
 def status_of_open(descriptor: int) -> os.stat_result:
-    """With the mode that `status_at` gives."""
+    """The status of an open file, with the mode that `status_at` gives."""
     return os.fstat(descriptor)
 
 
@@ -117,7 +117,7 @@ def stored_bytes(found: os.stat_result) -> int:
 
 
 def free_bytes(folder: int) -> int | None:
-    """On its disk. None: the file system does not tell."""
+    """The room on the disk of a folder. None: the file system does not tell."""
     found = os.statvfs(folder)
     return found.f_bavail * found.f_frsize if found.f_blocks else None
 
@@ -145,7 +145,7 @@ def try_mode(file: int, mode: int) -> None:
 
 
 def take_owner(file: int, replaced: os.stat_result) -> bool:
-    """Give it owner and group of another file, as far as this process may. False: the group is another one."""
+    """Give a file owner and group of another file, as far as this process may. False: the group is another one."""
     own = os.fstat(file)
     if (own.st_uid, own.st_gid) == (replaced.st_uid, replaced.st_gid):
         return True

@@ -25,7 +25,7 @@ from majula.system.folders.names import problem_on_windows
 
 HAS_SHARES: Final = False
 HAS_LINKS: Final = False
-"""Only administrators and developers may make them, and they cannot say what a link of Linux says."""
+"""Whether links are made. Only administrators and developers may make them, and they cannot say what a link of Linux says."""
 
 ROOT_ALIASES: Final[tuple[str, ...]] = ()
 
@@ -41,29 +41,35 @@ _EXTENDED: Final = re.compile(r"^\\\\\?\\(?:(?=[A-Za-z]:\\)|UNC(\\))")  # `\\?\C
 
 
 def is_absolute(path: str) -> bool:
-    r"""`\x` and `C:x` are not: they depend on the current directory of the node."""
+    r"""Whether a path is absolute. `\x` and `C:x` are not: they depend on the current directory of the node."""
     drive, rest = os.path.splitdrive(path)
     return drive.startswith(("\\\\", "//")) or (bool(drive) and rest.startswith(("\\", "/")))
 
 
 def has_drive(word: str) -> bool:
-    """One letter may also be the name of a node, so it is a drive only if that exists, or before a backslash."""
+    """Whether a word begins with a drive.
+
+    One letter may also be the name of a node, so it is a drive only if that exists, or before a backslash.
+    """
     return bool(re.match(r"[A-Za-z]:", word)) and (word[2:3] == "\\" or os.path.exists(word[:2] + "\\"))
 
 
 def with_home(word: str) -> str:
-    """The shells of Windows leave that to the program."""
+    """The word with `~` expanded. The shells of Windows leave that to the program."""
     return os.path.expanduser(word) if word[:2] in ("~", "~/", "~\\") else word
 
 
 def matching_paths(word: str) -> list[str]:
-    """`*` and `?`. Brackets are ordinary characters."""
+    """The paths that `*` and `?` in a word match. Brackets are ordinary characters."""
     has_wildcard = any(character in os.path.splitdrive(word)[1] for character in "*?")
     return (has_wildcard and sorted(glob.glob(word.replace("[", "[[]"), include_hidden=True))) or [word]
 
 
 def split_root(path: str) -> tuple[str, str]:
-    """The root is that of the drive, of the network share, or of a disk that is mounted in a folder."""
+    """Split a path into its root and the rest.
+
+    The root is that of the drive, of the network share, or of a disk that is mounted in a folder.
+    """
     if (whole := os.path.abspath(path)).startswith("\\\\.\\"):
         raise OSError(errno.EINVAL, "it is a device", path)
     root = real = _EXTENDED.sub(r"\1\1", _resolved(whole))
@@ -73,7 +79,10 @@ def split_root(path: str) -> tuple[str, str]:
 
 
 def _resolved(path: str) -> str:
-    """As far as the system can tell, which may fail for a long path. A link in the rest is refused when it is opened."""
+    """The real path, as far as the system can tell, which may fail for a long path.
+
+    A link in the rest is refused when it is opened.
+    """
     folder, name = os.path.split(path)
     try:
         return os.path.realpath(path)
@@ -82,7 +91,10 @@ def _resolved(path: str) -> str:
 
 
 def _is_mount(path: str) -> bool:
-    """`realpath` has resolved all junctions, apart from those that are the only path of a disk."""
+    """Whether a disk is mounted at this resolved path.
+
+    `realpath` has resolved all junctions, apart from those that are the only path of a disk.
+    """
     folder, name = os.path.split(path)
     try:
         with _closing(open_root(folder)) as parent, _closing(nt.open_for_status(parent, os.fsencode(name))) as itself:
@@ -103,7 +115,7 @@ def open_folder(parent: int, name: bytes) -> int:
 
 
 def open_file(folder: int, name: bytes, flags: int) -> int:
-    """Other programs can go on writing, renaming and deleting it."""
+    """Open a file that exists. Other programs can go on writing, renaming and deleting it."""
     rights = nt.READ | nt.WRITE if flags & os.O_RDWR else nt.WRITE if flags & os.O_WRONLY else nt.READ
     return _open(folder, name, rights, nt.NO_FOLDER, flags)
 
@@ -113,7 +125,7 @@ def open_for_mode(folder: int, name: bytes) -> int:
 
 
 def _open(folder: int, name: bytes, rights: int, kind: int, flags: int = 0) -> int:
-    """Raises ELOOP for a link."""
+    """Open a name in a folder. Raises ELOOP for a link."""
     with _closing(nt.open_at(folder, name, rights, kind | nt.NO_FOLLOW, flags)) as itself:
         if not (tag := nt.reparse_tag(itself)):
             return os.dup(itself)
@@ -126,13 +138,13 @@ def _open(folder: int, name: bytes, rights: int, kind: int, flags: int = 0) -> i
 
 
 def make_folder(parent: int, name: bytes, mode: int = 0o777) -> None:
-    """A mode that gives others nothing makes it private. Else it inherits the ACL of its parent."""
+    """Make a folder. A mode that gives others nothing makes it private. Else it inherits the ACL of its parent."""
     security = None if mode & 0o077 else nt.private_security(is_folder=True)
     os.close(nt.create_at(parent, _allowed(name), 0, nt.FOLDER, security=security))
 
 
 def create_file(folder: int, name: bytes, *, final_name: bytes = b"", final_mode: int = 0o600) -> int:
-    """It gets its final ACL at once: that of the file which it will replace, else as in `make_folder`."""
+    """Make a file. It gets its final ACL at once: that of the file which it will replace, else as in `make_folder`."""
     security = None if final_mode & 0o077 else nt.private_security(is_folder=False)
     if final_name:
         with contextlib.suppress(FileNotFoundError), _closing(nt.open_at(folder, final_name, nt.READ_ACL, nt.NO_FOLLOW)) as old:
@@ -141,7 +153,7 @@ def create_file(folder: int, name: bytes, *, final_name: bytes = b"", final_mode
 
 
 def _allowed(name: bytes) -> bytes:
-    """The kernel would make such names, but other programs could neither open nor delete them."""
+    """Return the name, or raise OSError for one that the kernel would make, but other programs could neither open nor delete."""
     if problem := problem_on_windows(name.decode(errors="surrogateescape")):
         raise OSError(errno.EINVAL, problem, name.decode(errors="replace"))
     return name
@@ -153,7 +165,7 @@ def names_in(folder: int) -> Iterator[bytes]:
 
 
 def can_read(folder: int) -> bool:
-    """No mode shuts the owner out."""
+    # No mode shuts the owner out.
     return True
 
 
@@ -168,7 +180,7 @@ def remove_file(folder: int, name: bytes) -> None:
 
 
 def rename(folder: int, name: bytes, new_name: bytes) -> None:
-    """It waits briefly for programs that have either file open, as virus scanners do."""
+    """Rename a file. It waits briefly for programs that have either file open, as virus scanners do."""
     with _closing(_open_to_delete(folder, name)) as file, _writable(folder, _allowed(new_name)):
         try:
             patiently(lambda: nt.rename(file, folder, new_name), _ACCESS_DENIED, _SHARING_VIOLATION)
@@ -182,7 +194,10 @@ def _open_to_delete(folder: int, name: bytes) -> int:
 
 @contextlib.contextmanager
 def _writable(folder: int, name: bytes) -> Iterator[None]:
-    """Windows neither deletes nor replaces a read-only file. If the block fails, the file is read-only again."""
+    """Make a file writable for the block.
+
+    Windows neither deletes nor replaces a read-only file. If the block fails, the file is read-only again.
+    """
 
     def set_mode_by_name(mode: int) -> None:
         with _closing(open_for_mode(folder, name)) as file:  # not across the block: an open file cannot be replaced
@@ -226,7 +241,7 @@ def status_of_open(descriptor: int) -> os.stat_result:
 
 
 def stored_bytes(found: os.stat_result) -> int:
-    """The status does not tell how much of a sparse file is stored."""
+    # The status does not tell how much of a sparse file is stored.
     return 0 if found.st_file_attributes & stat.FILE_ATTRIBUTE_SPARSE_FILE else found.st_size
 
 
@@ -250,7 +265,7 @@ def set_folder_time(folder: int, modified_ns: int) -> None:
 
 
 def set_mode(descriptor: int, mode: int) -> None:
-    """Only whether a file is read-only."""
+    """Set only whether a file is read-only."""
     found = os.fstat(descriptor)
     wanted = found.st_file_attributes & ~_READ_ONLY | (0 if mode & stat.S_IWUSR else _READ_ONLY)
     if wanted != found.st_file_attributes and not stat.S_ISDIR(found.st_mode):
@@ -262,7 +277,7 @@ def try_mode(file: int, mode: int) -> None:
 
 
 def take_owner(file: int, replaced: os.stat_result) -> bool:
-    """`create_file` has copied the ACL."""
+    # `create_file` has copied the ACL.
     return True
 
 
@@ -271,7 +286,7 @@ def read_umask() -> int:
 
 
 def start_sync(file: int) -> None:
-    """Windows has no such call."""
+    """Do nothing: Windows has no such call."""
 
 
 def sync_data(file: int) -> None:
@@ -279,7 +294,10 @@ def sync_data(file: int) -> None:
 
 
 def sync_folder(folder: int) -> None:
-    """NTFS commits its log for this. Other file systems refuse, and so does a folder in which the user may make only folders."""
+    """Sync a folder if possible.
+
+    NTFS commits its log for this. Other file systems refuse, and so does a folder in which the user may make only folders.
+    """
     try:
         with _closing(_open(folder, b"", nt.ADD_FILE, nt.FOLDER)) as writable:
             nt.flush(writable)

@@ -113,7 +113,7 @@ def _open(folder: int, name: bytes, rights: int, options: int, *, flags: int, ac
 
 
 def _utf16(name: bytes) -> bytes:
-    """Raises for all that the kernel would take for a path or a stream."""
+    """Encode a name for the kernel. Raises for all that the kernel would take for a path or a stream."""
     try:
         text = name.decode(errors="surrogatepass")
     except UnicodeDecodeError:
@@ -124,7 +124,7 @@ def _utf16(name: bytes) -> bytes:
 
 
 def names_in(folder: int) -> Iterator[bytes]:
-    """folder: opened with `LIST`, and not listed before."""
+    """The names in a folder. folder: opened with `LIST`, and not listed before."""
     buffer, handle = ctypes.create_string_buffer(_BUFFER_BYTES), msvcrt.get_osfhandle(folder)
     while True:
         status = _query_folder(handle, None, None, None, _result(), buffer, len(buffer), _NAMES, False, None, False)
@@ -149,28 +149,28 @@ def rename(file: int, folder: int, name: bytes) -> None:
 
 
 def delete(file: int) -> None:
-    """Its name goes when all have closed it. file: opened with `DELETE`."""
+    """Delete a file. Its name goes when all have closed it. file: opened with `DELETE`."""
     _change(file, _DISPOSITION, b"\1")
 
 
 def set_basics(descriptor: int, *, modified_ns: int | None = None, attributes: int = 0) -> None:
-    """What is not given stays. descriptor: opened with `WRITE_ATTRIBUTES`."""
+    """Set the time or the attributes of a file. What is not given stays. descriptor: opened with `WRITE_ATTRIBUTES`."""
     ticks = 0 if modified_ns is None else modified_ns // 100 + _SECONDS_1601_TO_1970 * 10**7
     _change(descriptor, _BASIC, struct.pack("4qI4x", 0, 0, ticks, 0, attributes))
 
 
 def set_size(file: int, size: int) -> None:
-    """Unlike `os.ftruncate`, it writes no zeros."""
+    """Cut or extend a file. Unlike `os.ftruncate`, it writes no zeros."""
     _change(file, _END_OF_FILE, struct.pack("q", size))
 
 
 def allow_holes(file: int) -> None:
-    """A disk without holes, such as FAT, refuses. The file then takes its whole size."""
+    """Make a file sparse. A disk without holes, such as FAT, refuses. The file then takes its whole size."""
     _control(msvcrt.get_osfhandle(file), None, None, None, _result(), _SET_SPARSE, None, 0, None, 0)
 
 
 def flush(folder: int) -> None:
-    """Put it on the disk, if its file system can do that for a folder."""
+    """Put a folder on the disk, if its file system can do that."""
     if (status := _flush(msvcrt.get_osfhandle(folder), _result())) not in _NOT_OFFERED:
         _check(status)
 
@@ -183,7 +183,7 @@ def reparse_tag(descriptor: int) -> int:
 
 
 def free_bytes(descriptor: int) -> int | None:
-    """For this user. None: the file system does not tell."""
+    """The room on the disk for this user. None: the file system does not tell."""
     answer = ctypes.create_string_buffer(24)
     _check(_query_volume(msvcrt.get_osfhandle(descriptor), _result(), answer, len(answer), _VOLUME_SIZE))
     units, free_units, sectors, sector_bytes = struct.unpack("qqII", answer.raw)
@@ -191,7 +191,7 @@ def free_bytes(descriptor: int) -> int | None:
 
 
 def security_of(descriptor: int) -> bytes | None:
-    """Its ACL, for `create_at`. None: its disk has no ACLs. descriptor: opened with `READ_ACL`."""
+    """The ACL of a file, for `create_at`. None: its disk has no ACLs. descriptor: opened with `READ_ACL`."""
     answer, size = ctypes.create_string_buffer(2 * _BUFFER_BYTES), ULONG()  # an ACL has at most 64 KiB
     status = _query_security(msvcrt.get_osfhandle(descriptor), _DACL, answer, len(answer), byref(size))
     if status in _NOT_OFFERED:
@@ -201,7 +201,7 @@ def security_of(descriptor: int) -> bytes | None:
 
 
 def private_security(*, is_folder: bool) -> bytes:
-    """For `create_at`: only this user and SYSTEM have access."""
+    """An ACL for `create_at` by which only this user and SYSTEM have access."""
     address = private_attributes(is_folder=is_folder).descriptor
     return ctypes.string_at(address, _security_bytes(address))
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 ASKS_KERNEL: Final = True
-"""False: a holder that could not write its pid is not found."""
+"""Whether the kernel names the holder of a lock. False: a holder that could not write its pid is not found."""
 
 
 @contextmanager

@@ -26,7 +26,7 @@ _held: dict[int, str] = {}
 
 
 def kept_from_cleaner(folder: Path) -> AbstractContextManager[tuple[int, ...]]:
-    """No cleaner of these systems heeds a lock."""
+    """Do nothing: no cleaner of these systems heeds a lock."""
     return nullcontext(())
 
 
@@ -76,7 +76,7 @@ def locks_of(pid: int, lock: Path) -> list[Path]:
 
 
 def _note_of(descriptor: int) -> tuple[int, list[Path]]:
-    """Raises ValueError if there is no pid."""
+    """The pid and the folders that a lock file names. Raises ValueError if there is no pid."""
     first, _, rest = files.read_at(descriptor, _NOTE_BYTES, 0).partition(b"\n")
     if not 0 < (pid := int(first)) < 1 << 32:
         raise ValueError(f"invalid pid {pid}")

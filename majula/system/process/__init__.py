@@ -87,11 +87,11 @@ __all__ = [
 ]
 
 KILL_COMMAND: Final = "taskkill /F /PID" if sys.platform == "win32" else "kill"
-"""With a pid after it, for hints."""
+"""The command that ends the process whose pid follows it, for hints."""
 
 
 def on_fork(**hooks: Callable[[], object]) -> None:
-    """`os.register_at_fork`, where processes fork."""
+    """Call `os.register_at_fork`, on systems where processes fork."""
     if sys.platform != "win32":
         os.register_at_fork(**hooks)
 

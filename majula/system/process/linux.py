@@ -130,7 +130,7 @@ def container_bytes(root: Path = Path("/")) -> int:
     """The smallest memory limit of this process's control group (version 1 or 2) and of those around it; 0: there is none.
 
     Args:
-        root: for tests.
+        root: the root of the file system; tests give another.
     """
     try:
         groups = (root / "proc/self/cgroup").read_text().splitlines()

@@ -21,24 +21,24 @@ class LogDescriptor:
             return False
 
     def close(self) -> None:
-        """It has opened nothing."""
+        """Do nothing: this object has opened nothing."""
 
 
 def trim_memory() -> None:
-    """These systems do it by themselves."""
+    """Do nothing: these systems take freed memory back by themselves."""
 
 
 def keep_freed_memory() -> bool:
-    """False: only glibc needs it."""
+    """Return False: only glibc must be told to keep freed memory."""
     return False
 
 
 def share_heap() -> None:
-    """Only glibc needs it."""
+    """Do nothing: only glibc must be told to share its heap."""
 
 
 def container_bytes() -> int:
-    """0: there are no control groups."""
+    """Return 0: there are no control groups."""
     return 0
 
 
@@ -68,11 +68,13 @@ def age_s() -> float:
 
 
 def wipe_variables(names: Collection[str]) -> None:
-    """Nothing: Windows keeps no copy. On macOS the user's own `ps -E` shows them."""
+    """Do nothing: Windows keeps no copy of the variables. On macOS the user's own `ps -E` shows them."""
 
 
 def end_with_parent(parent: int) -> None:
-    """The caller also watches a pipe of its parent, which does not help while it is stopped.
+    """Let this process end with its parent.
+
+    The caller also watches a pipe of its parent, which does not help while it is stopped.
 
     On macOS the kernel continues a stopped group of processes when its parent ends. Windows needs a job object.
     """
@@ -85,8 +87,8 @@ def end_with_parent(parent: int) -> None:
 
 
 def reap_others(kept: int) -> None:
-    """Nothing: only Linux makes a node the first process."""
+    """Do nothing: only Linux makes a node the first process."""
 
 
 def become(command: Sequence[str], given: bytes, kept: Collection[int]) -> None:
-    """Returns, and the caller does the work itself: Windows has no exec, and macOS no file in memory."""
+    """Return, so that the caller does the work itself: Windows has no exec, and macOS no file in memory."""

@@ -21,7 +21,7 @@ _EXTENDED_LIMITS, _KILL_ON_CLOSE = 9, 0x2000
 
 
 class _JobLimits(ctypes.Structure):
-    """JOBOBJECT_EXTENDED_LIMIT_INFORMATION."""
+    """The structure JOBOBJECT_EXTENDED_LIMIT_INFORMATION."""
 
     _fields_ = (
         ("times", ctypes.c_int64 * 2),
@@ -63,10 +63,10 @@ def untouched_memory(size: int) -> mmap.mmap:
 
 
 def raise_descriptor_limit(wanted: int) -> int:
-    """Sockets have no such limit."""
+    # Sockets have no such limit.
     return wanted
 
 
 def has_terminal() -> bool:
-    """False: no signal needs to be told apart."""
+    """Return False: no signal needs to be told apart."""
     return False

@@ -27,7 +27,7 @@ def child_command(module: str, arguments: Sequence[str]) -> list[str]:
 
 
 def stop_after(parent: int) -> None:
-    """For a thread of `child`: wait for the end of the parent, then ask this process to stop."""
+    """Wait for the end of the parent, then ask this process to stop. A thread of `child` runs this."""
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they must wake the main thread
     while os.getppid() == parent:
         time.sleep(_PARENT_POLL_S)
@@ -35,7 +35,7 @@ def stop_after(parent: int) -> None:
 
 
 def run_detached(work: Callable[[], bytes]) -> bytes:
-    """Without fork: the system's libraries for names and proxies crash in a forked process."""
+    """Do the work in a detached process, without fork: the system's libraries for names and proxies crash in a forked process."""
     from majula.system.programs import worker  # noqa: PLC0415 - most commands need no pickle
 
     return worker.delegate(work, partial(posix.start_detached, pass_fds=tuple(posix.held_locks)))
@@ -44,7 +44,7 @@ def run_detached(work: Callable[[], bytes]) -> bytes:
 def stop_program(
     pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, patience_s: float
 ) -> bool:
-    """No handle keeps a pid from being used again, so `is_meant` tells the end."""
+    """Let a process tidy up and end. No handle keeps a pid from being used again, so `is_meant` tells the end."""
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
         if kill_after_s is None:
@@ -55,7 +55,7 @@ def stop_program(
 
 
 def is_run_by_init(pid: int) -> bool:
-    """False: launchd is the parent of every node in the background too."""
+    """Return False: launchd is the parent of every node in the background too."""
     return False
 
 

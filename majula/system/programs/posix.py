@@ -21,14 +21,14 @@ HAS_SIGNALS: Final[bool] = True
 """Whether SIGTERM lets another process tidy up, and there are process groups."""
 
 KILL: Final[int] = signal.SIGKILL
-"""With it `os.kill` ends a process at once."""
+"""The signal with which `os.kill` ends a process at once."""
 
 held_locks: Final[set[int]] = set()
-"""The descriptors of `alone`."""
+"""The descriptors of `exclusive_lock`."""
 
 
 def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
-    """Start a process that outlives this one and its terminal. options: of `Popen`."""
+    """Start a process that outlives this one and its terminal. options: the arguments of `Popen`."""
     return subprocess.Popen(command, start_new_session=True, **options)  # noqa: S603 - no shell
 
 

@@ -32,24 +32,30 @@ _ENDED_BY_CONSOLE: Final = 0xC000013A  # STATUS_CONTROL_C_EXIT
 _SLICE_MS: Final = 100  # a wait for a handle does not hear Ctrl-C
 
 _turns: Final[set[int]] = set()
-"""The handles of `alone`."""
+"""The handles of `exclusive_lock`."""
 
 
 def child_command(module: str, arguments: Sequence[str]) -> list[str]:
-    """It gets SIGINT. A job object would kill it without a drain, and with it a node that it has started in the background."""
+    """The command for a process that stops when this one ends.
+
+    It gets SIGINT. A job object would kill it without a drain, and with it a node that it has started in the background.
+    """
     safe = ["-P"] if module.startswith("majula.") else []
     return [sys.executable, *safe, "-m", "majula.system.programs.child", str(os.getpid()), module, *arguments]
 
 
 def stop_after(parent: int) -> None:
-    """See `macos`."""
+    """Wait for the end of the parent, then ask this process to stop."""
     with suppress(OSError):  # it has ended already
         _winapi.WaitForSingleObject(_winapi.OpenProcess(_SYNCHRONIZE, False, parent), _winapi.INFINITE)
     signal.raise_signal(signal.SIGINT)
 
 
 def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
-    """It gets a console without a window. Without any console, each Python that it starts would open a window."""
+    """Start a process that outlives this one.
+
+    It gets a console without a window. Without any console, each Python that it starts would open a window.
+    """
     flags = subprocess.CREATE_NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP
     try:
         # OpenSSH ends all processes in the job of a login.
@@ -59,7 +65,10 @@ def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[b
 
 
 def open_log(path: Path) -> int:
-    """O_APPEND is known only to the process that has opened a file. But a handle without other rights can only append."""
+    """Open a log for appending, also by children.
+
+    O_APPEND is known only to the process that has opened a file. But a handle without other rights can only append.
+    """
     descriptor, process = files.open_private(path, os.O_WRONLY | os.O_CREAT), _winapi.GetCurrentProcess()
     try:
         rights = _APPEND | _READ_ATTRIBUTES | _SYNCHRONIZE
@@ -70,7 +79,10 @@ def open_log(path: Path) -> int:
 
 
 def hand_over(module: str, arguments: Sequence[str]) -> NoReturn:
-    """There is no exec. So this process waits for a child, which hears Ctrl-C itself, and ends with its exit code."""
+    """Run a module in place of this program.
+
+    There is no exec. So this process waits for a child, which hears Ctrl-C itself, and ends with its exit code.
+    """
     sys.stdout.flush()
     while _turns:
         _winapi.CloseHandle(_turns.pop())
@@ -82,7 +94,10 @@ def hand_over(module: str, arguments: Sequence[str]) -> NoReturn:
 
 @contextmanager
 def exclusive_lock(folder: Path) -> Iterator[None]:
-    """By an empty file that only one can open for writing. Unlike a lock, that passes to a child with the handle."""
+    """Hold the lock of a folder, by an empty file that only one can open for writing.
+
+    Unlike a lock, that passes to a child with the handle.
+    """
     try:
         handle = open_handle(folder / "turn", _winapi.GENERIC_WRITE, shared=_SHARE_READING, creation=_OPEN_ALWAYS)
     except OSError as error:
@@ -105,7 +120,10 @@ def run_detached(work: Callable[[], bytes]) -> bytes:
 
 
 def _start_with_turns(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
-    """It gets copies that it cannot pass on. An inherited handle could reach the node, and refuse every later command."""
+    """Start a detached process with copies of the locks, which it cannot pass on.
+
+    An inherited handle could reach the node, and refuse every later command.
+    """
     process = start_detached(command, **options)
     target = _winapi.OpenProcess(_winapi.PROCESS_DUP_HANDLE, False, process.pid)
     try:
@@ -119,7 +137,7 @@ def _start_with_turns(command: Sequence[str], **options: Any) -> subprocess.Pope
 def stop_program(
     pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, patience_s: float
 ) -> bool:
-    """A program that does not answer is killed at once."""
+    """Let a process tidy up and end. A program that does not answer is killed at once."""
     try:
         process = _winapi.OpenProcess(_SYNCHRONIZE | _TERMINATE, False, pid)
     except OSError as error:
@@ -139,7 +157,10 @@ def stop_program(
 
 
 def _kill_with_children(pid: int, process: int, patience_s: float) -> bool:
-    """A child that hangs would not notice the end of its watchdog. Not this process, nor those that it runs below."""
+    """Kill a process and its children.
+
+    A child that hangs would not notice the end of its watchdog. Not this process, nor those that it runs below.
+    """
     import psutil  # noqa: PLC0415 - few commands need it
 
     children: list[psutil.Process] = []
@@ -161,7 +182,10 @@ def _ends_within(process: int, seconds: float) -> bool:
 
 
 def signal_group(pid: int, number: int) -> None:
-    """Every signal kills. The process must not have been waited for, or its pid may be another's by now."""
+    """Kill a process and those that it has started, whatever the signal.
+
+    The process must not have been waited for, or its pid may be another's by now.
+    """
     import psutil  # noqa: PLC0415 - few commands need it
 
     with suppress(psutil.Error):  # it has ended

@@ -16,7 +16,7 @@ from majula.system import files, holders, programs
 
 
 def main(lock: Path, log: Path, module: str, file: Path, variables: dict[str, str]) -> int:
-    """Returns the exit code of the node."""
+    """Run the node, and return its exit code."""
     with ExitStack() as held:
         descriptor = files.open_private(lock, os.O_RDWR | os.O_CREAT)
         files.lock(descriptor)

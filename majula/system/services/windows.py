@@ -130,7 +130,7 @@ class Task(Job):
 
 
 def _schtasks() -> str:
-    """On PATH alone: Windows would look in the working directory first."""
+    """The path of `schtasks`, searched on PATH alone: Windows would look in the working directory first."""
     folders = [folder for folder in map(Path, os.get_exec_path()) if folder.is_absolute()]
     programs = (folder / f"schtasks{suffix}" for folder in folders for suffix in (".exe", ".cmd"))
     return str(next(filter(os.path.isfile, programs), Path(os.environ["SYSTEMROOT"], "System32", "schtasks.exe")))

@@ -45,7 +45,7 @@ def peer_uid(connection: socket.socket) -> int:
 
 
 async def open_local(loop: asyncio.AbstractEventLoop, protocol: asyncio.BaseProtocol, path: str) -> tuple[asyncio.Transport, int]:
-    """As `connect_local`, for an event loop and without a deadline. Also returns the user who serves the socket."""
+    """Connect to a local socket, in an event loop and without a deadline. Also returns the user who serves the socket."""
     transport, _ = await loop.create_unix_connection(lambda: protocol, path)
     return transport, peer_uid(transport.get_extra_info("socket"))
 
@@ -162,7 +162,7 @@ def unacknowledged_bytes(connection: Any) -> int:
 
 
 def tcp_progress(connection: Any) -> TcpProgress:
-    """Raises OSError: the connection has ended, or this system does not tell."""
+    """The kernel's figures of a connection. Raises OSError: the connection has ended, or this system does not tell."""
     info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
     return TcpProgress._make(_TCP_INFO.unpack(info.ljust(_TCP_INFO.size, b"\0")))
 
@@ -190,7 +190,7 @@ def set_buffer(sock: socket.socket, option: int, size_bytes: int) -> None:
 
 
 def allow_large_datagrams(sock: socket.socket) -> None:
-    """Let it send all that UDP can carry. Here it can anyway."""
+    """Let a socket send all that UDP can carry. Here it can anyway."""
 
 
 def enable_offload(sock: socket.socket) -> bool:
@@ -211,13 +211,13 @@ def tell_destinations(sock: socket.socket) -> None:
 
 
 def with_ttl(host: str, ttl: int) -> Ancillary:
-    """Send a datagram to this IP address with it, and router number `ttl` drops the datagram."""
+    """The ancillary data with which router number `ttl` drops a datagram to this IP address."""
     level, kind = (socket.IPPROTO_IPV6, socket.IPV6_HOPLIMIT) if ":" in host else (socket.IPPROTO_IP, socket.IP_TTL)
     return [(level, kind, struct.pack("=i", ttl))]
 
 
 def send_datagram(sock: socket.socket, data: bytes, to: Any, ancillary: Ancillary | None) -> None:
-    """to: None if the socket is connected. Raises BlockingIOError if there is no room, and OSError."""
+    """Send a datagram. to: None if the socket is connected. Raises BlockingIOError if there is no room, and OSError."""
     sock.sendmsg((data,), ancillary or (), 0, to)
 
 

@@ -39,7 +39,7 @@ def peer_uid(connection: socket.socket) -> int:
 
 
 async def open_local(loop: asyncio.AbstractEventLoop, protocol: asyncio.BaseProtocol, path: str) -> tuple[asyncio.Transport, int]:
-    """Other Unixes have other options for the peer's user, so there the owner of the file counts."""
+    """Connect to a local socket. Other Unixes have other options for the peer's user, so there the owner of the file counts."""
     transport, _ = await loop.create_unix_connection(lambda: protocol, path)
     return transport, peer_uid(transport.get_extra_info("socket")) if sys.platform == "darwin" else os.stat(path).st_uid
 
@@ -48,7 +48,7 @@ async def open_local(loop: asyncio.AbstractEventLoop, protocol: asyncio.BaseProt
 
 
 def bind_port(sock: socket.socket, address: tuple[str, int]) -> None:
-    """With SO_REUSEADDR, another user cannot bind the port either."""
+    """Bind a socket. With SO_REUSEADDR, another user cannot bind the port either."""
     if sock.type == socket.SOCK_STREAM:
         check_counterpart(sock, address, reuses=True)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -69,7 +69,10 @@ def limit_silence(connection: Any, limit_ms: int) -> None:
 
 
 def has_error(connection: Any, *, has_written_all: bool) -> bool:
-    """`poll` does not tell an error from an end here. So after the own end, only a read finds an error."""
+    """Whether the connection has failed.
+
+    `poll` does not tell an error from an end here. So after the own end, only a read finds an error.
+    """
     return not has_written_all and is_shut(connection)
 
 
@@ -90,7 +93,7 @@ def unacknowledged_bytes(connection: Any) -> int:
 
 
 def set_buffer(sock: socket.socket, option: int, size_bytes: int) -> None:
-    """More than `kern.ipc.maxsockbuf` is refused, where Linux grants less."""
+    """Set the size of a buffer. More than `kern.ipc.maxsockbuf` is refused, where Linux grants less."""
     while size_bytes >= _LEAST_BUFFER_BYTES:
         with suppress(OSError):
             sock.setsockopt(socket.SOL_SOCKET, option, size_bytes)
@@ -99,12 +102,17 @@ def set_buffer(sock: socket.socket, option: int, size_bytes: int) -> None:
 
 
 def allow_large_datagrams(sock: socket.socket) -> None:
-    """A datagram and its ancillary data must fit into the send buffer, which begins with 9,216 bytes."""
+    """Let a socket send all that UDP can carry.
+
+    A datagram and its ancillary data must fit into the send buffer, which begins with 9,216 bytes.
+    """
     set_buffer(sock, socket.SO_SNDBUF, _LEAST_BUFFER_BYTES)
 
 
 def tell_destinations(sock: socket.socket) -> None:
-    """A socket with one address tells nothing, and replies from that address by itself.
+    """Let a socket tell to which address each datagram came.
+
+    A socket with one address tells nothing, and replies from that address by itself.
 
     It must not name a source: after a datagram with IP_PKTINFO, the kernel leaves it bound to all addresses (XNU, `udp_output`).
     """

@@ -29,7 +29,7 @@ def borrowed(connection: Any) -> Iterator[socket.socket]:
 
 
 def separate_loop(loop: Any) -> None:
-    """A child does not inherit a kqueue."""
+    """Do nothing: a child does not inherit a kqueue."""
 
 
 # --- listeners
@@ -62,7 +62,7 @@ def is_wildcard(host: str) -> bool:
 
 
 def stop_listening(sock: socket.socket) -> bool:
-    """A socket listens until its last copy is closed."""
+    """Return False: a socket listens until its last copy is closed."""
     return False
 
 
@@ -75,7 +75,7 @@ def look_up_tcp(local: tuple[str, int], remote: tuple[str, int]) -> tuple[int, .
 
 
 def is_own_address(address: str) -> bool:
-    """Only own addresses can be bound. By TCP, because binding UDP makes a firewall ask the user."""
+    """Whether the address can be bound, as only own ones can. By TCP, because binding UDP makes a firewall ask the user."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
             probe.bind((address, 0))
@@ -88,16 +88,16 @@ def is_own_address(address: str) -> bool:
 
 
 def tcp_progress(connection: Any) -> TcpProgress:
-    """They do not tell how much is unsent."""
+    """Raise OSError: these systems do not tell how much is unsent."""
     raise OSError(errno.ENOTSUP, "no figures of TCP")
 
 
 def limit_unsent(connection: Any, limit_bytes: int) -> None:
-    """Not needed without `tcp_progress`."""
+    """Do nothing: a limit is not needed without `tcp_progress`."""
 
 
 def leave_bbr(connection: Any) -> None:
-    """Not needed without `tcp_progress`."""
+    """Do nothing: a change is not needed without `tcp_progress`."""
 
 
 # --- UDP
@@ -108,14 +108,17 @@ def enable_offload(sock: socket.socket) -> bool:
 
 
 def with_ttl(host: str, ttl: int) -> Ancillary:
-    """A datagram cannot carry one here, so `send_portably` sets that of the socket for a moment."""
+    """The ancillary data for a TTL. A datagram cannot carry one here, so `send_portably` sets that of the socket for a moment."""
     return [(_TTL, ttl, b"")]
 
 
 def send_portably(
     sock: socket.socket, data: bytes, to: Any, ancillary: Ancillary | None, send_from: Callable[[Ancillary], object]
 ) -> None:
-    """`send_datagram`. send_from: sends the datagram from the address that the ancillary data names."""
+    """Send a datagram as `send_datagram` promises.
+
+    send_from: sends the datagram from the address that the ancillary data names.
+    """
     if ancillary and ancillary[0][0] == _TTL:
         with _short_lived(sock, ancillary[0][1]):
             sock.sendto(data, to)

@@ -134,7 +134,7 @@ def read_now(connection: Any, most_bytes: int) -> bytes:
 
 
 def discard_input(connection: Any, buffer: memoryview) -> None:
-    """As `read_now`, but drop the bytes: up to four times the buffer."""
+    """Read as `read_now` does, but drop the bytes: up to four times the buffer."""
     os.readv(connection.fileno(), 4 * [buffer])
 
 

@@ -27,4 +27,4 @@ class TcpProgress(NamedTuple):
     unsent_bytes: int
     shortest_rtt_us: int
     segments: int
-    """Sent in all. The counter wraps."""
+    """All segments that were sent. The counter wraps."""

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Sequence
 
 PASSES_SOCKETS = sys.platform != "win32"
-"""Else ssh talks through pipes, and runs the command without a shell."""
+"""Whether a `ProxyCommand` can pass its socket to ssh. Else ssh talks through pipes, and runs the command without a shell."""
 
 _COPY_BYTES = 1 << 16
 
@@ -50,12 +50,15 @@ if sys.platform == "win32":
                     data = data[os.write(1, data) :]
 
     def command_line(words: Sequence[str]) -> str:
-        """Windows' own ssh passes it to `CreateProcess`, that of Git to `sh`. Both take double quotes and forward slashes."""
+        """These words as a command that ssh runs.
+
+        Windows' own ssh passes it to `CreateProcess`, that of Git to `sh`. Both take double quotes and forward slashes.
+        """
         words = [word.replace("\\", "/") for word in words]
         return " ".join(word if all(one.isalnum() or one in "-._/:" for one in word) else f'"{word}"' for word in words)
 
     def find_program(name: str) -> str | None:
-        """`shutil.which` and `CreateProcess` would look into the working directory first."""
+        """The path of a program in PATH. `shutil.which` and `CreateProcess` would look into the working directory first."""
         folders = filter(os.path.isabs, (folder.strip('"') for folder in os.get_exec_path()))
         return next(filter(os.path.isfile, (os.path.join(folder, f"{name}.exe") for folder in folders)), None)
 

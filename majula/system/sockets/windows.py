@@ -24,8 +24,8 @@ PORT_DENIED: Final = (
     "another program has the port for itself, or Windows has reserved it: see `netsh int ipv4 show excludedportrange tcp`"
 )
 
+# Windows does not tell what is unacknowledged, and a reset also destroys what a program here has not yet read.
 RESET_DELAY_S: Final = 1.0
-"""Windows does not tell what is unacknowledged, and a reset also destroys what a program here has not yet read."""
 
 _TCP_MAXRT = 5
 _POLLERR, _POLLRDNORM = 0x1, 0x100
@@ -49,7 +49,10 @@ class _PollEntry(ctypes.Structure):
 
 
 def bind_port(sock: socket.socket, address: tuple[str, int]) -> None:
-    """SO_REUSEADDR would take the port from another program. Without SO_EXCLUSIVEADDRUSE, one could bind a narrower address."""
+    """Bind a socket exclusively.
+
+    SO_REUSEADDR would take the port from another program. Without SO_EXCLUSIVEADDRUSE, one could bind a narrower address.
+    """
     if sock.type == socket.SOCK_STREAM:
         check_counterpart(sock, address, reuses=False)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_EXCLUSIVEADDRUSE, 1)
@@ -64,7 +67,7 @@ def bind_port(sock: socket.socket, address: tuple[str, int]) -> None:
 
 
 def allow_late_options(connection: Any) -> None:
-    """Only macOS needs it."""
+    """Do nothing: only macOS needs it."""
 
 
 def set_buffer(sock: socket.socket, option: int, size_bytes: int) -> None:
@@ -72,7 +75,10 @@ def set_buffer(sock: socket.socket, option: int, size_bytes: int) -> None:
 
 
 def keep_alive(connection: Any, *, idle_s: int, interval_s: int, probes: int) -> None:
-    """This call always sends ten probes, so they come closer together. Older systems lack the options of Linux."""
+    """End a connection whose peer answers no probes.
+
+    This call always sends ten probes, so they come closer together. Older systems lack the options of Linux.
+    """
     with borrowed(connection) as sock:
         sock.ioctl(socket.SIO_KEEPALIVE_VALS, (1, 1_000 * idle_s, 100 * interval_s * probes))
 
@@ -83,7 +89,7 @@ def limit_silence(connection: Any, limit_ms: int) -> None:
 
 
 def writer_of(transport: asyncio.WriteTransport) -> Callable[[bytes | memoryview], None]:
-    """A transport of winloop raises RuntimeError instead."""
+    """The `write` of a transport. It drops the bytes after the connection's end, where winloop raises RuntimeError."""
 
     def write(data: bytes | memoryview) -> None:
         if not transport.is_closing():
@@ -107,17 +113,20 @@ def has_error(connection: Any, *, has_written_all: bool) -> bool:
 
 
 def is_shut(connection: Any) -> bool:
-    """POLLHUP also means the peer's orderly end here. But an error stays after it was reported."""
+    # POLLHUP also means the peer's orderly end here. But an error stays after it was reported.
     return has_error(connection, has_written_all=False)
 
 
 def unacknowledged_bytes(connection: Any) -> int:
-    """Unknown: see RESET_DELAY_S."""
+    """Return 0: Windows does not tell. RESET_DELAY_S makes up for that."""
     return 0
 
 
 def error_text(error: OSError) -> str:
-    """`os.strerror` knows no error of a socket. The proactor loop gives a refusal the number of an invalid argument."""
+    """The cause of an error in words.
+
+    `os.strerror` knows no error of a socket. The proactor loop gives a refusal the number of an invalid argument.
+    """
     error = getattr(error, "os_error", error)  # of aiohttp's errors
     number = errno.ECONNREFUSED if isinstance(error, ConnectionRefusedError) else error.errno or 0
     if number in _UNIX_TEXTS:

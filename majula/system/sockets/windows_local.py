@@ -30,9 +30,12 @@ from majula.system import files
 from majula.system.files.windows import open_handle
 
 PROOF_S = 5.0
-"""For a connection to send its secret."""
+"""How long a connection has to send its secret."""
 MOST_UNPROVEN = 128
-"""Connections that have not yet sent it. Further ones wait in the backlog, until the oldest has had `_GRACE_S`."""
+"""The limit of connections that have not yet sent their secret.
+
+Further ones wait in the backlog, until the oldest has had `_GRACE_S`.
+"""
 
 _GRACE_S = 0.5
 _ACCEPT_AGAIN_S = 0.1
@@ -94,7 +97,7 @@ def bind_local(path: str | Path, backlog: int, kind: socket.SocketKind = socket.
 
 
 def _publish(path: Path, content: _Content) -> _HeldFile:
-    """The file appears whole and held, or not at all."""
+    """Write the file of a socket. It appears whole and held, or not at all."""
     draft = path.with_name(f".{secrets.token_hex(4)}.new")
     try:
         with open(draft, "xb", opener=files.open_private) as file:
@@ -155,7 +158,7 @@ class _Gate:
         task.add_done_callback(ended)
 
     async def _admit(self, connection: socket.socket) -> bool:
-        """Returns whether a transport has taken the connection over."""
+        """Check the secret of a connection. Returns whether a transport has taken the connection over."""
         with suppress(OSError):  # it has gone, or its time is over
             async with asyncio.timeout(PROOF_S):
                 if not secrets.compare_digest(await _receive_secret(self._loop, connection), self._content.of_client):
@@ -212,7 +215,7 @@ def _new_client() -> socket.socket:
 
 
 async def _receive_secret(loop: asyncio.AbstractEventLoop, connection: socket.socket) -> bytes:
-    """It is shorter if the connection ends."""
+    """The secret that the peer sends. It is shorter if the connection ends."""
     received = b""
     while len(received) < _SECRET_BYTES and (more := await loop.sock_recv(connection, _SECRET_BYTES - len(received))):
         received += more
@@ -225,12 +228,12 @@ def _check_server(answer: bytes, content: _Content) -> None:
 
 
 def peer_uid(connection: socket.socket) -> int:
-    """Only this user and administrators can read the secret that the peer has sent."""
+    # Only this user and administrators can read the secret that the peer has sent.
     return files.user_id()
 
 
 def uid_of(name: str) -> int:
-    """No names are known: the local sockets of other users cannot be reached."""
+    """Raise KeyError: the local sockets of other users cannot be reached."""
     raise KeyError(name)
 
 

@@ -74,11 +74,14 @@ _receivers: WeakKeyDictionary[socket.socket, _Receiver] = WeakKeyDictionary()
 
 
 def allow_large_datagrams(sock: socket.socket) -> None:
-    """It can anyway."""
+    """Do nothing: a socket can send large datagrams anyway."""
 
 
 def tell_destinations(sock: socket.socket) -> None:
-    """It also stops hearing of ICMP messages about its datagrams, which Windows reports as errors of later reads."""
+    """Let a socket tell to which address each datagram came.
+
+    It also stops hearing of ICMP messages about its datagrams, which Windows reports as errors of later reads.
+    """
     for code in (_SIO_UDP_CONNRESET, _SIO_UDP_NETRESET):
         _control(sock, code, bytes(4))
     function = c_void_p()
@@ -93,13 +96,13 @@ def tell_destinations(sock: socket.socket) -> None:
 
 
 def _control(sock: socket.socket, code: int, given: bytes, answer: c_void_p | None = None) -> bool:
-    """`WSAIoctl`. Returns whether it has worked."""
+    """Call `WSAIoctl`. Returns whether it has worked."""
     out = (None, 0) if answer is None else (byref(answer), _WORD)
     return not winsock.WSAIoctl(c_size_t(sock.fileno()), c_ulong(code), given, len(given), *out, byref(c_ulong()), None, None)
 
 
 def receive_datagram(sock: socket.socket) -> tuple[bytes, Any, Ancillary]:
-    """Windows calls it a reset if a datagram was refused."""
+    """Receive a datagram. Windows calls it a reset if a datagram was refused."""
     if receiver := _receivers.get(sock):
         return receiver.receive(sock)
     try:
@@ -130,7 +133,10 @@ def _send_from(sock: socket.socket, data: bytes, to: Any, source: Ancillary) -> 
 
 
 def _reply_from(control: bytes) -> Ancillary:
-    """Only the destination was asked for. The kernel chooses the interface of the reply by the route."""
+    """The ancillary data for a reply.
+
+    Only the destination was asked for. The kernel chooses the interface of the reply by the route.
+    """
     if len(control) < _HEADER.size:
         return []
     size, level, kind = _HEADER.unpack_from(control)

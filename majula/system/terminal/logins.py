@@ -18,7 +18,7 @@ _SERVERS = ("sshd", "sshd-session")
 
 
 class SshConnection(NamedTuple):
-    """The TCP connection of a login. port: of the server. source_port: of the client; 0: unknown."""
+    """The TCP connection of a login. port: the server's port. source_port: the client's; 0: unknown."""
 
     port: int
     source_port: int
@@ -58,7 +58,7 @@ def _login(ancestry: Sequence[psutil.Process]) -> SshConnection | None:
 
 
 def _attached_clients(server: psutil.Process) -> Iterator[psutil.Process]:
-    """Those of all sessions that the server's user has."""
+    """The clients of a terminal multiplexer, of all sessions that the server's user has."""
     program = _program(server)
     for process in psutil.process_iter():
         with suppress(psutil.Error):
@@ -80,7 +80,7 @@ def _ancestry(process: psutil.Process) -> list[psutil.Process]:
 
 
 def _program(process: psutil.Process) -> str:
-    """`tmux` for `tmux: server`; empty: the process has ended."""
+    """The name of the program, such as `tmux` for `tmux: server`; empty: the process has ended."""
     try:
         return process.name().lower().partition(":")[0]
     except psutil.Error:

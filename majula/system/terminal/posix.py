@@ -18,10 +18,10 @@ if TYPE_CHECKING:
     import asyncio
 
 SHUTDOWN_SIGNALS: Final[tuple[int, ...]] = (signal.SIGINT, signal.SIGTERM)
-"""They ask a program to stop."""
+"""The signals that ask a program to stop."""
 
 HANGUP_SIGNALS: Final[tuple[int, ...]] = (signal.SIGHUP,)
-"""They tell that the terminal has closed."""
+"""The signals that tell that the terminal has closed."""
 
 QUOTE: Final[str] = "'"
 """The shell takes what stands between two of these as one word."""
@@ -30,12 +30,15 @@ _LOCAL_MODES: Final = 3  # in the list of `termios.tcgetattr`
 
 
 def take_over() -> None:
-    """Call it first in a program, while its standard streams are those that it was given."""
+    """Let Ctrl-C reach this process. Call it first in a program, while its standard streams are those that it was given."""
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})  # see `held_interrupts`
 
 
 def make_output_blocking() -> None:
-    """Another program may have made the streams non-blocking; a full pipe would then be an error."""
+    """Make the output streams blocking.
+
+    Another program may have made the streams non-blocking; a full pipe would then be an error.
+    """
     for number in (1, 2):
         os.set_blocking(number, True)
 

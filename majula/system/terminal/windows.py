@@ -37,7 +37,10 @@ _kernel32: Final = ctypes.WinDLL("kernel32")
 
 
 def take_over() -> None:
-    """Pipes and files carry UTF-8 instead of the local code page, and old consoles obey escape sequences too."""
+    """Prepare the terminal.
+
+    Pipes and files carry UTF-8 instead of the local code page, and old consoles obey escape sequences too.
+    """
     encoding = None if os.environ.get("PYTHONIOENCODING") else "utf-8"
     if isinstance(sys.stdin, io.TextIOWrapper) and not is_terminal(sys.stdin):
         sys.stdin.reconfigure(encoding=encoding)
@@ -72,7 +75,7 @@ class _Output(io.FileIO):
 
 
 def make_output_blocking() -> None:
-    """It always is."""
+    """Do nothing: the output always blocks."""
 
 
 def may_be_full(descriptor: int, error: OSError) -> bool:
@@ -81,7 +84,7 @@ def may_be_full(descriptor: int, error: OSError) -> bool:
 
 @contextmanager
 def held_interrupts() -> Iterator[None]:
-    """Also Ctrl-Break, and only in this process."""
+    """Let Ctrl-C and Ctrl-Break wait for the end of the block, only in this process."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -97,7 +100,7 @@ def held_interrupts() -> Iterator[None]:
 
 
 def on_stop_signals(loop: asyncio.AbstractEventLoop, handle: Callable[[int], object], only: Iterable[int] = ()) -> None:
-    """The loops of asyncio have no `add_signal_handler` here."""
+    # The loops of asyncio have no `add_signal_handler` here.
 
     def pass_on(number: int, frame: object) -> None:
         if loop.is_closed():
@@ -109,11 +112,11 @@ def on_stop_signals(loop: asyncio.AbstractEventLoop, handle: Callable[[int], obj
 
 
 def die_of(number: int) -> None:
-    """It returns: there are only exit codes."""
+    """Do nothing: Windows has only exit codes."""
 
 
 def is_terminal(stream: TextIO) -> bool:
-    """`isatty` is true for each device, also for NUL."""
+    """Whether the stream is a console. `isatty` is true for each device, also for NUL."""
     return stream.isatty() and _console_mode(stream) is not None
 
 
@@ -139,17 +142,20 @@ def without_echo(stream: TextIO) -> Iterator[None]:
 
 
 def command_line(words: Iterable[str]) -> str:
-    """Only double quotes mean the same to cmd and PowerShell. Within them either still expands its variables."""
+    """These words as the user would type them.
+
+    Only double quotes mean the same to cmd and PowerShell. Within them either still expands its variables.
+    """
     return " ".join(word if _PLAIN_WORD.fullmatch(word) else _in_quotes(word) for word in words)
 
 
 def _in_quotes(word: str) -> str:
-    """Backslashes before a quote would escape it."""
+    """The word in double quotes. Backslashes before a quote would escape it."""
     return '"' + re.sub(r'(\\+)("|$)', r"\1\1\2", word).replace('"', '""') + '"'
 
 
 def _console_mode(stream: TextIO) -> int | None:
-    """None: it is no console."""
+    """The mode of a stream's console; None: it is no console."""
     mode = DWORD()
     return mode.value if _kernel32.GetConsoleMode(_handle(stream), ctypes.byref(mode)) else None
 
