@@ -40,10 +40,10 @@ def check(arguments: list[str]) -> int:
     directory = file.parent if file.absolute() == folders.node_file() else None  # `majula up` runs its node there
     found = check_file(file, directory=directory, certificate=why_unusable)
     if "--json" in arguments:
-        print(json.dumps({"kind": found.kind, "starts": found.starts, **_parts(found)}))
+        lines = {"problems": found.problems, "warnings": found.warnings, "inactive": (), "reachable": found.reachable}
+        print(json.dumps({"kind": found.kind, "starts": found.starts, **lines}))  # scripts may read `inactive`
     else:
-        for line in _lines(found, names[0]):
-            print(line)
+        print("\n".join(_lines(found, names[0])))
     return OK if found.starts else BAD_CONFIG
 
 
@@ -196,15 +196,6 @@ COMMANDS: Mapping[str, Callable[[list[str]], int]] = {
 
 A file with such a name must be given as `./check`.
 """
-
-
-def _parts(found: Checked) -> dict[str, list[str]]:
-    return {
-        "problems": list(found.problems),
-        "warnings": list(found.warnings),
-        "inactive": [],  # scripts may read it
-        "reachable": list(found.reachable),
-    }
 
 
 def _lines(checked: Checked, name: str) -> list[str]:

@@ -427,4 +427,4 @@ class Node(ABC):
 
     async def _status(self) -> NodeStatus:
         found = await self._board.read(state=self._state, tree=self._tree, trees=self._trees, closed=self._listeners.closed)
-        return msgspec.structs.replace(found, pid=self._pid, file=self._file, configuration=self._reloader.status())
+        return msgspec.structs.replace(found, pid=self._pid, file=self._file, configuration=self._reloader.state)

@@ -26,7 +26,8 @@ class ConfigReloader:
         self._send = send
         self._entry: RoleEntry | None = None
         self._is_reload_wanted = False
-        self._condition: Condition | None = None
+        self.state: ConfigState | None = None
+        """The state of the configuration for `majula status`; None: not known yet."""
         self._in_force = 0
         self._closed = ClosedListeners(())
 
@@ -58,16 +59,9 @@ class ConfigReloader:
 
     def on_condition(self, condition: Condition) -> None:
         """Remember the state of the configuration for `status`."""
-        self._condition = condition
         if not condition.restart:
             self._in_force = condition.revision
-
-    def status(self) -> ConfigState | None:
-        """The state of the configuration for `majula status`; None: not known yet."""
-        found = self._condition
-        if found is None:
-            return None
-        return ConfigState(found.revision, self._in_force, found.restart, found.refused, found.warnings)
+        self.state = ConfigState(condition.revision, self._in_force, condition.restart, condition.refused, condition.warnings)
 
     def _send_reload(self) -> None:
         if self._is_reload_wanted and self._entry is not None:

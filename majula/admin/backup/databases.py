@@ -17,7 +17,6 @@ from pathlib import Path
 from tempfile import mkdtemp
 from typing import IO, Final, TypeVar
 
-import majula
 from majula import roles
 from majula.admin.machine import background
 from majula.api.node_status import NodeStatus
@@ -36,7 +35,6 @@ from majula.store.backup import find_damage
 from majula.store.file import FAILURES, StoreFile, foreign_log_of, is_damage
 from majula.store.operations import accept_command
 from majula.system import files
-from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.backup import START, pack_name, pack_part
 
 T = TypeVar("T")
@@ -110,7 +108,7 @@ class Databases:
 
     def _ask(self, use: Callable[[Client], Awaitable[T]]) -> T:
         async def run(socket: str) -> T:
-            async with majula.connect(socket, token="", agent=f"{COMMAND_AGENT}{majula.__version__}") as client:
+            async with background.connect(socket) as client:
                 return await use(client)
 
         advice = "try again, or while the node is stopped"

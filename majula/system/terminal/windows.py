@@ -15,11 +15,12 @@ import re
 import signal
 import stat
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from ctypes.wintypes import DWORD, HANDLE
 from typing import TYPE_CHECKING, Any, Final, TextIO
+
+from majula.system.clock import lasts
 
 if TYPE_CHECKING:
     import asyncio
@@ -121,12 +122,7 @@ def is_terminal(stream: TextIO) -> bool:
 
 
 def has_input(stream: TextIO, within_s: float) -> bool:
-    deadline = time.monotonic() + within_s
-    while not msvcrt.kbhit():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(_POLL_S)
-    return True
+    return not lasts(lambda: not msvcrt.kbhit(), within_s, pause_s=_POLL_S)
 
 
 @contextmanager
