@@ -32,7 +32,7 @@ from majula.auth.registry import Revoke
 from majula.auth.store import TokenStore
 from majula.config.actor import ConfigActorSettings
 from majula.config.changes.live import LiveConfiguration, UnstoredRevision, open_live
-from majula.config.children import remote_policy
+from majula.config.role_settings import remote_policy
 from majula.errors import NotNow
 from majula.findings import Finding
 from majula.inbound.certificates import why_unusable

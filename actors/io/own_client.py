@@ -32,7 +32,7 @@ async def connect_own(
     `ends_its_host`.
 
     Args:
-        socket: path of the Unix socket, by `majula.config.children.own_socket`.
+        socket: path of the Unix socket, by `majula.config.role_settings.own_socket`.
         on_state, concurrency, buffer_bytes: passed to `majula.connect`.
     """
     client: Client | None = None

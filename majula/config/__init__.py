@@ -5,7 +5,7 @@
   `document`: strict YAML; `decode`: from its tree to the structs of the schema; `values`: durations, sizes, addresses.
 - `checks`: rules between values, and warnings.
 - `files`: the file, secrets, the generated name; `rundir`: paths of sockets; `plain`: plain values without secrets.
-- `derive`: the settings of each role; `children`: actors and sockets that depend on the channels.
+- `derive`: the roles that a configuration needs; `role_settings`: the settings and sockets of each.
   `channels`, `issuers`, `nats`, `stores`: checks and settings of these sections; `actor`: settings of the config actor.
 - `changes`: the configuration of a running node. `fallback`: a start with its last revision.
 - `moving`: a new address of the public node, in its own file and in those of its members.

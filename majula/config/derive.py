@@ -10,8 +10,8 @@ from typing import Any, Literal
 import msgspec
 
 from majula import roles
-from majula.config import children as role_settings
-from majula.config.children import GATEWAY_HOST, Instance, NodeStart
+from majula.config import role_settings
+from majula.config.role_settings import GATEWAY_HOST, Instance, NodeStart
 from majula.config.schema.node import NodeConfig
 from majula.gateway.settings import GatewaySettings
 from majula.messages.base import Role

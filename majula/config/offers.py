@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
 from majula.auth.remote_policy import RemotePolicy
-from majula.config.children import remote_policy
 from majula.config.operations import SHOW, ConfigShowRequest, ExposedLine, OffersAnswer, SharedLine
+from majula.config.role_settings import remote_policy
 from majula.config.schema.node import NodeConfig
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from majula import roles
 from majula.config import LoadedConfig, NodeConfig
-from majula.config.children import gateway_role
+from majula.config.role_settings import gateway_role
 from majula.config.schema.signaling_server import ServerNode
 from majula.inbound.certificates import why_unusable
 from majula.messages.base import Role

@@ -19,8 +19,8 @@ from majula import __version__, roles
 from majula.api import folders
 from majula.config import Gateway, LoadedConfig, NodeConfig
 from majula.config.actor import ConfigActorSettings, config_settings
-from majula.config.children import NodeStart, busy_s, gateway_role, listening_of
 from majula.config.derive import VARYING, child_spec, roles_of
+from majula.config.role_settings import NodeStart, busy_s, gateway_role, listening_of
 from majula.messages.base import Role
 from majula.messages.config import Listening, Settings
 from majula.messages.supervision import ChildSpec

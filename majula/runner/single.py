@@ -15,7 +15,7 @@ import msgspec
 import majula
 from majula.config import LoadedConfig
 from majula.config.actor import ConfigActorSettings, config_settings
-from majula.config.children import busy_s
+from majula.config.role_settings import busy_s
 from majula.messages.base import Role
 from majula.runner.directories import locked
 from majula.runner.plan import Plan

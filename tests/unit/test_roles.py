@@ -4,7 +4,7 @@ import inspect
 import re
 
 from majula import roles
-from majula.config import children as role_settings
+from majula.config import role_settings
 from majula.operations import PACKAGES, all_operations
 from majula.runner.plan import SUPERVISOR
 from tests.named import REPOSITORY

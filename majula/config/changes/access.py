@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from majula.auth.remote_policy import DEFAULT, RemotePolicy, RemoteRule
 from majula.auth.scopes import EVERYTHING, Scope, covers, likely_slip, overlaps, parse_scope, parse_scopes
-from majula.config.children import remote_policy
 from majula.config.operations import AllowRequest, ConfigChangeRequest, DenyRequest, ShareRequest
 from majula.config.plain import given_values
+from majula.config.role_settings import remote_policy
 from majula.config.schema.files import SharedFolder
 from majula.config.schema.node import NodeConfig
 from majula.errors import Conflict, InvalidRequest, NotFound

@@ -42,7 +42,6 @@ from majula.config.channels import ChannelChange, change_of, channels_of
 from majula.config.checks.check import Certificate, certificates_of, unusable_certificates
 from majula.config.checks.reach import reachable
 from majula.config.checks.rules import refuse_start
-from majula.config.children import gateway_role, listening_of
 from majula.config.decode import Places
 from majula.config.derive import settings_of
 from majula.config.document import Problems, by_key
@@ -61,6 +60,7 @@ from majula.config.operations import (
     ShareRequest,
 )
 from majula.config.plain import given_values, with_defaults, without_secrets
+from majula.config.role_settings import gateway_role, listening_of
 from majula.config.schema.node import NodeConfig, RaftGroup, Tls
 from majula.config.schema.signaling_server import as_written
 from majula.config.schema.tunnel import Tunnel

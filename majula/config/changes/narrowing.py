@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from majula.auth.issuers import Issuer, deciding
 from majula.auth.remote_policy import DEFAULT, RemoteRule
 from majula.auth.scopes import parse_scopes
-from majula.config.children import remote_policy
 from majula.config.issuers import issuers_of
+from majula.config.role_settings import remote_policy
 from majula.config.schema.files import SharedFolder
 from majula.config.schema.node import NodeConfig
 from majula.config.schema.tunnel import TunnelExpose

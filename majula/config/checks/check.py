@@ -9,9 +9,9 @@ from typing import Literal
 from msgspec import Struct
 
 from majula.config.checks.reach import reachable
-from majula.config.children import gateway_role, link_role
 from majula.config.load import LoadedConfig, load_node_config, read_file
 from majula.config.plain import given_values
+from majula.config.role_settings import gateway_role, link_role
 from majula.config.schema.node import NodeConfig, Tls
 from majula.config.schema.signaling_server import is_server_file
 from majula.errors import ConfigError

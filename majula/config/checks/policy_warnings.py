@@ -12,9 +12,9 @@ from fnmatch import fnmatchcase
 from majula.auth.remote_policy import RemotePolicy, Rights
 from majula.auth.scopes import likely_slip, parse_scopes
 from majula.config.channels import has_links
-from majula.config.children import remote_policy
 from majula.config.decode import Places
 from majula.config.document import Problems
+from majula.config.role_settings import remote_policy
 from majula.config.schema.node import NodeConfig, RemoteRule
 
 _USUAL_VERBS = tuple(scope.partition(":")[0] for scope in RemoteRule().allow)

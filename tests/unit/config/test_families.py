@@ -4,8 +4,8 @@ import pytest
 
 from majula import roles
 from majula.admin.machine.machine_file import as_public
-from majula.config.children import listening_of
 from majula.config.derive import settings_of
+from majula.config.role_settings import listening_of
 from majula.errors import ConfigError
 
 PROXY = "proxy: {http: '[::]:80', https: '[0::0]:443'}"

@@ -6,11 +6,11 @@ import pytest
 
 from majula.admin.machine import machine_file
 from majula.config.changes.editing import edited
-from majula.config.children import listening_of
 from majula.config.families import listening_hosts
 from majula.config.load import Surroundings, read_node_config
 from majula.config.moving import following, strands_members
 from majula.config.plain import with_defaults
+from majula.config.role_settings import listening_of
 from majula.config.schema.signaling import Public
 from majula.errors import ConfigError
 

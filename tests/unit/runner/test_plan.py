@@ -10,8 +10,8 @@ import pytest
 
 from majula.config import Gateway, Limits, NativePort, NodeConfig, SlowConsumer
 from majula.config.actor import ConfigActorSettings
-from majula.config.children import listening_of
 from majula.config.derive import settings_of
+from majula.config.role_settings import listening_of
 from majula.config.schema.node import Channel, RaftGroup
 from majula.gateway.settings import GatewaySettings
 from majula.messages.config import Settings

@@ -3,7 +3,7 @@
 import pytest
 
 from majula.config.checks.reach import reachable
-from majula.config.children import _proxy
+from majula.config.role_settings import _proxy
 
 NODE = "node_id: a\nmajula_servers: [{port: 18080}]\n"
 ACME = "proxy: {http: '127.0.0.1:80', https: '127.0.0.1:443', acme: {%s}}"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from majula.config.children import listening_of
+from majula.config.role_settings import listening_of
 from majula.errors import ConfigError
 
 

@@ -8,8 +8,8 @@ import pytest
 from majula.config import NodeConfig
 from majula.config.changes.compare import active_config
 from majula.config.checks.reach import reachable
-from majula.config.children import listening_of
 from majula.config.derive import child_changes, settings_of
+from majula.config.role_settings import listening_of
 from majula.errors import ConfigError
 from majula.tunnel.settings import Exposed, OwnPort, TunnelSettings
 from tests.unit.config.files import Files

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from majula.config.children import listening_of
 from majula.config.derive import VARYING, child_changes, settings_of
+from majula.config.role_settings import listening_of
 from majula.config.schema.node import Channel, Gateway, MeshOptions, MeshPeer, NodeConfig, RaftGroup, RemoteRule, TcpOptions
 from majula.gateway.settings import GatewaySettings
 from majula.identity.settings import NODE_CERTIFICATE
