@@ -1,6 +1,6 @@
 """Create tokens while the node is stopped: `majula init` creates the first one this way.
 
-    python -m majula.admin.tokens [CONFIG] < request.json > answer.json
+    python -m majula.runner.tokens [CONFIG] < request.json > answer.json
 
 Request and answer are those of the operation `tokens.create`, as JSON on standard input and output, so that no secret appears in
 a process list. The data directory is locked meanwhile. If a node holds the lock, use `majula token create` instead.
@@ -53,7 +53,7 @@ def main(arguments: list[str] | None = None) -> None:
     """Create the token, and end the process. The reason of a failure is on standard error."""
     given = sys.argv[1:] if arguments is None else arguments
     if len(given) > 1 or any(argument.startswith("-") for argument in given):
-        print("usage: python -m majula.admin.tokens [CONFIG] < request.json", file=sys.stderr)
+        print("usage: python -m majula.runner.tokens [CONFIG] < request.json", file=sys.stderr)
         sys.exit(USAGE)
     try:
         loaded = load_node_config(Path(given[0]) if given else None)
@@ -69,7 +69,3 @@ def main(arguments: list[str] | None = None) -> None:
         print(f"majula: {error}", file=sys.stderr)
         sys.exit(USAGE)
     sys.stdout.write(msgspec.json.encode(answer).decode() + "\n")
-
-
-if __name__ == "__main__":
-    main()

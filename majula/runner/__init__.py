@@ -14,5 +14,5 @@
   - `node_log`: the log; `log_relay` and `log_writer`: a process that waits for its disk in place of the node.
 - `exits`: the exit codes. `examples`: the secret and the working directory of the examples in a clone.
 
-The other commands of `python -m majula.runner` are in `majula.admin`.
+The other commands of `python -m majula.runner`, and `tokens`, are in `majula.admin`.
 """

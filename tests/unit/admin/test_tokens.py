@@ -51,7 +51,7 @@ def test_command_takes_the_request_and_gives_the_answer_as_json(tmp_path: Path) 
     config = tmp_path / "node.yaml"
     config.write_text("node_id: n1\ndata_dir: data\n")
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-    command = [sys.executable, "-m", "majula.admin.tokens", str(config)]
+    command = [sys.executable, "-m", "majula.runner.tokens", str(config)]
     request = json.dumps({"scopes": ["publish:a"], "note": "n"}).encode()
     done = subprocess.run(command, input=request, capture_output=True, cwd=tmp_path, env=environment, check=True, timeout=60)
     answer = json.loads(done.stdout)
@@ -65,7 +65,7 @@ def test_command_that_cannot_be_understood_ends_with_64_and_says_why(tmp_path: P
     config = tmp_path / "node.yaml"
     config.write_text("node_id: n1\ndata_dir: data\n")
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-    command = [sys.executable, "-m", "majula.admin.tokens", str(config)]
+    command = [sys.executable, "-m", "majula.runner.tokens", str(config)]
     done = subprocess.run(command, input=request_text.encode(), capture_output=True, cwd=tmp_path, env=environment, timeout=60)
     assert done.returncode == 64
     assert words in done.stderr.decode()
