@@ -16,6 +16,11 @@ def config_home() -> Path:
     return node_file().parents[1]
 
 
+def service_marker(file: Path) -> Path:
+    """An empty file that marks a node's file as that of `majula up --service`."""
+    return file.with_name(f"{file.name}.up")
+
+
 def node_file() -> Path:
     """The node's configuration."""
     return _folder("XDG_CONFIG_HOME", "config") / FILE_NAME

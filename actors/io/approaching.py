@@ -150,9 +150,10 @@ async def reach(
         if (won := await _race(planned, limited, failures)) is None:
             failures = {approach: failures[approach] for approach in planned if approach in failures}
             own_port = next(error for one, error in failures.items() if one.proxy is None)
-            problems = (unusable, _proxy_problem(failures), _direct_problem(failures))
+            problems = (unusable, _proxy_problem(failures), _direct_problem(_unexpected(failures)))
             text = "; without the proxy: ".join(filter(None, problems))
-            has_next_step = any(problems[:2]) or _LOGIN in text or isinstance(own_port, NotResolved)
+            has_login_page = any(_is_page(_http_status(error)) for error in _unexpected(failures).values())
+            has_next_step = any(problems[:2]) or has_login_page or isinstance(own_port, NotResolved)
             raise NotReached(text, own_port, has_next_step=has_next_step)
         approach, result = won
         passed_over = {one: failures.get(one, TimeoutError()) for one in planned if approach.proxy is None}
@@ -384,10 +385,17 @@ def _proxy_problem(failures: dict[Approach, BaseException]) -> str:
     return ""
 
 
-def _direct_problem(failures: dict[Approach, BaseException]) -> str:
+def _unexpected(failures: dict[Approach, BaseException]) -> dict[Approach, BaseException]:
+    """Leave out the failure of an envelope at a server whose own port is 443."""
     plain_ports = {approach.port for approach in failures if not approach.is_envelope}
-    # At a server whose own port is 443, an envelope is expected to fail.
-    failures = {one: error for one, error in failures.items() if not (one.is_envelope and one.port in plain_ports)}
+    return {one: error for one, error in failures.items() if not (one.is_envelope and one.port in plain_ports)}
+
+
+def _http_status(error: BaseException) -> int:
+    return error.status if isinstance(error, _OtherAnswer | aiohttp.WSServerHandshakeError) else 0
+
+
+def _direct_problem(failures: dict[Approach, BaseException]) -> str:
     if len(failures) == 1:
         return _problem(*next(iter(failures.items())))
     has_proxy = any(approach.proxy is not None for approach in failures)
@@ -404,7 +412,7 @@ def _direct_problem(failures: dict[Approach, BaseException]) -> str:
 def _problem(approach: Approach, error: BaseException) -> str:
     """The cause, with the next step."""
     cause = _cause(error)
-    status = error.status if isinstance(error, _OtherAnswer | aiohttp.WSServerHandshakeError) else 0
+    status = _http_status(error)
     if _is_page(status):
         return f"{cause}: {_LOGIN}" + (f"; else {_OFFER}" if approach.is_envelope else "")
     if isinstance(error, NotResolved):

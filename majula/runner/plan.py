@@ -29,7 +29,8 @@ from majula.supervision import PingSettings, SupervisorSettings, shutdown_s, wit
 from majula.supervision.drain import DrainStage
 
 SUPERVISOR = "majula.actors.supervisor.SupervisorActor"
-_HEADING_OF_UP = b"# The node of `majula up`."
+# A service that 0.3.0 or earlier has installed has no marker until `up` or `restart` starts it. Its file begins with these bytes.
+_RELEASED_HEADING = b"# The node of `majula up`."
 
 # The transports of gateways. They are named here, because actors must not import them.
 TRANSPORTS = ("majula.api.native:NativeTransport", "majula.api.http:HttpTransport")
@@ -133,15 +134,17 @@ def _pings(config: NodeConfig, *, is_compact: bool) -> PingSettings:
 
 def is_managed_node(loaded: LoadedConfig) -> bool:
     """Whether this is the file of `majula up` or `join`. A unit may lack the XDG_CONFIG_HOME or HOME with which it was written,
-    so its name and first line count too."""
+    so a marker beside it counts too."""
     if loaded.path is None:
         return False
+    if os.path.exists(folders.service_marker(loaded.path)):
+        return True
     own = folders.node_file()
     with suppress(OSError):  # this user has no such file
         if os.path.samefile(loaded.path, own):
             return True
     path = loaded.path.resolve()  # the file may be gone
-    return path == own.resolve() or (path.parts[-2:] == own.parts[-2:] and loaded.text.startswith(_HEADING_OF_UP))
+    return path == own.resolve() or (path.parts[-2:] == own.parts[-2:] and loaded.text.startswith(_RELEASED_HEADING))
 
 
 def imported_at_start(config: NodeConfig, plan: Plan) -> tuple[str, ...]:

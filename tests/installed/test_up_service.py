@@ -72,6 +72,14 @@ def test_long_drain_is_awaited_while_systemd_answers(tmp_path: Path, monkeypatch
     assert not verbs and not (tmp_path / "active").exists()
 
 
+def test_file_is_marked_before_the_unit_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+    folders.node_file().parent.mkdir(parents=True, exist_ok=True)
+    service, seen = Service(folders.node_file()), []
+    monkeypatch.setattr(service.job, "start", lambda: seen.append(folders.service_marker(folders.node_file()).exists()))
+    service.start(None)
+    assert seen == [True]
+
+
 def test_systemd_that_hangs_ends_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
     time_out(monkeypatch, ["stop", "show-environment"])
     with pytest.raises(NodeExit, match="systemctl has not answered within 120 s"):

@@ -58,7 +58,7 @@ def run(arguments: list[str]) -> int:
     if options.compact and not CAN_FORK_ROLES:
         raise NodeExit(WRONG_SYSTEM, f"{needs_linux('--compact')}: leave it out, and the node runs in one process")
     try:
-        with _alone():
+        with _command_lock():
             command(options)
     except KeyboardInterrupt:
         print(f"\nmajula: interrupted: run the same `majula {name}` again to finish it", file=sys.stderr)
@@ -264,7 +264,7 @@ def _disable(service: Service, *, is_running: bool) -> None:
 
 
 @contextmanager
-def _alone() -> Iterator[None]:
+def _command_lock() -> Iterator[None]:
     """Hold the lock that allows one command at a time."""
     folder = folders.log_file().with_name("command")  # its parent may be the data directory too
     with ExitStack() as locks:

@@ -29,6 +29,7 @@ class Service:
 
     def __init__(self, file: Path) -> None:
         self._log = folders.log_file()
+        self._marker = folders.service_marker(file)
         variables = {LOG_FILE: str(self._log)}
         if run_root := os.environ.get("MAJULA_RUN_ROOT"):
             variables["MAJULA_RUN_ROOT"] = run_root
@@ -107,6 +108,8 @@ class Service:
 
     def start(self, config: NodeConfig) -> None:
         """Start the job, and wait until the node is ready."""
+        with suppress(OSError):  # a full disk must not keep the node down
+            self._marker.touch(0o600)
         with _refusals(NOT_READY):
             if isinstance(self.job, Unit):
                 self.job.start()

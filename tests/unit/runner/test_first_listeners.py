@@ -41,7 +41,13 @@ def test_only_the_node_of_up_starts_without_any_gateway(tmp_path, monkeypatch, e
     assert caught.value.code == CANNOT_BIND
 
 
-def test_file_of_up_is_recognised_without_the_variables_of_its_shell(tmp_path):
+def test_marked_file_is_recognised_without_its_comments_and_the_variables_of_its_shell(tmp_path):
+    (port,) = free_ports(1)
+    folders.service_marker(file := tmp_path / "majula.yaml").touch()
+    assert start(file, f"node_id: n\nmajula_servers: [{{port: {port}}}]", port) == [port]
+
+
+def test_released_file_of_up_is_recognised_without_the_variables_of_its_shell(tmp_path):
     (port,) = free_ports(1)
     text = machine_file.with_port(machine_file.first_text("n", tmp_path / "data"), port).decode()
     assert start(tmp_path / "majula" / "majula.yaml", text, port) == [port]
