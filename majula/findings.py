@@ -500,7 +500,7 @@ def sentence(finding: Finding) -> str:
 
 
 def sentences(found: Iterable[Finding], level: Level) -> tuple[str, ...]:
-    """Of the findings with this level."""
+    """The sentences for the findings with this level."""
     return tuple(sentence(one) for one in found if one.level == level)
 
 

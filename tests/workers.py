@@ -20,6 +20,7 @@ LONG_FILES = (
     "tests/cluster/machine/test_restart.py",
     "tests/cluster/machine/test_machine.py",
     "tests/cluster/machine/test_update.py",
+    "tests/cluster/machine/test_released_status.py",
     "tests/netns/test_server_away.py",
     "tests/netns/test_backup.py",
     "tests/cluster/identity/test_clones.py",

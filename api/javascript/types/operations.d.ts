@@ -55,7 +55,7 @@ interface Operations {
     readonly request: {
       /** Only this one; empty: all. */
       readonly client?: string;
-      /** Whose clients; empty: those of the node that is asked. */
+      /** The node whose clients are listed; empty: those of the node that is asked. */
       readonly node?: string;
       /** Lines to leave out first. */
       readonly offset?: number;
@@ -67,7 +67,7 @@ interface Operations {
   /** End the session of a client. Needs the scope `admin:clients`. */
   readonly "clients.disconnect": {
     readonly request: {
-      /** Whose session is ended. It may connect again; revoke its token to keep it out. */
+      /** The client whose session is ended. It may connect again; revoke its token to keep it out. */
       readonly client: string;
     };
     readonly answer: undefined;
@@ -135,9 +135,9 @@ interface Operations {
    */
   readonly "mesh.why": {
     readonly request: {
-      /** To this node. */
+      /** The node to reach. */
       readonly target: string;
-      /** From this one; empty: from the one that answers. */
+      /** The node at which the path begins; empty: the one that answers. */
       readonly source?: string;
     };
     readonly answer: WhyAnswer;
@@ -201,7 +201,7 @@ interface Operations {
   /** Show one token, without its secret. Needs the scope `admin:tokens`. */
   readonly "tokens.show": {
     readonly request: {
-      /** Its id. */
+      /** The id of the token. */
       readonly token: string;
     };
     readonly answer: TokenLine;
@@ -212,7 +212,7 @@ interface Operations {
    */
   readonly "tokens.revoke": {
     readonly request: {
-      /** Its id. */
+      /** The id of the token. */
       readonly token: string;
     };
     readonly answer: RevokedToken;
@@ -282,7 +282,7 @@ interface Operations {
   /** Revoke an invite. The nodes that have joined with it stay members. Needs the scope `admin:cluster`. */
   readonly "cluster.revoke_invite": {
     readonly request: {
-      /** Its id. */
+      /** The id of the invite. */
       readonly invite: string;
     };
     readonly answer: InviteLine;
@@ -292,15 +292,15 @@ interface Operations {
     readonly request: {
       /** Its name. */
       readonly invite: string;
-      /** Of the node that joins. */
+      /** The id and public key of the node that joins. */
       readonly node_id: string;
-      /** Of the node that joins. */
+      /** The id and public key of the node that joins. */
       readonly key: string;
       /** 32 random bytes. */
       readonly nonce: string;
-      /** Over these four, by the invite. */
+      /** The MAC over these four, by the invite. */
       readonly mac: string;
-      /** By the key. */
+      /** A signature by the key. */
       readonly signature: string;
     };
     readonly answer: JoinAnswer;
@@ -308,15 +308,15 @@ interface Operations {
   /** Get a new certificate with a member's key. It needs no token; nodes request it by themselves. */
   readonly "cluster.renew": {
     readonly request: {
-      /** Of the member. */
+      /** The id and public key of the member. */
       readonly node_id: string;
-      /** Of the member. */
+      /** The id and public key of the member. */
       readonly key: string;
       /** The public key of its authority. */
       readonly authority: string;
       /** 32 random bytes. */
       readonly nonce: string;
-      /** By the key. */
+      /** A signature by the key. */
       readonly signature: string;
     };
     readonly answer: RenewAnswer;
@@ -395,7 +395,7 @@ interface Operations {
   /** Let the node go on without a file that has vanished. Needs the scope `admin:config`. */
   readonly "config.accept_loss": {
     readonly request: {
-      /** As the finding `file_lost` names it, such as `auth/tokens.json`. */
+      /** The file as the finding `file_lost` names it, such as `auth/tokens.json`. */
       readonly file: string;
     };
     readonly answer: AcceptFileLossAnswer;
@@ -426,7 +426,7 @@ interface Operations {
       readonly peer_id?: string;
       /** Factor for the cost of paths over it. Default: 1.0. */
       readonly weight?: number;
-      /** To one peer; all but the first carry bulk traffic. Default: 1. */
+      /** The number of connections to one peer; all but the first carry bulk traffic. Default: 1. */
       readonly connections?: number;
       /** Further keys, as in the file. */
       readonly options?: Readonly<Record<string, unknown>> | null;
@@ -445,7 +445,7 @@ interface Operations {
       readonly change: Readonly<Record<string, unknown>>;
       /** Show the result without changing anything. */
       readonly dry_run?: boolean;
-      /** Of an existing channel, else NotFound. */
+      /** The name of an existing channel, else NotFound. */
       readonly name: string;
     };
     readonly answer: ConfigChangeAnswer;
@@ -453,7 +453,7 @@ interface Operations {
   /** Remove a channel, as a change of the configuration. Its links end. Needs the scope `admin:channels`. */
   readonly "channels.remove": {
     readonly request: {
-      /** Of the channel. Its links end. */
+      /** The name of the channel. Its links end. */
       readonly name: string;
       /** Show the result without changing anything. */
       readonly dry_run?: boolean;
@@ -485,7 +485,7 @@ interface Operations {
     readonly request: {
       /** The node whose clients get the scopes; `*` matches any text. */
       readonly to: string;
-      /** As those of tokens; the node keeps its others. */
+      /** The scopes, written like those of tokens; the node keeps its others. */
       readonly scopes: readonly string[];
       /** Withdraw these scopes. */
       readonly remove?: boolean;
@@ -502,7 +502,7 @@ interface Operations {
     readonly request: {
       /** The node that is denied the scopes; `*` matches any text. */
       readonly to: string;
-      /** As those of tokens; the node keeps its others. */
+      /** The scopes, written like those of tokens; the node keeps its others. */
       readonly scopes: readonly string[];
       /** Lift these denials. */
       readonly remove?: boolean;
@@ -540,7 +540,7 @@ interface Operations {
       readonly proxy_protocol?: boolean;
       /** Show the result without changing anything. */
       readonly dry_run?: boolean;
-      /** Of the service; `garage:53/udp` says the same. Default: "tcp". */
+      /** The protocol of the service; `garage:53/udp` says the same. Default: "tcp". */
       readonly protocol?: "tcp" | "udp";
       /** Another node that listens, for a service behind this one; empty: this one. */
       readonly at?: string;
@@ -551,8 +551,8 @@ interface Operations {
   readonly "tunnels.remove": {
     readonly request: {
       /**
-       * Of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or exposes
-       * something.
+       * The name of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or
+       * exposes something.
        */
       readonly name: string;
       /** Show the result without changing anything. */
@@ -563,7 +563,7 @@ interface Operations {
   /** Connect to the service of a tunnel once, and say what came of it. Needs the scope `admin:tunnels`. */
   readonly "tunnels.check": {
     readonly request: {
-      /** Of the tunnel. */
+      /** The name of the tunnel. */
       readonly name: string;
     };
     readonly answer: TunnelCheckAnswer;
@@ -571,7 +571,7 @@ interface Operations {
   /** List the nodes for which this one has open connections to a port. Needs the scope `admin:tunnels`. */
   readonly "tunnels.origins": {
     readonly request: {
-      /** Of a TCP service. */
+      /** The port of a TCP service. */
       readonly port: number;
       /** Only the connection that the service sees coming from this port; 0: all. */
       readonly source_port?: number;
@@ -618,13 +618,13 @@ interface Operations {
        * open until it is removed or the node stops. Default: 30.0.
        */
       readonly for_s?: number | null;
-      /** Of the tunnel; empty: `temporary-` and the port. */
+      /** The name of the tunnel; empty: `temporary-` and the port. */
       readonly name?: string;
       /** Tell the service the address of each program, by PROXY protocol version 2. */
       readonly proxy_protocol?: boolean;
       /** False: the port stays closed until `tunnels.start`. Default: true. */
       readonly starts?: boolean;
-      /** Of the service; a target `53/udp` says the same. Default: "tcp". */
+      /** The protocol of the service; a target `53/udp` says the same. Default: "tcp". */
       readonly protocol?: "tcp" | "udp";
     };
     readonly answer: TunnelOpenAnswer;
@@ -632,7 +632,10 @@ interface Operations {
   /** Open the port of a registered tunnel. The scope for the tunnel's node suffices. Needs the scope `tunnel:*`. */
   readonly "tunnels.start": {
     readonly request: {
-      /** Of a tunnel that was registered by `tunnels.open` with `starts: false`, or the address where it will listen. */
+      /**
+       * The name of a tunnel that was registered by `tunnels.open` with `starts: false`, or the address where it will
+       * listen.
+       */
       readonly name: string;
     };
     readonly answer: TunnelOpenAnswer;
@@ -670,8 +673,8 @@ interface Operations {
       /** Change nothing, and report `changes`. */
       readonly dry_run?: boolean;
       /**
-       * Of the transfer; empty: a random one. While the node lists it, the same request returns that transfer, and
-       * another one is a conflict.
+       * The id of the transfer; empty: a random one. While the node lists it, the same request returns that transfer,
+       * and another one is a conflict.
        */
       readonly id?: string;
     };
@@ -692,7 +695,7 @@ interface Operations {
   /** Cancel a file transfer, and remove its partial files. Needs the scope `file:<peer>`. */
   readonly "transfers.cancel": {
     readonly request: {
-      /** Of the transfer. */
+      /** The id of the transfer. */
       readonly id: string;
       /** Its other node; needed only by a token that is limited to some nodes. */
       readonly peer?: string;
@@ -735,25 +738,25 @@ interface Operations {
       readonly check?: string;
       /** Silence after which a request or WebSocket is cut. Default: 600. */
       readonly timeout_s?: number;
-      /** That may use it; empty: all. */
+      /** The networks that may use it; empty: all. */
       readonly networks?: readonly string[];
-      /** The certificate of `https` targets. Default: true. */
+      /** Check the certificate of `https` targets. Default: true. */
       readonly verify?: boolean;
       /** The name in that certificate; empty: their host. */
       readonly tls_name?: string;
       /** Check everything, and change nothing. */
       readonly dry_run?: boolean;
       /**
-       * For visitors, as `user`, or else as `guest`. Only its hash is stored. Empty with a `user`: the present one
-       * stays.
+       * What visitors must enter, as `user`, or else as `guest`. Only its hash is stored. Empty with a `user`: the
+       * present one stays.
        */
       readonly password?: string;
       /**
-       * Between the checks of a target; with the default, a lone one at another node is checked once a minute. Default:
-       * 2.0.
+       * Seconds between the checks of a target; with the default, a lone one at another node is checked once a minute.
+       * Default: 2.0.
        */
       readonly check_interval_s?: number;
-      /** Of one check. Default: 2.0. */
+      /** Seconds that one check may take. Default: 2.0. */
       readonly check_timeout_s?: number;
       /** So many failed checks in a row take a target out. Default: 2. */
       readonly check_failures?: number;
@@ -761,7 +764,7 @@ interface Operations {
       readonly user?: string;
       /** The targets speak gRPC. */
       readonly grpc?: boolean;
-      /** Of the proxy. */
+      /** The name of the proxy. */
       readonly name: string;
     };
     readonly answer: ProxyLine;
@@ -769,7 +772,7 @@ interface Operations {
   /** Remove a proxy. Needs the scope `proxy:<name>`. */
   readonly "proxies.remove": {
     readonly request: {
-      /** Of the proxy. */
+      /** The name of the proxy. */
       readonly name: string;
     };
     readonly answer: undefined;
@@ -790,15 +793,15 @@ interface Operations {
    */
   readonly "sites.set": {
     readonly request: {
-      /** Of the service at the caller's node, `http://host:port`. */
+      /** The URL of the service at the caller's node, `http://host:port`. */
       readonly url: string;
       /** The name that visitors give with the password; empty: the present one, or `guest`. */
       readonly user?: string;
-      /** For visitors; empty: the present one stays. */
+      /** The password for visitors; empty: the present one stays. */
       readonly password?: string;
       /** The caller has exposed the service for this site, and wants to be told when it is `unused`. */
       readonly has_exposed?: boolean;
-      /** Of the site, in lower case. */
+      /** The host name of the site, in lower case. */
       readonly host: string;
     };
     readonly answer: SiteChange;
@@ -806,7 +809,7 @@ interface Operations {
   /** Try the service of one of the caller's sites, and show what it lacks. Needs the scope `serve:<host>`. */
   readonly "sites.show": {
     readonly request: {
-      /** Of the site, in lower case. */
+      /** The host name of the site, in lower case. */
       readonly host: string;
     };
     readonly answer: SiteLine;
@@ -814,7 +817,7 @@ interface Operations {
   /** Remove one of the caller's sites. Needs the scope `serve:<host>`. */
   readonly "sites.remove": {
     readonly request: {
-      /** Of the site, in lower case. */
+      /** The host name of the site, in lower case. */
       readonly host: string;
     };
     readonly answer: SiteChange;
@@ -830,11 +833,11 @@ interface Operations {
    */
   readonly "mappings.start": {
     readonly request: {
-      /** At the root of this node's gateways; the service gets it unchanged. */
+      /** A path at the root of this node's gateways; the service gets it unchanged. */
       readonly path: string;
       /** The node of the service. */
       readonly to: string;
-      /** Of the service, `http(s)://host:port`. */
+      /** The URL of the service, `http(s)://host:port`. */
       readonly url: string;
       /** Query parameters that a request must have. */
       readonly args?: Readonly<Record<string, string>>;
@@ -844,11 +847,11 @@ interface Operations {
   /** End the mapping of a path. Needs the scope `admin:mappings`. */
   readonly "mappings.stop": {
     readonly request: {
-      /** At the root of this node's gateways; the service gets it unchanged. */
+      /** A path at the root of this node's gateways; the service gets it unchanged. */
       readonly path: string;
       /** The node of the service. */
       readonly to: string;
-      /** Of the service, `http(s)://host:port`. */
+      /** The URL of the service, `http(s)://host:port`. */
       readonly url: string;
       /** Query parameters that a request must have. */
       readonly args?: Readonly<Record<string, string>>;
@@ -873,7 +876,7 @@ interface Operations {
     readonly request: {
       /** Name of the group. */
       readonly group: string;
-      /** Of the value. */
+      /** The key to read. */
       readonly key: string;
       /** Answer from the nearest member, which may be behind. */
       readonly local?: boolean;
@@ -904,8 +907,8 @@ interface Operations {
       /** Applied together, or none of them if a key has another revision than expected. */
       readonly changes: readonly ChangeInput[];
       /**
-       * Of this write, a new random text; a repeated request with the same one is applied once. Empty: the gateway
-       * chooses it.
+       * The id of this write, a new random text; a repeated request with the same one is applied once. Empty: the
+       * gateway chooses it.
        */
       readonly id?: string;
       /** Name of the group. */
@@ -923,13 +926,13 @@ interface Operations {
       readonly value: unknown;
       /** The revision that the key must have; 0: it must not exist; null: any. */
       readonly expected?: number | null;
-      /** As in `raft.write`. */
+      /** The id of this write, as in `raft.write`. */
       readonly id?: string;
       /** Delete the key so long after this write or its last renewal; null: never. */
       readonly ttl_s?: number | null;
       /** Name of the group. */
       readonly group: string;
-      /** Of the value. */
+      /** The key to set. */
       readonly key: string;
     };
     readonly answer: WriteAnswer;
@@ -939,11 +942,11 @@ interface Operations {
     readonly request: {
       /** Name of the group. */
       readonly group: string;
-      /** Of the value. */
+      /** The key to delete. */
       readonly key: string;
       /** The revision that the key must have; null: any, and the key may be missing. */
       readonly expected?: number | null;
-      /** As in `raft.write`. */
+      /** The id of this write, as in `raft.write`. */
       readonly id?: string;
     };
     readonly answer: WriteAnswer;
@@ -955,7 +958,7 @@ interface Operations {
       readonly group: string;
       /** Only changes behind this revision. */
       readonly after: number;
-      /** Only of keys that begin with it. */
+      /** Only changes of keys that begin with it. */
       readonly prefix?: string;
       /** Changes at most. Default: 1000. */
       readonly limit?: number;
@@ -963,7 +966,7 @@ interface Operations {
       readonly wait_s?: number;
       /** Ask the nearest member, which may be behind. */
       readonly local?: boolean;
-      /** Of the answer that gave `after`; a group that was founded anew since then answers `compacted`. */
+      /** The `origin` of the answer that gave `after`; a group that was founded anew since then answers `compacted`. */
       readonly origin?: string;
     };
     readonly answer: ChangesAnswer;
@@ -997,9 +1000,9 @@ interface Operations {
     readonly request: {
       /** Name of the group. */
       readonly group: string;
-      /** Its number, from the first answer; 0: make a new one. */
+      /** The number of the copy, from the first answer; 0: make a new one. */
       readonly copy?: number;
-      /** Of the part, from the last answer; 0: the first part. */
+      /** The position of the part, from the last answer; 0: the first part. */
       readonly position?: number;
     };
     readonly answer: RaftBackupAnswer;
@@ -1011,11 +1014,11 @@ interface Operations {
       readonly peers?: readonly string[];
       /** Delete the entry instead; the copy stays on disk. */
       readonly remove?: boolean;
-      /** As in the file; null: unchanged. */
+      /** The group's settings, as in the file; null: unchanged. */
       readonly limit_bytes?: number | null;
-      /** As in the file; null: unchanged. */
+      /** The group's settings, as in the file; null: unchanged. */
       readonly heartbeat_s?: number | null;
-      /** As in the file; null: unchanged. */
+      /** The group's settings, as in the file; null: unchanged. */
       readonly election_s?: number | null;
       /** Show the result without changing anything. */
       readonly dry_run?: boolean;
@@ -1102,7 +1105,7 @@ interface Operations {
       readonly base_overtime_ms?: number;
       /** A Raft group that decides, so that two duties never overlap; empty: none. */
       readonly backed_by?: string;
-      /** Its name; it exists while it has candidates. */
+      /** The name of the group; it exists while it has candidates. */
       readonly group: string;
     };
     readonly answer: CandidateAnswer;
@@ -1113,11 +1116,11 @@ interface Operations {
    */
   readonly "elections.status": {
     readonly request: {
-      /** Its name. */
+      /** The name of the group. */
       readonly group: string;
-      /** As it has joined. */
+      /** The name under which it has joined. */
       readonly candidate?: string;
-      /** That of the last answer; if the candidate has another one now, the answer comes at once. */
+      /** The token of the last answer; if the candidate has another one now, the answer comes at once. */
       readonly token?: string;
       /** How long to wait for a change; a third of `base_overtime_ms` at most is used. */
       readonly wait_s?: number;
@@ -1127,16 +1130,16 @@ interface Operations {
   /** End the duty of a candidate. It stands by behind all others. Needs the scope `elect:<group>`. */
   readonly "elections.giveup": {
     readonly request: {
-      /** As it has joined. */
+      /** The name under which it has joined. */
       readonly candidate?: string;
       /**
-       * Of a duty whose work has stopped. Without it, the next candidate of a group with `backed_by` waits until the
-       * duty has expired.
+       * The token of a duty whose work has stopped. Without it, the next candidate of a group with `backed_by` waits
+       * until the duty has expired.
        */
       readonly token?: string;
       /** For leaving: the candidate has begun no work since it has joined, so a duty that it has just got ends at once. */
       readonly not_begun?: boolean;
-      /** Its name. */
+      /** The name of the group. */
       readonly group: string;
     };
     readonly answer: CandidateAnswer;
@@ -1144,13 +1147,13 @@ interface Operations {
   /** Remove a candidate from its election group. Needs the scope `elect:<group>`. */
   readonly "elections.leave": {
     readonly request: {
-      /** Its name. */
+      /** The name of the group. */
       readonly group: string;
-      /** As it has joined. */
+      /** The name under which it has joined. */
       readonly candidate?: string;
       /**
-       * Of a duty whose work has stopped. Without it, the next candidate of a group with `backed_by` waits until the
-       * duty has expired.
+       * The token of a duty whose work has stopped. Without it, the next candidate of a group with `backed_by` waits
+       * until the duty has expired.
        */
       readonly token?: string;
       /** For leaving: the candidate has begun no work since it has joined, so a duty that it has just got ends at once. */
@@ -1169,7 +1172,7 @@ interface Operations {
   /** Let a store go on without the messages that its file or stream has lost. Needs the scope `admin:stores`. */
   readonly "stores.accept_loss": {
     readonly request: {
-      /** Of the store. */
+      /** The name of the store. */
       readonly name: string;
       /** How long the copy of a damaged file may take; it goes on after that. Default: 300.0. */
       readonly wait_s?: number;
@@ -1179,9 +1182,9 @@ interface Operations {
   /** Move dead letters back to their store. Needs the scope `admin:stores`. */
   readonly "stores.retry": {
     readonly request: {
-      /** Of the store, or of its dead letters. */
+      /** The name of the store, or of its dead letters. */
       readonly name: string;
-      /** Of dead letters; empty: all. */
+      /** The sequence numbers of dead letters; empty: all. */
       readonly sequences?: readonly number[];
       /** Leave out the letters before this sequence. Default: 1. */
       readonly start?: number;
@@ -1193,7 +1196,7 @@ interface Operations {
   /** Delete all messages of a store. Needs the scope `admin:stores`. */
   readonly "stores.purge": {
     readonly request: {
-      /** Of the store; its dead letters are another store. */
+      /** The name of the store; its dead letters are another store. */
       readonly name: string;
       /** Only count. */
       readonly dry_run?: boolean;
@@ -1203,9 +1206,9 @@ interface Operations {
   /** Read a copy of the SQLite file of a store in parts, as it was at one moment. Needs the scope `admin:stores`. */
   readonly "stores.backup": {
     readonly request: {
-      /** Of the store. */
+      /** The name of the store. */
       readonly name: string;
-      /** Its number, from the first answer; 0: begin a new one. */
+      /** The number of the copy, from the first answer; 0: begin a new one. */
       readonly copy?: number;
       /** The bytes read so far. */
       readonly position?: number;
@@ -1295,7 +1298,7 @@ interface Operations {
     readonly request: {
       /** Seconds to listen, at most 60. Default: 5.0. */
       readonly for_s?: number;
-      /** Of the messages to show, at most 1,024. Default: 256. */
+      /** How many messages to show, at most 1,024. Default: 256. */
       readonly limit?: number;
       /** The role. */
       readonly role: string;
@@ -1303,14 +1306,17 @@ interface Operations {
     readonly answer: TapAnswer;
   };
 }
+/** The result of accepting the loss of a file. */
 interface AcceptFileLossAnswer {
   /** False if the node knows of no loss of that file; then nothing was changed. */
   readonly was_lost: boolean;
 }
+/** The loss that was accepted. */
 interface AcceptLossAnswer {
   /** What was lost, for people; empty: the store knows of no loss, and nothing was changed. */
   readonly loss: string;
 }
+/** The announced address, and what the members have done about it. */
 interface AnnounceAnswer {
   /** HOST:PORT. */
   readonly address: string;
@@ -1330,10 +1336,13 @@ interface AuditEntry {
   readonly who: string;
   /** An operation's name. */
   readonly what: string;
-  /** Without secrets. */
+  /** The details, without secrets. */
   readonly detail: Readonly<Record<string, unknown>>;
 }
-/** Of `of` clients so many have it (`delivered`), or had it written to their sockets (`written`), within `wait_s`. */
+/**
+ * How many of `of` clients have the message (`delivered`), or had it written to their sockets (`written`), within
+ * `wait_s`.
+ */
 interface BroadcastAnswer {
   readonly message_id: string;
   readonly delivered: number;
@@ -1351,7 +1360,7 @@ interface CandidateAnswer {
   readonly candidate: string;
   /** `busy`: not all nodes know of it yet. */
   readonly state: "busy" | "on_duty" | "standby";
-  /** Of its duty; a later duty has one that sorts higher; empty: it is not on duty. */
+  /** The fencing token of its duty; a later duty has one that sorts higher; empty: it is not on duty. */
   readonly token: string;
   /** How long the duty lasts without another heartbeat, counted from when the request was sent. */
   readonly valid_s: number;
@@ -1359,9 +1368,9 @@ interface CandidateAnswer {
   readonly holder: string;
   readonly base_overtime_ms: number;
   readonly backed_by: string;
-  /** Since it has joined. */
+  /** Their numbers since it has joined. */
   readonly heartbeats: number;
-  /** Since it has joined. */
+  /** Their numbers since it has joined. */
   readonly state_changes: number;
   /** Why the Raft group of `backed_by` decides nothing at the moment. */
   readonly problem: string;
@@ -1373,7 +1382,7 @@ interface CandidateLine {
   /** Its name at its node; empty: the node itself. */
   readonly candidate: string;
   readonly state: "busy" | "on_duty" | "standby";
-  /** Of its duty. */
+  /** The fencing token of its duty. */
   readonly token: string;
   readonly base_overtime_ms: number;
   readonly backed_by: string;
@@ -1381,24 +1390,24 @@ interface CandidateLine {
 /** An entry of `proxy.certificates`, or the automatic certificate of a host. */
 interface CertificateLine {
   readonly file: string;
-  /** That it covers. */
+  /** The names that it covers. */
   readonly names: readonly string[];
   /** RFC 3339. */
   readonly expires: string;
   /** Why its files are not used. */
   readonly problem: string;
-  /** Of proxies that get it, or wait for it. */
+  /** The hosts of proxies that get it, or wait for it. */
   readonly hosts: readonly string[];
   /** Nginx has none while it is `pending`, `failed` or `unobtainable`. */
   readonly state: "expired" | "expiring" | "failed" | "pending" | "unobtainable" | "valid";
-  /** Of its files, or of its last order. */
+  /** The error of its files, or of its last order. */
   readonly error: string;
   /** RFC 3339; empty if none can be made. */
   readonly next_order: string;
   /** Why it is then, or why there is none. */
   readonly next_order_reason: string;
 }
-/** In the order of the configuration; then the automatic ones, by host. */
+/** The configured certificates, in the order of the configuration; then the automatic ones, by host. */
 interface CertificatesAnswer {
   readonly certificates: readonly CertificateLine[];
   /** Why `proxy.acme` can order none at all. */
@@ -1422,7 +1431,7 @@ interface ChangeInput {
   /** With `delete`, delete the keys that begin with `key`; see `more` in the answer. */
   readonly prefix?: boolean;
 }
-/** In their order. All changes of one write are in one answer. */
+/** The changes of keys, in their order. All changes of one write are in one answer. */
 interface ChangesAnswer {
   readonly changes: readonly RaftChangeLine[];
   /** The revision after which to continue, also if there are no changes. */
@@ -1445,7 +1454,7 @@ interface ChannelLine {
   readonly peer_id: string;
   /** Factor for the cost of paths over it. */
   readonly weight: number;
-  /** To one peer. */
+  /** The number of connections to one peer. */
   readonly connections: number;
   /** Interval of heartbeats. */
   readonly heartbeat_s: number;
@@ -1456,7 +1465,7 @@ interface ChannelLine {
   /** Always true. */
   readonly is_started: boolean;
 }
-/** In the order of the file. */
+/** The configured channels, in the order of the file. */
 interface ChannelsAnswer {
   readonly channels: readonly ChannelLine[];
   readonly revision: number;
@@ -1484,7 +1493,7 @@ interface ClientLine {
   /** It reads more slowly than it is sent to. */
   readonly is_slow: boolean;
 }
-/** Ordered by client id; `of` is how many there are. */
+/** The connected clients, ordered by client id; `of` is how many there are. */
 interface ClientsAnswer {
   readonly clients: readonly ClientLine[];
   readonly of: number;
@@ -1513,7 +1522,7 @@ interface ConfigDocument {
 }
 /** One changed key. */
 interface ConfigItem {
-  /** As `majula_servers[0].limits.connections`. */
+  /** Its place, such as `majula_servers[0].limits.connections`. */
   readonly path: string;
   readonly old: unknown;
   readonly new: unknown;
@@ -1523,8 +1532,9 @@ interface ConfigItem {
    */
   readonly effect: string;
 }
+/** The result of confirming members. */
 interface ConfirmAnswer {
-  /** By this request. */
+  /** The members that this request has confirmed. */
   readonly confirmed: readonly string[];
   /** The members that still do not renew, at most 1,000. */
   readonly waiting: readonly UnconfirmedMember[];
@@ -1549,7 +1559,7 @@ interface DestroyAnswer {
   readonly has_entry: boolean;
   /** The directories with the group's files. */
   readonly copies: readonly string[];
-  /** Of those copies that no member had open. */
+  /** The identities of those copies that no member had open. */
   readonly identities: readonly string[];
   /** The voters by a copy, else the `peers` of the last entry. */
   readonly members: readonly string[];
@@ -1558,7 +1568,7 @@ interface DestroyAnswer {
   /** Those of earlier requests. */
   readonly earlier: readonly string[];
 }
-/** By group, then in the order in which they get duty. */
+/** The candidates by group, then in the order in which they get duty. */
 interface ElectionsAnswer {
   readonly candidates: readonly CandidateLine[];
   /** How many there are. */
@@ -1585,25 +1595,26 @@ interface EventsAnswer {
 }
 /** An entry of `tunnel.expose`. */
 interface ExposedLine {
-  /** Or a network. */
+  /** An address or a network. */
   readonly address: string;
   /** Single ones and ranges. */
   readonly ports: readonly string[];
-  /** That may reach them. */
+  /** The nodes that may reach them. */
   readonly nodes: readonly string[];
 }
+/** A share, or an entry of a folder. */
 interface FileLine {
-  /** Of a share, its path. */
+  /** Its name, or the path of a share. */
   readonly name: string;
   /** `other` cannot be copied: a special file, or a hard link that the share does not allow. */
   readonly kind: "file" | "folder" | "link" | "other" | "share";
-  /** Of a file, in bytes. */
+  /** The size of a file, in bytes. */
   readonly size: number;
   /** The permission bits. */
   readonly mode: number;
   /** RFC 3339. */
   readonly modified: string;
-  /** Of a link. */
+  /** The target of a link. */
   readonly target: string;
   /** Uploads are allowed. */
   readonly write: boolean;
@@ -1635,10 +1646,11 @@ interface FlightAnswer {
   /** Path on the node, mode 0600. */
   readonly file: string;
 }
+/** The value of a key, with its revision. */
 interface GetAnswer {
   /** Null if the key does not exist. */
   readonly value: unknown;
-  /** Of the write that set it; 0: the key does not exist. */
+  /** The revision of the write that set it; 0: the key does not exist. */
   readonly revision: number;
   /** The last write that the answering member has applied. */
   readonly at: number;
@@ -1663,17 +1675,17 @@ interface GroupLine {
   /** By node, what keeps its member from working. */
   readonly problems: Readonly<Record<string, string>>;
 }
-/** Ordered by name. */
+/** The Raft groups, ordered by name. */
 interface GroupsAnswer {
   readonly groups: readonly GroupLine[];
 }
-/** Who a node is. */
+/** The identity of a node. */
 interface IdentityAnswer {
-  /** Of the node. */
+  /** Its id. */
   readonly node_id: string;
   /** Its public key, 64 hexadecimal digits: what others write under `mesh.peers`. */
   readonly key: string;
-  /** Of the key. */
+  /** The fingerprint of the key. */
   readonly fingerprint: string;
   /** `token`, `pinned` or `authority`. */
   readonly mode: string;
@@ -1695,6 +1707,7 @@ interface InfoAnswer {
   readonly surfaces: readonly string[];
   readonly limits: Readonly<Record<string, number>>;
 }
+/** The new invite. */
 interface InviteAnswer {
   /** Its id, which is not secret. */
   readonly invite: string;
@@ -1722,21 +1735,22 @@ interface InviteLine {
   readonly used_by: readonly string[];
   /** RFC 3339. */
   readonly expires: string;
-  /** As `who` in the audit; empty: not known. */
+  /** Who has made it, as `who` in the audit; empty: not known. */
   readonly made_by: string;
 }
-/** Ordered by time of creation. */
+/** The open invites, ordered by time of creation. */
 interface InvitesAnswer {
   readonly invites: readonly InviteLine[];
   /** Number of all open invites. */
   readonly of: number;
 }
+/** The certificate of a node that has joined. */
 interface JoinAnswer {
   /** PEM. */
   readonly certificate: string;
   /** PEM. */
   readonly authority: string;
-  /** Over the request and both, by the invite. */
+  /** The MAC over the request and both, by the invite. */
   readonly mac: string;
   /** RFC 3339. */
   readonly expires: string;
@@ -1745,7 +1759,7 @@ interface JoinAnswer {
 interface KeyLine {
   readonly key: string;
   readonly value: unknown;
-  /** Of the write that set it. */
+  /** The revision of the write that set it. */
   readonly revision: number;
 }
 /** One link, or one channel without any. */
@@ -1759,7 +1773,7 @@ interface LinkLine {
    * `refused`.
    */
   readonly state: string;
-  /** Of the other end, or listened on. */
+  /** The address of the other end, or the one listened on. */
   readonly address: string;
   /** This side has dialed. */
   readonly is_dialed: boolean;
@@ -1782,19 +1796,19 @@ interface LinkLine {
   readonly queue_frames: number;
   /** The queue is at its mark: publications wait, calls are refused. */
   readonly is_slow: boolean;
-  /** Since it is up. */
+  /** Counted since it is up. */
   readonly sent_bytes: number;
-  /** Since it is up. */
+  /** Counted since it is up. */
   readonly received_bytes: number;
-  /** Since it is up. */
+  /** Counted since it is up. */
   readonly sent_frames: number;
-  /** Since it is up. */
+  /** Counted since it is up. */
   readonly received_frames: number;
-  /** Since it is up. */
+  /** Counted since it is up. */
   readonly dropped_frames: number;
   readonly sent_bytes_per_s: number;
   readonly received_bytes_per_s: number;
-  /** Of the last failure, or of the last end. */
+  /** The cause of the last failure, or of the last end. */
   readonly reason: string;
   /** Seconds until the channel dials again; negative: it does not. */
   readonly next_try_s: number;
@@ -1813,21 +1827,22 @@ interface LinkLine {
   /** `direct`, or `relayed` by the signaling server; then `reason` says why. */
   readonly way: string;
 }
-/** Ordered by channel and peer. */
+/** The links, ordered by channel and peer. */
 interface LinksAnswer {
   readonly links: readonly LinkLine[];
 }
+/** A path that is mapped to a service. */
 interface MappedPath {
-  /** At the root of this node's gateways; the service gets it unchanged. */
+  /** A path at the root of this node's gateways; the service gets it unchanged. */
   readonly path: string;
   /** The node of the service. */
   readonly to: string;
-  /** Of the service, `http(s)://host:port`. */
+  /** The URL of the service, `http(s)://host:port`. */
   readonly url: string;
   /** Query parameters that a request must have. */
   readonly args: Readonly<Record<string, string>>;
 }
-/** Ordered by path. */
+/** The mappings, ordered by path. */
 interface MappingsAnswer {
   readonly mappings: readonly MappedPath[];
 }
@@ -1853,21 +1868,23 @@ interface MemberLine {
   /** What keeps it from working; empty: nothing. */
   readonly problem: string;
 }
+/** The leader and the members of a group. */
 interface MembersAnswer {
   /** The node that leads. */
   readonly leader: string;
   /** The nodes that vote. */
   readonly members: readonly string[];
 }
+/** The metrics of a node. */
 interface MetricsAnswer {
-  /** In the Prometheus text format. */
+  /** The metrics in the Prometheus text format. */
   readonly text: string;
 }
 /** The bridge of one node. The counts begin with its process. */
 interface NatsAnswer {
   /** Name of this mesh in NATS. */
   readonly site: string;
-  /** To which it is connected; empty: none. */
+  /** The server to which it is connected; empty: none. */
   readonly server: string;
   /** It moves the topics of its site now. */
   readonly on_duty: boolean;
@@ -1877,7 +1894,7 @@ interface NatsAnswer {
   readonly exported: number;
   /** Messages of topics. */
   readonly imported: number;
-  /** Of messages that wait to be exported. */
+  /** The size of messages that wait to be exported. */
   readonly waiting_bytes: number;
   /** Calls to NATS, and from it. */
   readonly calls_sent: number;
@@ -1905,11 +1922,12 @@ interface NetcheckAnswer {
   readonly nat: string;
   /** With which nodes direct links are possible. */
   readonly direct_with: string;
-  /** To the server. */
+  /** The round trip to the server. */
   readonly rtt_ms: number;
-  /** Of UDP requests to it, 0 to 1. */
+  /** The lost share of UDP requests to it, 0 to 1. */
   readonly loss: number;
 }
+/** The configuration of nginx. */
 interface NginxAnswer {
   /** The configuration with which nginx runs. */
   readonly text: string;
@@ -1919,16 +1937,16 @@ interface NodeLine {
   readonly node: string;
   readonly is_self: boolean;
   readonly version: string;
-  /** Attached to it; negative where that is not known. */
+  /** How many are attached to it; negative where that is not known. */
   readonly clients: number;
   readonly gateways: readonly string[];
   /** There is a path to it now. */
   readonly is_reachable: boolean;
   /** Links on that path, 0 for the node itself. */
   readonly hops: number;
-  /** Of the path, milliseconds and weights together. */
+  /** The cost of the path, milliseconds and weights together. */
   readonly cost: number;
-  /** Of the link to it; negative where it is no neighbour. */
+  /** The round trip of the link to it; negative where it is no neighbour. */
   readonly rtt_ms: number;
   /** The neighbour over whom it is reached. */
   readonly next_hop: string;
@@ -1941,8 +1959,8 @@ interface NodeLine {
   /** 0 (idle) to 1 and more. */
   readonly load: number;
   /**
-   * Of its processors, 0 to 1; cpu, lag_ms, queued_bytes, calls are told by it once a second at most; negative where
-   * nothing was told.
+   * The use of its processors, 0 to 1; cpu, lag_ms, queued_bytes, calls are told by it once a second at most;
+   * negative where nothing was told.
    */
   readonly cpu: number;
   readonly lag_ms: number;
@@ -1964,13 +1982,13 @@ interface NodeLine {
   /** The nodes with which it has a link; empty in a mesh of more than 64 reachable nodes. */
   readonly neighbours: readonly string[];
 }
-/** Ordered by node id. */
+/** The nodes of the mesh, ordered by node id. */
 interface NodesAnswer {
   readonly nodes: readonly NodeLine[];
   /** Up to 16 unreachable members that only `all` lists; the last one to go comes first. */
   readonly absent: readonly string[];
 }
-/** In the order of the file. */
+/** The exposed services and shared folders, in the order of the file. */
 interface OffersAnswer {
   readonly exposed: readonly ExposedLine[];
   readonly shared: readonly SharedLine[];
@@ -1982,24 +2000,26 @@ interface OffersAnswer {
 }
 /** Something that a copy lacks. */
 interface OmissionLine {
-  /** From the source's name on. */
+  /** Its path, from the source's name on. */
   readonly path: string;
   readonly reason: string;
   /** It makes the transfer fail as `incomplete`. */
   readonly is_error: boolean;
 }
+/** The origin of a connection to a service. */
 interface Origin {
-  /** Whose tunnel has a connection to the service. */
+  /** The node whose tunnel has a connection to the service. */
   readonly node: string;
   /** What it asked for. */
   readonly target: string;
   /** The IP address that was dialled. */
   readonly address: string;
 }
+/** The origins of the open connections to a port. */
 interface OriginsAnswer {
   /** Each once, however many connections it has. */
   readonly origins: readonly Origin[];
-  /** That has dialled them; empty: it has no tunnels. */
+  /** The node that has dialled them; empty: it has no tunnels. */
   readonly node: string;
 }
 /** One parameter or result of a function, for people and generators: name, type in words, note. */
@@ -2008,20 +2028,22 @@ interface Parameter {
   readonly type: string;
   readonly note: string;
 }
+/** The result of a ping. */
 interface PingAnswer {
   readonly target: string;
-  /** From router to router and back. */
+  /** The time from router to router and back. */
   readonly rtt_ms: number;
   readonly hops: number;
 }
-/** Ordered by name. */
+/** The proxies, ordered by name. */
 interface ProxiesAnswer {
   readonly proxies: readonly ProxyLine[];
   /** Why nginx does not serve them as they are listed; empty: it does. */
   readonly problem: string;
 }
+/** The settings of a proxy. */
 interface Proxy {
-  /** Of the proxy. */
+  /** The name of the proxy. */
   readonly name: string;
   /** Its host names; `*.example.org` too. */
   readonly hosts: readonly string[];
@@ -2037,15 +2059,15 @@ interface Proxy {
   readonly check: string;
   /** Silence after which a request or WebSocket is cut. */
   readonly timeout_s: number;
-  /** That may use it; empty: all. */
+  /** The networks that may use it; empty: all. */
   readonly networks: readonly string[];
-  /** The certificate of `https` targets. */
+  /** Check the certificate of `https` targets. */
   readonly verify: boolean;
   /** The name in that certificate; empty: their host. */
   readonly tls_name: string;
-  /** Between the checks of a target; with the default, a lone one at another node is checked once a minute. */
+  /** Seconds between the checks of a target; with the default, a lone one at another node is checked once a minute. */
   readonly check_interval_s: number;
-  /** Of one check. */
+  /** Seconds that one check may take. */
   readonly check_timeout_s: number;
   /** So many failed checks in a row take a target out. */
   readonly check_failures: number;
@@ -2057,7 +2079,7 @@ interface Proxy {
 /** One proxy. */
 interface ProxyLine {
   readonly name: string;
-  /** At which it is served. */
+  /** The URLs at which it is served. */
   readonly urls: readonly string[];
   readonly targets: readonly ProxyTargetLine[];
   readonly traffic: ProxyTraffic;
@@ -2065,18 +2087,20 @@ interface ProxyLine {
   readonly certificate_expires: string;
   readonly entry: Proxy;
 }
+/** A service behind a proxy. */
 interface ProxyTarget {
-  /** Of the service as its node sees it, `http(s)://host:port`. */
+  /** The URL of the service as its node sees it, `http(s)://host:port`. */
   readonly url: string;
-  /** Its `tunnel.expose` must allow it; empty: this one. */
+  /** The node of the service; its `tunnel.expose` must allow it; empty: this one. */
   readonly node: string;
   /** Its share of the requests. */
   readonly weight: number;
 }
+/** A service behind a proxy. */
 interface ProxyTargetInput {
-  /** Of the service as its node sees it, `http(s)://host:port`. */
+  /** The URL of the service as its node sees it, `http(s)://host:port`. */
   readonly url: string;
-  /** Its `tunnel.expose` must allow it; empty: this one. */
+  /** The node of the service; its `tunnel.expose` must allow it; empty: this one. */
   readonly node?: string;
   /** Its share of the requests. Default: 1. */
   readonly weight?: number;
@@ -2087,25 +2111,26 @@ interface ProxyTargetLine {
   readonly url: string;
   /** `down` after `check_failures` failed checks. */
   readonly state: "down" | "up";
-  /** Of the last check. */
+  /** The error of the last check. */
   readonly error: string;
   readonly traffic: ProxyTraffic;
   /** A check has succeeded. Without that, `up` says only that the target gets requests. */
   readonly has_passed: boolean;
 }
-/** Since the proxy manager has started. */
+/** The traffic since the proxy manager has started. */
 interface ProxyTraffic {
-  /** By the class of their status, such as `2xx`. */
+  /** Their numbers by the class of their status, such as `2xx`. */
   readonly requests: Readonly<Record<string, number>>;
-  /** Of all of them together, WebSockets apart. */
+  /** The duration of all of them together, WebSockets apart. */
   readonly seconds: number;
   /** The mean of the last second with requests. */
   readonly latency_ms: number;
   /** The last one. */
   readonly error: string;
 }
+/** The result of a purge. */
 interface PurgeAnswer {
-  /** That were deleted, or with `dry_run` would be. */
+  /** How many were deleted, or with `dry_run` would be. */
   readonly messages: number;
 }
 /** One bounded queue: its target, its content and its limit. */
@@ -2120,14 +2145,15 @@ interface QueuesAnswer {
   readonly role: string;
   readonly queues: readonly QueueLine[];
 }
+/** One part of a copy of a group. */
 interface RaftBackupAnswer {
-  /** Its number. It is kept for a minute after the last request. */
+  /** The number of the copy. It is kept for a minute after the last request. */
   readonly copy: number;
   /** The last write that it has. */
   readonly at: number;
   /** Bytes that `majula raft restore` reads. */
   readonly part: Uint8Array;
-  /** Of the next part. */
+  /** The position of the next part. */
   readonly position: number;
   /** There is one. */
   readonly more: boolean;
@@ -2146,9 +2172,9 @@ interface RaftStatusAnswer {
   readonly node: string;
   /** What it is. */
   readonly state: "candidate" | "follower" | "founding" | "joining" | "leader" | "learner" | "stopped";
-  /** Empty: none is known. */
+  /** The node that leads; empty: none is known. */
   readonly leader: string;
-  /** Of the leadership. */
+  /** The term of the leadership. */
   readonly term: number;
   /** The last write that it has applied. */
   readonly at: number;
@@ -2156,9 +2182,9 @@ interface RaftStatusAnswer {
   readonly keys: number;
   /** What it stores. */
   readonly bytes: number;
-  /** At most. */
+  /** The most that it may store. */
   readonly limit_bytes: number;
-  /** Of all keys and values; members with equal `at` have the same. */
+  /** A hash of all keys and values; members with equal `at` have the same. */
   readonly hash: string;
   readonly members: readonly MemberLine[];
   /** What keeps the group from working, such as missing members; empty: nothing. */
@@ -2167,15 +2193,15 @@ interface RaftStatusAnswer {
   readonly problem_kind: string;
   /** Its file's `peers` are behind. */
   readonly warning: string;
-  /** Of the group's founding. */
+  /** The identity of the group's founding. */
   readonly identity: string;
   /** The members by its log. */
   readonly voters: readonly string[];
   /** The `peers` of its file. */
   readonly configured: readonly string[];
-  /** As in its file. */
+  /** The settings, as in its file. */
   readonly heartbeat_s: number;
-  /** As in its file. */
+  /** The settings, as in its file. */
   readonly election_s: number;
   /** Size of its database. */
   readonly file_bytes: number;
@@ -2187,7 +2213,7 @@ interface RefusedLetter {
   readonly sequence: number;
   readonly reason: string;
 }
-/** Ordered by id. */
+/** The registered nodes, ordered by id. */
 interface RegisteredAnswer {
   readonly nodes: readonly RegisteredLine[];
   /** How many there are. */
@@ -2202,21 +2228,21 @@ interface RegisteredLine {
   readonly state: string;
   /** RFC 3339. */
   readonly since: string;
-  /** Of its WebSocket. */
+  /** The address of its WebSocket. */
   readonly address: string;
-  /** As its `netcheck` says. */
+  /** The results of its `netcheck`. */
   readonly public: string;
-  /** As its `netcheck` says. */
+  /** The results of its `netcheck`. */
   readonly nat: string;
-  /** Of that WebSocket. */
+  /** The round trip of that WebSocket. */
   readonly rtt_ms: number;
-  /** As its `netcheck` says. */
+  /** The results of its `netcheck`. */
   readonly loss: number;
-  /** That it has sent over this connection. */
+  /** The bytes that it has sent over this connection. */
   readonly relayed_bytes: number;
-  /** As it states them. */
+  /** What it states about itself. */
   readonly version: string;
-  /** As it states them. */
+  /** What it states about itself. */
   readonly offers: readonly string[];
 }
 /** How far a removal has come. */
@@ -2234,12 +2260,13 @@ interface RemoveNodeAnswer {
   /** Those of `keys` that were not removed before this request. */
   readonly new_keys: readonly string[];
 }
+/** The new certificate of a member. */
 interface RenewAnswer {
   /** PEM. */
   readonly certificate: string;
   /** PEM. */
   readonly authority: string;
-  /** Over the request and both, by the authority. */
+  /** A signature over the request and both, by the authority. */
   readonly signature: string;
 }
 /** What this request has done. An error has the first three fields in its detail. */
@@ -2250,9 +2277,9 @@ interface RetryAnswer {
   readonly refused: readonly RefusedLetter[];
   /** Sequences of the request that no dead letter has. */
   readonly missing: readonly number[];
-  /** For the next request; a `start` of 0: none is needed. */
+  /** The values for the next request; a `start` of 0: none is needed. */
   readonly start: number;
-  /** For the next request; a `start` of 0: none is needed. */
+  /** The values for the next request; a `start` of 0: none is needed. */
   readonly last: number;
 }
 /** One revision. */
@@ -2263,7 +2290,7 @@ interface Revision {
   /** `file`, `api`, `rollback`. */
   readonly source: string;
 }
-/** The newest first. */
+/** The stored revisions, the newest first. */
 interface RevisionsAnswer {
   readonly revisions: readonly Revision[];
 }
@@ -2324,7 +2351,7 @@ interface RouteLine {
   readonly destination: string;
   /** The neighbour that gets them. */
   readonly next_hop: string;
-  /** By whose link. */
+  /** The channel of the link to it. */
   readonly channel: string;
   readonly hops: number;
   /** Milliseconds and weights together. */
@@ -2334,20 +2361,20 @@ interface RouteLine {
   /** How often the path lost a link that it went over. */
   readonly losses: number;
 }
-/** Ordered by destination. Nodes that cannot be reached have no route. */
+/** The routes, ordered by destination. Nodes that cannot be reached have no route. */
 interface RoutesAnswer {
   readonly routes: readonly RouteLine[];
 }
-/** Ordered by the bytes of the keys. */
+/** One page of keys with their values, ordered by the bytes of the keys. */
 interface ScanAnswer {
   readonly keys: readonly KeyLine[];
   /** There are further keys; ask again with this `at`, `after` the last one. */
   readonly more: boolean;
   /** The revision at which the keys had these values. */
   readonly at: number;
-  /** As in the answer of `raft.get`. */
+  /** The age of the member's copy, as in the answer of `raft.get`. */
   readonly age_s: number;
-  /** As in the answer of `raft.changes`. */
+  /** Names the count of revisions, as in the answer of `raft.changes`. */
   readonly origin: string;
 }
 /** One function of one provider. */
@@ -2371,18 +2398,19 @@ interface SharedLine {
   readonly path: string;
   /** Files may be copied into it. */
   readonly write: boolean;
-  /** That may use it. */
+  /** The nodes that may use it. */
   readonly nodes: readonly string[];
 }
+/** The result of setting or removing a site. */
 interface SiteChange {
   /** `host:port` of a service that was exposed for the site, and that no proxy uses now. */
   readonly unused: string;
 }
 /** One site. */
 interface SiteLine {
-  /** At which it is served now. */
+  /** The URL at which it is served now. */
   readonly url: string;
-  /** As whom visitors log in. */
+  /** The name with which visitors log in. */
   readonly user: string;
   /** Why its service gets no requests. */
   readonly service_error: string;
@@ -2416,14 +2444,15 @@ interface StacksAnswer {
   readonly pid: number;
   readonly threads: readonly string[];
 }
+/** One part of a copy of a store's file. */
 interface StoreBackupAnswer {
-  /** Its number. It is kept for a minute after the last request. */
+  /** The number of the copy. It is kept for a minute after the last request. */
   readonly copy: number;
   /** The bytes of the file from `position` on. */
   readonly part: Uint8Array;
-  /** Of the whole file. */
+  /** The size of the whole file. */
   readonly size: number;
-  /** That the file has. */
+  /** How many the file has. */
   readonly messages: number;
 }
 /** One store that this node offers. */
@@ -2437,7 +2466,7 @@ interface StoreLine {
   /** What it keeps. */
   readonly bytes: number;
   readonly max_bytes: number;
-  /** Of the newest message ever stored. */
+  /** The sequence number of the newest message ever stored. */
   readonly last_sequence: number;
   /** Age of the oldest message that it keeps; a delayed one counts from when it is due. */
   readonly oldest_s: number;
@@ -2480,6 +2509,7 @@ interface TasksAnswer {
   /** How many there are. */
   readonly of: number;
 }
+/** The state of a node, its roles and its problems. */
 interface TelemetryStatusAnswer {
   readonly node: string;
   readonly version: string;
@@ -2531,7 +2561,7 @@ interface TokenLine {
   /** `active`, `expired`, `revoked`, `used`. */
   readonly state: string;
 }
-/** Ordered by time of creation. */
+/** The tokens, ordered by time of creation. */
 interface TokensAnswer {
   readonly tokens: readonly TokenLine[];
   readonly of: number;
@@ -2544,16 +2574,17 @@ interface TopicLine {
   readonly subscribers: readonly string[];
   /** Its queue groups. */
   readonly queues: readonly string[];
-  /** Of its retained value, 0: none. */
+  /** The size of its retained value, 0: none. */
   readonly retained_bytes: number;
   /** Other nodes that have subscribers. */
   readonly nodes: readonly string[];
 }
-/** Ordered by topic; `of` is how many there are. */
+/** The topics and patterns, ordered by topic; `of` is how many there are. */
 interface TopicsAnswer {
   readonly topics: readonly TopicLine[];
   readonly of: number;
 }
+/** The path to a node, with its times. */
 interface TraceAnswer {
   readonly target: string;
   readonly rtt_ms: number;
@@ -2566,14 +2597,14 @@ interface TraceAnswer {
 interface TraceHop {
   readonly node: string;
   /**
-   * From the first node to this one and back; of a node on the way it is taken from two stamps of its own clock, so
-   * that no two clocks have to agree.
+   * The time from the first node to this one and back; of a node on the way it is taken from two stamps of its own
+   * clock, so that no two clocks have to agree.
    */
   readonly rtt_ms: number;
 }
 /** What a dry run would do. */
 interface TransferChangeLine {
-  /** From the source's name on. */
+  /** The path, from the source's name on. */
   readonly path: string;
   /** `file`, `folder` or `link`. */
   readonly kind: string;
@@ -2610,9 +2641,9 @@ interface TransferLine {
   readonly code: string;
   /** RFC 3339. */
   readonly started: string;
-  /** That the copy has. */
+  /** How many the copy has. */
   readonly folders: number;
-  /** That the copy has. */
+  /** How many the copy has. */
   readonly links: number;
   /**
    * The first 1,000 of `left_out` and of `total_changes`; only for a transfer that has ended and is asked for by its
@@ -2621,7 +2652,7 @@ interface TransferLine {
   readonly omissions: readonly OmissionLine[];
   /** Nothing is changed. */
   readonly dry_run: boolean;
-  /** That a dry run has found. */
+  /** How many changes a dry run has found. */
   readonly total_changes: number;
   /**
    * The first 1,000 of `left_out` and of `total_changes`; only for a transfer that has ended and is asked for by its
@@ -2629,10 +2660,11 @@ interface TransferLine {
    */
   readonly changes: readonly TransferChangeLine[];
 }
-/** The oldest first. Of those that have ended, the last 100 are kept. */
+/** The transfers, the oldest first. Of those that have ended, the last 100 are kept. */
 interface TransfersAnswer {
   readonly transfers: readonly TransferLine[];
 }
+/** The result of connecting to a tunnel's service. */
 interface TunnelCheckAnswer {
   /**
    * The reason why the service cannot be reached; empty: it can. With `protocol: udp` that only means that nobody
@@ -2650,13 +2682,13 @@ interface TunnelLine {
   readonly node: string;
   /** Address of the service. */
   readonly target: string;
-  /** At present. */
+  /** How many are open. */
   readonly connections: number;
-  /** Since the tunnel actor has started. */
+  /** Connections since the tunnel actor has started. */
   readonly opened: number;
-  /** Likewise, to and from the service. */
+  /** Bytes since then, to and from the service. */
   readonly sent_bytes: number;
-  /** Likewise, to and from the service. */
+  /** Bytes since then, to and from the service. */
   readonly received_bytes: number;
   /** Why `node` is unreachable, else why the last failed connection failed. */
   readonly error: string;
@@ -2667,23 +2699,26 @@ interface TunnelLine {
   /** `listening`, or `waiting` for its port or for the node `at`; then `error` gives the reason. */
   readonly state: "listening" | "waiting";
 }
+/** The temporary tunnel. */
 interface TunnelOpenAnswer {
   /** Where the tunnel listens, `host:port`. */
   readonly listen: string;
-  /** Of the tunnel, for `tunnels.remove`. */
+  /** The name of the tunnel, for `tunnels.remove`. */
   readonly name: string;
 }
-/** In the order of the file, then temporary ones. */
+/** The tunnels in the order of the file, then temporary ones. */
 interface TunnelsAnswer {
   readonly tunnels: readonly TunnelLine[];
 }
+/** A member that cannot renew until it is confirmed. */
 interface UnconfirmedMember {
   readonly node: string;
-  /** Of its key. */
+  /** The fingerprint of its key. */
   readonly fingerprint: string;
   /** RFC 3339, of the last certificate that the authority knows. */
   readonly certificate_expires: string;
 }
+/** An explanation of how one node reaches another. */
 interface WhyAnswer {
   readonly is_reachable: boolean;
   /** Every node on the way; empty: there is none. */
@@ -2691,8 +2726,9 @@ interface WhyAnswer {
   /** Sentences for people: the path, or what is missing, why, and how to mend it. */
   readonly words: readonly string[];
 }
+/** The result of a write. */
 interface WriteAnswer {
-  /** Of this write. */
+  /** The revision of this write. */
   readonly revision: number;
   /** How many voting members are known to have it on disk, of how many: `2/3`. */
   readonly durable: string;
