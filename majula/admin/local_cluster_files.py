@@ -42,7 +42,7 @@ class Member(Struct, frozen=True):
     """One node of a layout."""
 
     file: Path
-    """Its copy of the configuration, absolute."""
+    """The absolute path of the node's copy of its configuration."""
     name: str
     """The node id."""
     address: str

@@ -68,7 +68,7 @@ def pack(encoding: Encoding, data: bytes, headers: Mapping[str, str] | None) -> 
 
 
 def _same_as_json(data: bytes) -> bytes:
-    """msgpack as JSON; empty: that would not give the same value back."""
+    """Convert msgpack to JSON; empty: that would not give the same value back."""
     try:
         value = decode_value(MSGPACK, data)
         text = _encode_json(value)

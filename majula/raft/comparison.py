@@ -25,7 +25,7 @@ class Comparison:
     def __init__(self) -> None:
         self._checkpoints: dict[int, int] = {}
         self._differences: dict[str, int] = {}
-        """node -> how many comparisons in a row have differed."""
+        """How many comparisons in a row have differed, by node."""
 
     def checkpoint(self, revision: int, hash: int) -> None:
         """The state has reached a checkpoint."""

@@ -57,4 +57,4 @@ class Roster:
         self.previous = self._lists[-2][1] if self.is_changing else self.last
         """The list that a change under way replaces. It is committed, or no leader would have added another."""
         self.counted = {node: id for node, id in self.last.ids.items() if self.previous.ids.get(node, id) == id}
-        """node -> the id by which it counts."""
+        """The id by which each node counts."""

@@ -50,7 +50,7 @@ class OtherGroup(msgspec.Struct, frozen=True):
     """Another group of the same name."""
 
     latest: Member
-    """Its leader, or else its member with the latest term. Others may announce former voters."""
+    """The group's leader, or else its member with the latest term. Others may announce former voters."""
     nodes: tuple[str, ...]
     """The group's reachable voters."""
     active: tuple[str, ...]

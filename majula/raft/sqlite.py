@@ -13,7 +13,7 @@ import msgspec
 from majula.sqlite_file import PAGE_BYTES, placed_crc
 
 SPARE_BYTES: Final = 2 << 20
-"""So much unused room in a file is not worth any work."""
+"""The unused space in a file that is not worth reclaiming."""
 
 # A file shrinks by so much at once, as writes wait meanwhile.
 _STEP_BYTES: Final = 32 << 20

@@ -51,7 +51,7 @@ class Flight:
         self._moment_until = -inf
 
     def count(self, more_bytes: int) -> None:
-        """So many bytes more are under way, or fewer."""
+        """Add to the bytes under way; a negative number subtracts."""
         self.under_way += more_bytes
         waiting_bytes = self.under_way - self._path_bytes if self.under_way > self._path_bytes else 0
         self._hop.waiting_bytes += waiting_bytes - self._waiting_bytes
@@ -71,7 +71,7 @@ class Flight:
         self._shortest_s = min(self._shortest_s, seconds)
 
     def delivered(self, count: int, now: float) -> None:
-        """So many bytes were acknowledged."""
+        """Note that `count` bytes were acknowledged."""
         self._recent.add(count, now)
 
     def in_round_trip(self, recent_bytes: float, least_s: float = 0.0) -> int:
