@@ -146,6 +146,16 @@ async def test_refused_password_is_not_sent_again_at_once_but_a_corrected_one_is
         assert sum("Proxy-Authorization" in head for head in network.heads) == sent
 
 
+@pytest.mark.parametrize(
+    ("answer", "is_login_page"), [(PAGE, True), (REDIRECT, True), (b"HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n", False)]
+)
+async def test_login_page_needs_no_further_advice(network, answer, is_login_page):
+    await network.at_443(answer)
+    with pytest.raises(NotReached) as failed:
+        await network.get()
+    assert failed.value.has_next_step == is_login_page
+
+
 def test_refused_password_is_tried_three_times_in_the_first_hour_and_then_hourly():
     proxy, password, tried_at = forward_proxy.read_proxy("a:wrong@127.0.0.1:3128"), RefusedPassword(), []
     for now in range(0, 8_000, 5):

@@ -80,6 +80,14 @@ def test_file_is_marked_before_the_unit_starts(monkeypatch: pytest.MonkeyPatch) 
     assert seen == [True]
 
 
+def test_installed_unit_is_not_usable_while_systemd_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    service = Service(folders.node_file())
+    service.install()
+    assert service.is_usable
+    time_out(monkeypatch, ["show-environment"])
+    assert not service.is_usable
+
+
 def test_systemd_that_hangs_ends_the_command(monkeypatch: pytest.MonkeyPatch) -> None:
     time_out(monkeypatch, ["stop", "show-environment"])
     with pytest.raises(NodeExit, match="systemctl has not answered within 120 s"):

@@ -6,13 +6,15 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from majula.config import Limits
 from majula.config.derive import VARYING, child_changes, settings_of
 from majula.config.role_settings import listening_of
 from majula.config.schema.node import Channel, Gateway, MeshOptions, MeshPeer, NodeConfig, RaftGroup, RemoteRule, TcpOptions
+from majula.config.schema.stores import Store
 from majula.gateway.settings import GatewaySettings
 from majula.identity.settings import NODE_CERTIFICATE
 from majula.link.settings import LinkSettings
-from majula.messages.supervision import ChildSpec
+from majula.messages.supervision import SHUTDOWN_S, ChildSpec
 from majula.routing.settings import RouterSettings
 
 EAST = Channel(type="server", name="east", listen_addr="127.0.0.1:9", heartbeat_s=0.33, dead_after_s=1.0)
@@ -157,3 +159,22 @@ def test_all_that_trust_begin_anew_where_a_key_is_pinned() -> None:
 
 def test_versions_show_no_secret() -> None:
     assert all("t" * 8 not in spec.version for spec in children(LINKED).values())
+
+
+def test_node_without_channels_dials_nobody_by_itself() -> None:
+    assert children(replace(ALONE, mesh=MeshOptions(auto_connect="all"))) == {}
+
+
+def test_store_and_identity_have_more_time_to_stop_than_a_link() -> None:
+    specs = children(replace(LINKED, stores=(Store(name="jobs"),)))
+    assert specs["store:jobs"].shutdown_s == specs["identity"].shutdown_s == SHUTDOWN_S > specs["link:east"].shutdown_s
+
+
+@pytest.mark.parametrize(
+    ("processes", "links_in", "dead_after_s"),
+    [("separate", "tunnel", 2.0), ("separate", "gateway", 5.0), ("compact", "tunnel", 5.0), ("single", "tunnel", 5.0)],
+)
+def test_large_messages_allow_a_longer_silence_to_a_link_beside_a_gateway(processes, links_in, dead_after_s) -> None:
+    gateway = Gateway(port=1, limits=Limits(message_bytes=33 << 20))
+    config = replace(LINKED, majula_servers=(gateway,), processes=processes, mesh=MeshOptions(links_in=links_in))
+    assert settings(config)["link:east"].dead_after_s == dead_after_s

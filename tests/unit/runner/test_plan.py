@@ -8,11 +8,12 @@ import sys
 import msgspec
 import pytest
 
+from majula import roles
 from majula.config import Gateway, Limits, NativePort, NodeConfig, SlowConsumer
 from majula.config.actor import ConfigActorSettings
 from majula.config.derive import settings_of
 from majula.config.role_settings import listening_of
-from majula.config.schema.node import Channel, RaftGroup
+from majula.config.schema.node import Channel, MeshOptions, RaftGroup
 from majula.gateway.settings import GatewaySettings
 from majula.messages.config import Settings
 from majula.messages.supervision import ChildSpec
@@ -188,3 +189,17 @@ print(*sys.modules)
     loaded = set(subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split())
     assert "majula.actors.gateway.actor" in loaded
     assert not loaded & {"cryptography", "sqlite3", "psutil", "crossplane", "click", "majula.raft.core", "majula.kcp.sender"}
+
+
+def test_links_start_after_the_gateways_wherever_their_row_stands(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(roles, "KINDS", dict(reversed(roles.KINDS.items())))
+    channel = Channel(type="client", name="west", remote_addr="127.0.0.1:9")
+    plan = make_plan(msgspec.structs.replace(config(gateway()), channels=(channel,)))
+    started = [child.role for child in below(plan, "supervisor:data")]
+    assert started.index("gateway:18080") < started.index("link:west")
+
+
+def test_only_the_first_gateway_shares_the_process_of_the_links() -> None:
+    two = config(gateway(), gateway(port=18081))
+    plan = make_plan(msgspec.structs.replace(two, processes="separate", mesh=MeshOptions(links_in="gateway")))
+    assert [child.isolation for child in below(plan, "supervisor:data")] == ["host:data", "process"]
