@@ -15,12 +15,12 @@ import psutil
 import pytest
 import pytest_asyncio
 
+from majula import roles
 from majula.actorsystem.forked.client import ActorClient
 from majula.api.http import HttpTransport
 from majula.gateway.settings import GatewaySettings
 from majula.messages.base import Role
 from majula.messages.supervision import ChildSpec, Drain, Drained
-from majula.runner.plan import GATEWAY
 from majula.wire.frames import encode_run, split_run
 from majula.wire.headers import MSGPACK, Ack, Call, Error, Hello, Ping, Pong, Publish, Reconnect, Register, Result, Subscribe
 from tests.actors.supervision.rig import FAULTS, SupervisorRig, record_recovery
@@ -143,7 +143,8 @@ async def test_a_drain_lets_open_calls_end_and_takes_nothing_new(tmp_path: Path)
 
 async def test_a_gateway_that_still_waits_for_its_tables_drains(tmp_path: Path) -> None:
     settings = GatewaySettings(port=1, transports=(f"{HttpTransport.__module__}:HttpTransport",), gateways=(ONE,))
-    alone = ChildSpec(role=ONE, actor=GATEWAY, config=msgspec.msgpack.encode(settings))  # no control actor sends tables
+    actor = roles.KINDS[roles.GATEWAYS].actor
+    alone = ChildSpec(role=ONE, actor=actor, config=msgspec.msgpack.encode(settings))  # no control actor sends tables
     async with SupervisorRig(tmp_path / "r", alone) as rig:
         await rig.running(ONE)
         async with ActorClient(rig.run_dir) as client:
