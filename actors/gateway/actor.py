@@ -325,7 +325,8 @@ class GatewayActor(MajulaActor):
             self._waiting_for_sockets.cancel()
         self.switch.drain(self.loop.time(), deadline=deadline)
         self._are_tables_here.set()  # a draining gateway admits nobody, so it needs none
-        await asyncio.wait([self._starting_transports])
+        if not self._starting_transports.done():  # else the listeners close in the same turn in which RECONNECT leaves
+            await asyncio.wait([self._starting_transports])
         self._idle = asyncio.Event()
         self.wake()
         # Each transport has work of its own under way; the switch has calls and outboxes.
