@@ -17,7 +17,7 @@ import msgspec
 
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.process import EndedBadly, describe, freeze
+from majula.actorsystem.process import STOPPED, EndedBadly, describe, freeze
 from majula.messages.auth import Audit, Audited, Noted, Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Settings, SettingsApplied
@@ -69,7 +69,6 @@ from majula.supervision.events import (
 _log = logging.getLogger(__name__)
 
 # The reason for a child with exit status 0, from `ChildProcess.reap`.
-_NORMAL = "stopped"
 
 # How long a stop waits for the end of a killed child. A hosted one has 1 s before its host is killed.
 _KILLED_S = 1.5
@@ -196,7 +195,7 @@ class SupervisorActor(MajulaActor):
         if self._addresses.get(role) == address:
             del self._addresses[role]
         start_error = self._start_errors.pop(role, "")
-        return ChildExited(role=role, incarnation=incarnation, reason=start_error or reason, normal=reason == _NORMAL)
+        return ChildExited(role=role, incarnation=incarnation, reason=start_error or reason, normal=reason == STOPPED)
 
     async def on_drain(self, deadline: float) -> None:
         self._step(DrainRequested(deadline_s=deadline - self.loop.time()))

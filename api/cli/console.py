@@ -34,6 +34,7 @@ from majula.errors import NotFound, Unavailable
 from majula.system import files
 from majula.system.terminal import HAS_OWN_DESKTOP, command_line
 from majula.telemetry import operations as telemetry
+from majula.wire.addresses import join_address
 
 VALID_MINUTES = 5
 """How long the link signs in: long enough to forward a port first."""
@@ -129,9 +130,7 @@ def url_of(gateway: Mapping[str, Any], address: str) -> str:
         host = gateway["hosts"][0]  # a certificate rarely names the address
     else:
         host = gateway["bind"]
-    if ":" in host and not host.startswith("["):
-        host = f"[{host}]"
-    return console_url(f"{'https' if gateway['tls'] else 'http'}://{host}:{gateway['port']}")
+    return console_url(f"{'https' if gateway['tls'] else 'http'}://{join_address(host.strip('[]'), gateway['port'])}")
 
 
 def has_display(environment: Mapping[str, str], *, has_own_desktop: bool) -> bool:

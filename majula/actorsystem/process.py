@@ -7,6 +7,9 @@ from typing import Any
 
 from majula.system.process import trim_memory
 
+STOPPED = "stopped"
+"""The reason of an actor's normal end. Any other one is a failure."""
+
 try:
     import setproctitle
 except ImportError:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from majula.actorsystem.address import split
 from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.mailbox import ActorMailbox
-from majula.actorsystem.process import Dropped, EndedBadly, describe
+from majula.actorsystem.process import STOPPED, Dropped, EndedBadly, describe
 from majula.messages.base import Address, Role
 from majula.messages.supervision import HostedEnded, Start, Started
 
@@ -78,7 +78,7 @@ class SingleSystem:
         creator = self._creators.pop(mailbox.local_id)
         if error is not None and not isinstance(error, Dropped):
             _log.error("%s (%s) ends", actor.role, mailbox.address, exc_info=error, extra={"actor_role": actor.role})
-        reason = "stopped" if error is None else str(error) if isinstance(error, Dropped) else describe(error)
+        reason = STOPPED if error is None else str(error) if isinstance(error, Dropped) else describe(error)
         if error is not None and mailbox.has_started and actor.ends_its_host and self._on_fatal_crash(actor.role, reason):
             return
         if actor._child_actors is not None:

@@ -77,7 +77,7 @@ class Reachability(Struct, frozen=True):
 
     @property
     def direct_with(self) -> str:
-        """With which nodes direct links are possible, in words."""
+        """The nodes with which direct links are possible, in words."""
         if self.public is None and self.nat == "unknown":
             return (
                 "not known: the server is reached by IPv6, and may answer UDP only at an IPv4 address that this node cannot reach"

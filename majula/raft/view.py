@@ -172,7 +172,7 @@ class GroupView:
         self.refused: dict[str, Member] = {}
         """The members that `mesh.remote_policy` keeps out, by node."""
         self.tombstones: dict[str, tuple[int, ...]] = {}
-        """By node, the identities of its `Tombstone`."""
+        """The identities in each node's `Tombstone`."""
         self.members: dict[str, Member] = {}
         """Those of `announced` that belong to the group that the gateway uses."""
         self.leader = NOBODY
@@ -231,7 +231,7 @@ class GroupView:
             self.leader = leader
 
     def problems(self) -> dict[str, str]:
-        """By node: what keeps its member from working, or else that it is of another group."""
+        """What keeps each node's member from working, or else that it is of another group."""
         problems = dict.fromkeys(self._strangers(), self.problem())
         problems |= {node: member.problem for node, member in self.announced.items() if member.problem}
         return dict(sorted(problems.items()))

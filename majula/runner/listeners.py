@@ -53,7 +53,7 @@ class Listener(Struct, frozen=True):
     path: str = ""
     """The path of a Unix socket; a stale file there is replaced."""
     has_tls: bool = False
-    """Whether the shown address has a scheme with TLS."""
+    """Whether its role serves it with TLS."""
     is_udp: bool = False
     """Whether it receives datagrams; the kernel keeps some of them while the actor restarts."""
 

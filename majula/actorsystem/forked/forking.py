@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from majula.actorsystem.process import EndedBadly, describe
+from majula.actorsystem.process import STOPPED, EndedBadly, describe
 from majula.system import linux
 
 _log = logging.getLogger(__name__)
@@ -101,7 +101,7 @@ class ChildProcess:
         elif found.si_code in (os.CLD_KILLED, os.CLD_DUMPED):
             reason = f"killed by {signal.Signals(found.si_status).name}"
         elif found.si_status == 0:
-            reason = "stopped"
+            reason = STOPPED
         else:
             reason = f"exit status {found.si_status}"
         self._reason = reason

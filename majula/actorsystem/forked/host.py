@@ -14,7 +14,7 @@ from typing import Any
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.forked.children import ForkedChildren
 from majula.actorsystem.mailbox import ActorMailbox
-from majula.actorsystem.process import Dropped, EndedBadly, describe
+from majula.actorsystem.process import STOPPED, Dropped, EndedBadly, describe
 from majula.messages.base import Address
 from majula.messages.supervision import EndHosted, HostActor, HostedEnded
 
@@ -57,7 +57,7 @@ class Host(MajulaActor):
         self._mailbox.endpoint.mailboxes.pop(mailbox.local_id, None)
         if error is not None and not isinstance(error, Dropped):
             _log.error("%s (%s) ends", mailbox.actor.role, mailbox.address, exc_info=error)
-        reason = "stopped" if error is None else "killed" if isinstance(error, Dropped) else describe(error)
+        reason = STOPPED if error is None else "killed" if isinstance(error, Dropped) else describe(error)
         if mailbox.actor._child_actors is not None:
             mailbox.actor._child_actors.abandon(reason)
         ends_host = error is not None and mailbox.has_started and mailbox.actor.ends_its_host

@@ -8,7 +8,7 @@ DATAGRAM_BYTES = 65_535
 ANCILLARY_BYTES = 128
 
 Ancillary = list[tuple[int, int, bytes]]
-"""To which address of this machine a datagram came, in the form in which a reply from there is sent."""
+"""The address of this machine to which a datagram came, in the form in which a reply from there is sent."""
 
 
 class Server(Protocol):
