@@ -68,8 +68,6 @@ from majula.supervision.events import (
 
 _log = logging.getLogger(__name__)
 
-# The reason for a child with exit status 0, from `ChildProcess.reap`.
-
 # How long a stop waits for the end of a killed child. A hosted one has 1 s before its host is killed.
 _KILLED_S = 1.5
 

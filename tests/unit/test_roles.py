@@ -4,7 +4,9 @@ import inspect
 import re
 
 from majula import roles
-from majula.config import role_settings
+from majula.actorsystem.actor import MajulaActor
+from majula.config import Gateway, NodeConfig, role_settings
+from majula.config.derive import roles_of
 from majula.operations import PACKAGES, all_operations
 from majula.runner.plan import SUPERVISOR
 from tests.named import REPOSITORY
@@ -27,6 +29,20 @@ def test_functions_that_yield_instances_are_those_of_the_table():
 def test_optional_roles_have_settings_and_a_supervisor_that_can_start_them_later():
     optional = {name: kind for name, kind in roles.KINDS.items() if kind.is_optional}
     assert [name for name, kind in optional.items() if not kind.settings or kind.supervisor == roles.ROOT_SUPERVISOR] == []
+
+
+def test_role_that_the_smallest_node_lacks_is_optional():
+    """Else a change of the configuration would not start it."""
+    present = [kind for kind, _ in roles_of(NodeConfig(majula_servers=(Gateway(port=1),)), role_settings.NodeStart())]
+    assert [name for name, kind in roles.KINDS.items() if kind not in present and not kind.is_optional] == []
+
+
+def test_no_actor_has_a_misspelled_hook():
+    files = [REPOSITORY.joinpath(*kind.actor.split(".")[1:-1]).with_suffix(".py") for kind in roles.KINDS.values()]
+    hooks = {
+        name for file in files for name in re.findall(r"^    (?:async )?def (on_\w+)", file.read_text("utf-8"), re.MULTILINE)
+    }
+    assert hooks - set(dir(MajulaActor)) == set()
 
 
 def test_every_role_that_an_operation_names_is_in_the_table():

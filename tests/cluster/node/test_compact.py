@@ -50,7 +50,15 @@ async def when_led(request):
 
 def data_roles(node):
     (link,) = {event["role"] for event in node.said("link.up")}
-    return {f"gateway:{node.ports[0]}", link, "tunnel", "transfer", "proxy_manager", "raft_group:g"}
+    return {
+        f"gateway:{node.ports[0]}",
+        link,
+        "tunnel",
+        "transfer",
+        "proxy_manager",
+        "raft_group:g",
+        *always_below("supervisor:data"),
+    }
 
 
 async def test_traffic_goes_on_while_the_other_hosts_restart(rig):

@@ -26,6 +26,14 @@ def config(*gateways: Gateway) -> NodeConfig:
     return NodeConfig(node_id="n1", majula_servers=gateways)
 
 
+@pytest.fixture(autouse=True)
+def only_gateways_always_carry_data(monkeypatch: pytest.MonkeyPatch) -> None:
+    """So a new row needs no change of these tests."""
+    always = {name for name, kind in roles.KINDS.items() if kind.supervisor == roles.DATA_SUPERVISOR and not kind.is_optional}
+    kinds = {name: kind for name, kind in roles.KINDS.items() if name == roles.GATEWAYS or name not in always}
+    monkeypatch.setattr(roles, "KINDS", kinds)
+
+
 def below(plan: Plan, role: str) -> tuple[ChildSpec, ...]:
     (spec,) = [child for child in plan.root.children if child.role == role]
     return msgspec.msgpack.decode(spec.config, type=SupervisorSettings).children
