@@ -120,7 +120,9 @@ async def test_word_for_the_node_is_that_of_the_command(console):
 
 async def test_every_role_has_words_and_the_names_of_users_stay(console):
     await console.open("clients")
-    names = [name for key, name in vars(roles).items() if key.isupper() and isinstance(name, str) and name != roles.RUNNER]
+    terse = ["config", "telemetry", "router", "identity", "signaling", "tunnel", "transfer", "stores", "nats"]
+    names = [*terse, roles.SUPERVISORS, *(name for name in roles.KINDS if not name.isalpha())]
+    names += sorted({kind.supervisor for kind in roles.KINDS.values()})
     down = [f"{name}x is waiting" if name.endswith(":") else f"{name} is waiting" for name in names]
     assert [text for text in await call(console, "reasonInWords", down) if text in down or re.search("[_:]", text)] == []
     reasons = {
