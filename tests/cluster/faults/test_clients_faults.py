@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from majula.errors import ConnectionLost, Draining, MajulaError, ProviderLost
+from majula.errors import ConnectionLost, DeadlineExceeded, Draining, MajulaError, ProviderLost
 from tests.blocking import VARIABLE, found_in
 from tests.cluster.rigs.node_clients import GUARD_S, Clients, Load
 from tests.cluster.rigs.node_rig import NodeRig, always_below, children, descendants, is_alive, record_recovery
@@ -310,7 +310,9 @@ async def test_node_that_is_stopped_under_load_lets_open_calls_end(node: NodeRig
             assert await node.ended() == 0
             assert (await clients.until_told(load.near, "disconnected")).reason
             await load.near.close()
-    assert all(isinstance(end, int | ConnectionLost | ProviderLost | Draining) for end in ends), set(map(type, ends))
+    # The stop may overtake the last calls. Those wait for the node's return until their deadline.
+    sent = [end for end in ends if not (isinstance(end, DeadlineExceeded) and end.message.endswith("the call was not sent"))]
+    assert sent and all(isinstance(end, int | ConnectionLost | ProviderLost | Draining) for end in sent), set(map(type, sent))
     assert sum(load.outcomes.values()) == load.started
     await until_gone(tree)
     await start_again(node)
