@@ -94,7 +94,9 @@ class Outages:
 
     def diagnosed(self, due: list[Outage], diagnosis: Diagnosis, now: float) -> None:
         self.violations += [f"{diagnosis.machine} shows {sign} by {self.fault}" for sign in diagnosis.false_signs(self.causes)]
-        for outage in due:
+        # The commands take seconds at a frozen node. Their answer also explains the outages that have become due meanwhile.
+        later = [outage for outage in self.due(diagnosis.machine, now) if outage not in due]
+        for outage in (*due, *(outage for outage in later if diagnosis.explanation(outage.feature, self.causes))):
             signs = diagnosis.explanation(outage.feature, self.causes)
             if outage.answered_at == -inf:
                 self.long.append(outage)

@@ -145,6 +145,16 @@ def test_stall_excuses_no_feature_that_can_do_without_that_machine(feature):
     assert len(outages.violations) == 1
 
 
+@pytest.mark.parametrize("is_explained", [True, False])
+def test_slow_answer_counts_for_an_outage_that_became_due_meanwhile_only_if_it_explains_it(is_explained):
+    outages = Outages()
+    outages.causes.append(Cause("freeze", ("laptop",), ("no_answer",)))
+    outages.attempted(Attempt("laptop", "calls", 1, "timeout"), 4)
+    signs = (Sign("laptop", "no_answer"),) if is_explained else ()
+    outages.diagnosed(outages.due("laptop", 10.5), Diagnosis("laptop", signs, ()), 18.5)
+    assert bool(outages.due("laptop", 19)) != is_explained
+
+
 def test_outage_ends_when_its_program_pauses():
     outages = Outages()
     outages.attempted(Attempt("laptop", "calls", 0, "timeout"), 3)
