@@ -27,12 +27,14 @@ def say(reason):
 
 FLOOD = """
 log_relay._FLUSH_S = 0.1
+has_dropped = False
 for number in range(2_000):
     say("x" * 1_000)
+    has_dropped |= log.dropped > 0  # the count begins anew when a writer that starts late takes its first lines
 logging.basicConfig()  # as in Thespian's logger
 logging.error("x" * 10_000)
 print("majula: the reason", file=sys.stderr)
-sys.exit(70 if log.dropped else 1)
+sys.exit(70 if has_dropped else 1)
 """
 
 
