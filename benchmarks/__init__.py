@@ -2,7 +2,7 @@
 
     python -m benchmarks peers|mesh|failover|kcp|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
                          tunnelbusy|transfer|raft|raftfailover|raftload|election|signaling|console|compact|before|all|table|
-                         store|jetstream|nats|calls|javascript|proxy|balance|routine|fleet|users
+                         store|jetstream|nats|calls|javascript|proxy|balance|routine|fleet|users|http
 
 Read in this order:
 
@@ -22,6 +22,7 @@ Read in this order:
 - `tunnel`      a tunnel beside `ssh -L`; `tunnelbusy` under load.
 - `tunnelpath`  calls and Raft beside `bulk` on slow paths, tunnels and copies on a long one; between `far_nodes`.
 - `transfer`    file transfer beside `scp` and `rsync`.
+- `plain_http`  a publication and a call by `wrk`, beside a bare aiohttp handler.
 - `proxy`       a proxy beside plain nginx; `balance` whether its traffic follows the load of services, each in a `cgroup`.
 - `raft`        a Raft group beside etcd and PySyncObj, with `raft_clients`; `raftfailover` kills its leader, `raftload` loads it.
 - `election`    how soon the next program is on duty, beside a lease of etcd; it kills `election_holder`.

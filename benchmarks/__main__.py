@@ -29,6 +29,7 @@ from benchmarks import (
     mesh,
     nats,
     path,
+    plain_http,
     proxy,
     raft,
     raftfailover,
@@ -71,6 +72,7 @@ _QUESTIONS = {
     "tunnelbusy": tunnelbusy,
     "tunnelpath": tunnelpath,
     "transfer": transfer,
+    "http": plain_http,
     "proxy": proxy,
     "balance": balance,
     "raft": raft,
@@ -155,6 +157,8 @@ def render(file: Path) -> str:
             return tunnelpath.render(msgspec.json.decode(text, type=tunnelpath.PathsRun))
         case "transfer":
             return transfer.render(msgspec.json.decode(text, type=transfer.TransferRun))
+        case "http":
+            return plain_http.render(msgspec.json.decode(text, type=plain_http.HttpRun))
         case "proxy":
             return proxy.render(msgspec.json.decode(text, type=proxy.ProxyRun))
         case "balance":

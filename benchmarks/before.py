@@ -6,7 +6,7 @@ order, so that all find the machine in one mood. A round's figure is the mean of
 rounds' ratios.
 
 With `--rows`, both sides have default settings, and the peers take turns too. `gains` are the rows that must be faster than at
-04baf4e1, `kept` those that must not be slower; some of the latter need root.
+be5c357e, `kept` those that must not be slower; some of the latter need root.
 
 Without it, cases of `peers` are measured: the earlier commit without accounts, and this checkout with what an operator turns on:
 a token with scopes, rates, metrics, logs. By TCP, because on the Unix socket the node's own user may do everything, and nothing
@@ -139,7 +139,7 @@ def contests_of(chosen: list[str]) -> list[list[Side]]:
     for source in dict.fromkeys(ROWS[name].source for name in chosen):
         parts = {name: ROWS[name].part for name in chosen if ROWS[name].source == source}
         sides = [Side(name, source.question, source.ours, parts) for name in (EARLIER, NOW)]
-        if with_goal := {name: part for name, part in parts.items() if ROWS[name].target.goal is not None}:
+        if with_goal := {name: part for name, part in parts.items() if source.peer and ROWS[name].target.goal is not None}:
             sides.append(Side(PEER, source.question, source.peer, with_goal))
         contests.append(sides)
     return contests

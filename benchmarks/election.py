@@ -12,6 +12,7 @@ import argparse
 import asyncio
 import contextlib
 import math
+import os
 import random
 import signal
 import statistics
@@ -23,13 +24,15 @@ import majula
 from benchmarks import linked_nodes, machine, node, raft, report, targets
 from benchmarks.election_holder import TIMEOUT_S
 from benchmarks.raft_clients import GROUP
-from benchmarks.scope import Scope, python, wait_until
+from benchmarks.scope import Scope, StartFailed, python, wait_until
+from benchmarks.turn import Part, Slices, TurnOrder
 from majula.api.cli.control import ask
 from majula.testing.processes import send
 
 _NODES = 3
 _PATIENCE_S = 60.0
 _WAITERS = 10
+_HELD = 100
 _SLICES = 5  # puts and hand-overs alternate, so that a change of the machine's speed affects both
 PROGRAM, GATEWAY, NODE, SILENT, ETCD = "program killed", "gateway killed", "node killed", "node silent", "etcd: program killed"
 _ROUNDS_PER_FAULT = {PROGRAM: 1, GATEWAY: 5, NODE: 20, SILENT: 20, ETCD: 5}
@@ -82,6 +85,15 @@ def run(arguments: argparse.Namespace) -> None:
     print(f"\n{render(record)}\nRecord: {path}")
 
 
+def take_turn(order: TurnOrder) -> Slices:
+    """The part `held`: the CPU that 100 locks add to three idle nodes and their program, and that of all together."""
+    with Scope(grace_s=0.3) as scope:
+        nodes = raft.start_nodes(scope)
+        pids = [os.getpid(), *(pid for one in nodes for pid in scope.tree(one.process.pid))]
+        idle, held = majula.run(asyncio.wait_for(_hold(nodes, pids), _PATIENCE_S))
+    yield [Part("held", {"% of a core": held - idle, "% with the idle nodes": held})]
+
+
 def render(record: ElectionRun) -> str:
     """The hand-overs of a lock, the times of each fault, and their targets."""
     parts = [_render_hand_overs(record.hand_overs)] if record.hand_overs else []
@@ -111,13 +123,38 @@ def _render_takeovers(record: ElectionRun) -> str:
     return "\n".join([times, report.table("targets", targets.HEAD, verdicts)])
 
 
+async def _leader(client: majula.Client) -> str:
+    while not any(line.leader for line in (await client.raft_groups()).groups):
+        await asyncio.sleep(0.05)
+    return (await client.raft(GROUP).status()).leader
+
+
+async def _hold(nodes: list[node.Node], pids: list[int]) -> tuple[float, float]:
+    """The percent of a core without locks and with them. The program is at a follower, and takes each lock at another moment."""
+    async with majula.connect(nodes[0].tcp) as client:
+        follower = nodes[await _leader(client) == "n0"]
+    async with majula.connect(follower.tcp) as client, contextlib.AsyncExitStack() as locks:
+        idle, duties = await _settled_cpu(pids), []
+        for number in range(_HELD):
+            duties.append(await locks.enter_async_context(client.raft(GROUP).lock(f"held{number}")))
+            await asyncio.sleep(random.uniform(0, 2 / _HELD))
+        held = await _settled_cpu(pids)
+        if not all(duty.is_valid for duty in duties):
+            raise StartFailed("a lock was lost")
+        return idle, held
+
+
+async def _settled_cpu(pids: list[int]) -> float:
+    await asyncio.sleep(TIMEOUT_S)
+    before_s, began = machine.cpu_s(pids), time.perf_counter()
+    await asyncio.sleep(2 * TIMEOUT_S)
+    return 100 * (machine.cpu_s(pids) - before_s) / (time.perf_counter() - began)
+
+
 async def _hand_overs(nodes: list[node.Node], seconds: float) -> HandOvers:
     async with contextlib.AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(majula.connect(nodes[number % _NODES].tcp)) for number in range(_WAITERS)]
-        for client in clients:
-            while not any(line.leader for line in (await client.raft_groups()).groups):
-                await asyncio.sleep(0.05)
-        leader = (await clients[0].raft(GROUP).status()).leader
+        *_, leader = [await _leader(client) for client in clients]
         at_leader = next(client for client in clients if client.node_id == leader).raft(GROUP)
         puts, lock_s = 0, 0.0
         waits: list[list[float]] = [[] for _ in clients]

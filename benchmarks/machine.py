@@ -38,9 +38,8 @@ def cpu_s(pids: Iterable[int]) -> float:
     """CPU seconds, user and system, that these processes have used so far; their own threads included, their children not."""
     seconds = 0.0
     for pid in pids:
-        with contextlib.suppress(psutil.Error):
-            times = psutil.Process(pid).cpu_times()
-            seconds += times.user + times.system
+        with contextlib.suppress(OSError):
+            seconds += time.clock_gettime(~pid << 3 | 2)  # the id of clock_getcpuclockid(3); /proc counts in steps of 10 ms
     return seconds
 
 

@@ -13,11 +13,9 @@ import contextlib
 import math
 import os
 import random
-import re
 import shutil
 import signal
 import statistics
-import subprocess
 import sys
 import time
 from collections import Counter
@@ -31,14 +29,13 @@ import psutil
 from aiohttp import web
 
 import majula
-from benchmarks import linked_nodes, machine, node, report, targets, tunnel
+from benchmarks import linked_nodes, machine, node, report, targets, tunnel, wrk
 from benchmarks.scope import Scope, StartFailed, python, wait_until
 from benchmarks.turn import SLICE_S, Part, Slices, TurnOrder
+from benchmarks.wrk import Figures
 from majula.proxy import operations
 from majula.proxy.operations import Proxy, ProxySetRequest, ProxyTarget, ProxyTargetLine
 from majula.testing.processes import is_alive
-
-Figures = dict[str, float]
 
 _BY_SSH = "nginx before ssh -L"
 _PATIENCE_S = 30.0
@@ -95,7 +92,7 @@ def take_turn(order: TurnOrder) -> Slices:
             port, processes = rig.port, [one.process.pid for one in rig.nodes]
         pids = {pid for process in processes for pid in scope.tree(process)}
         for _ in range(math.ceil(3 * order.slices * SLICE_S)):  # wrk counts whole seconds
-            yield [Part("requests", _wrk(port, 1, pids))]
+            yield [Part("requests", wrk.measure(f"http://127.0.0.1:{port}/", 1, pids))]
 
 
 def _check_programs() -> None:
@@ -192,7 +189,7 @@ async def _speed(rig: Rig, rounds: int, seconds: int) -> Figures:
         for way, (at, port, *processes) in random.sample(list(ways.items()), len(ways)):
             await rig.publish({service: 1}, at)
             pids = {pid for process in processes for pid in rig.scope.tree(process)}
-            samples[way].append(await asyncio.to_thread(_wrk, port, seconds, pids))
+            samples[way].append(await asyncio.to_thread(wrk.measure, f"http://127.0.0.1:{port}/", seconds, pids))
     figures = {
         f"{name}: {way}": statistics.median(one[name] for one in samples[way]) for name in samples["ours"][0] for way in ways
     }
@@ -208,17 +205,6 @@ async def _publish_at_linked_node(rig: Rig, service: int) -> None:
         async with asyncio.timeout(_PATIENCE_S):
             while not (await session.head(f"http://127.0.0.1:{rig.port}/")).ok:
                 await asyncio.sleep(0.05)
-
-
-def _wrk(port: int, seconds: int, pids: set[int]) -> Figures:
-    before_s = {pid: machine.cpu_s([pid]) for pid in pids}
-    text = subprocess.check_output(["wrk", "-t1", "-c32", f"-d{seconds}", "--latency", f"http://127.0.0.1:{port}/"], text=True)
-    used_s = sum(max(0.0, machine.cpu_s([pid]) - before_s[pid]) for pid in pids)  # an old worker may have ended
-    found = re.search(r" 99%\s+([\d.]+)(\w+)\s+(\d+) requests.*Requests/sec:\s+([\d.]+)", text, re.DOTALL)
-    if found is None or "Non-2xx" in text or "Socket errors" in text:
-        raise StartFailed(f"requests have failed:\n{text}")
-    p99_ms = float(found[1]) * {"us": 1e-3, "ms": 1.0, "s": 1e3}[found[2]]
-    return {"requests/s": float(found[4]), "p99, ms": p99_ms, "CPU a request, us": 1e6 * used_s / int(found[3])}
 
 
 # --- changes, shares and faults

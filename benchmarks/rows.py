@@ -21,7 +21,7 @@ class Source(NamedTuple):
 
 
 class Row(NamedTuple):
-    """One figure of one part of a source's work. The peer is measured only where the target has a goal."""
+    """One figure of one part of a source's work. A goal is a ratio to the source's peer; without one, the figure itself."""
 
     title: str
     source: Source
@@ -41,21 +41,26 @@ _PATHS, _KCP, _STORE = Source("tunnelpath"), Source("kcp", "kcp"), Source("store
 _RATE, _TIME = targets.RATE_KEPT, targets.TIME_KEPT
 
 GAINS = {
-    "proxy": Row("proxy to a linked node", _PROXY, "requests", "requests/s", targets.PROXY_LINKED),
-    "echo": Row("tunnel, echo of one byte", _TUNNEL, "echo", "p50 us", targets.TUNNEL_ECHO),
-    "call": Row("two nodes, one call", _MESH, "rpc", "p50 us", targets.MESH_CALL),
+    "json64k": Row("JSON, 64 KiB", _JSON, "topic64k", "deliveries/s", targets.JSON_64K),
+    "jsoncalls": Row("JSON, 64 in flight", _JSON, "rpc", "calls/s", targets.JSON_CALLS),
+    "get": Row("Raft, one get", _RAFT, "get", "p50 us", targets.RAFT_GET),
     "put": Row("Raft, one put", _RAFT, "put", "p50 us", targets.RAFT_PUT),
-    "json16": Row("JSON, 16 topics", _JSON, "topics16", "deliveries/s", targets.JSON_TOPICS),
-    "json1k": Row("JSON, 1 KiB", _JSON, "topic1k", "deliveries/s", targets.JSON_1K),
-    "files": Row("10,000 small files", _TRANSFER, "folder", "s", targets.TRANSFER_FOLDER_RSYNC),
+    "proxy": Row("proxy to a linked node", _PROXY, "requests", "requests/s", targets.PROXY_LINKED),
+    "proxy99": Row("proxy to a linked node", _PROXY, "requests", "p99, ms", targets.PROXY_LINKED_P99),
+    "fetch": Row("store, fetch and settle 100", _STORE, "fetch", "p50 ms", targets.STORE_FETCH),
+    "locks": Row("100 held locks", Source("election"), "held", "% of a core", targets.HELD_LOCKS),
 }
 """What has to be faster than before."""
 
 KEPT = {
+    "echo": Row("tunnel, echo of one byte", _TUNNEL, "echo", "p50 us", targets.TUNNEL_ECHO),
+    "call": Row("two nodes, one call", _MESH, "rpc", "p50 us", targets.MESH_CALL),
+    "json16": Row("JSON, 16 topics", _JSON, "topics16", "deliveries/s", targets.JSON_TOPICS),
+    "json1k": Row("JSON, 1 KiB", _JSON, "topic1k", "deliveries/s", targets.JSON_1K),
+    "files": Row("10,000 small files", _TRANSFER, "folder", "s", targets.TRANSFER_FOLDER_RSYNC),
     "download": Row("tunnel, one download", _TUNNEL, "download", "MB/s", _RATE),
     "large": Row("one large file", _TRANSFER, "large", "MB/s", _RATE),
     "puts": Row("Raft, 64 in flight", _RAFT, "puts", "puts/s", _RATE),
-    "get": Row("Raft, one get", _RAFT, "get", "p50 us", _TIME),
     "calls": Row("two nodes, 64 in flight", _MESH, "rpc", "calls/s", _RATE),
     "mesh128": Row("two nodes, topic 128 B", _MESH, "topic128", "deliveries/s", _RATE),
     "mesh64k": Row("two nodes, topic 64 KiB", _MESH, "topic64k", "deliveries/s", _RATE),
@@ -69,7 +74,6 @@ KEPT = {
     "kcp": Row("KCP on loopback", _KCP, "loopback", "Mbit/s", _RATE),
     "kcploss": Row("KCP at 5 % loss", _KCP, "loss5", "Mbit/s", _RATE),
     "append": Row("store, 64 appends in flight", _STORE, "append", "appends/s", _RATE),
-    "fetch": Row("store, fetch and settle 100", _STORE, "fetch", "p50 ms", _TIME),
 }
 """What must not be slower than before."""
 
@@ -104,6 +108,8 @@ def _beside_earlier(target: Target, found: Samples) -> list[str]:
 def _beside_peer(row: Row, found: Samples) -> list[str]:
     if row.target.goal is None:
         return [""] * 5
+    if not row.source.peer:
+        return ["", "", "", f"{row.target.goal:g}{row.target.unit}", row.target.verdict(_median(found[NOW]))]
     ratios = [found[NOW][number] / found[PEER][number] for number in found[NOW].keys() & found[PEER].keys()]
     peer, ratio = _median(found[PEER]), statistics.median(ratios) if ratios else None
     return [row.source.peer, report.number(peer), _ratio(ratio), f"{row.target.goal:g}", row.target.verdict(ratio)]

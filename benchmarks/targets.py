@@ -11,7 +11,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         must: what it has to reach; None where `better_by` says that.
         goal: what is aimed at beyond; None where nothing is.
-        better_by: how many times better than at the commit 04baf4e1 it has to be; `before --rows` shows that.
+        better_by: how many times better than at the commit be5c357e it has to be; `before --rows` shows that.
         is_ceiling: smaller is better.
     """
 
@@ -81,16 +81,22 @@ def _gain(variant: str, base: str, case: str, figure: str, title: str, *, better
 
 
 # These must gain on an earlier commit. Their ratios to the peers depend much on the processor, so those are only goals.
-PROXY_LINKED = Target(title="requests/s: ours at a linked node / nginx before ssh -L", better_by=1.3, goal=1.0)
-TUNNEL_ECHO = _gain("tunnel", "ssh -L", "tunnel", "echo_us", "echo of one byte, p50", better_by=1.3, goal=1.5)
-MESH_CALL = _gain("majula-2", "nats-2", "rpc", "p50_us", "RPC p50, one at a time", better_by=1.3, goal=0.8)
+JSON_64K = _gain("majula-ws-json", "nats", "topic64k", "mb_per_s", "topic 64 KiB, MB/s", better_by=2.0, goal=1.0)
+JSON_CALLS = _gain("majula-ws-json", "nats", "rpc", "calls_per_s", "RPC, 64 in flight, calls/s", better_by=1.3, goal=1.5)
+RAFT_GET = _gain("majula", "etcd", "raft", "get_us", "one linearizable get, p50", better_by=1.2, goal=1.0)
 RAFT_PUT = _gain("majula", "etcd", "raft", "put_us", "one put, p50", better_by=1.2, goal=1.0)
-JSON_TOPICS = _gain("majula-ws-json", "nats", "topics16", "deliveries_per_s", "16 topics, messages/s", better_by=1.3, goal=1.5)
-JSON_1K = _gain("majula-ws-json", "nats", "topic1k", "deliveries_per_s", "topic 1 KiB, messages/s", better_by=1.3, goal=1.5)
-TRANSFER_FOLDER_RSYNC = Target(title="majula / rsync: time for small files", better_by=1.2, goal=0.8, is_ceiling=True)
+PROXY_LINKED = Target(title="requests/s: ours at a linked node / nginx before ssh -L", better_by=1.15, goal=1.0)
+PROXY_LINKED_P99 = Target(title="p99: ours at a linked node / nginx before ssh -L", better_by=1.5, goal=1.5, is_ceiling=True)
+STORE_FETCH = Target(title="time to fetch and settle", better_by=1.25, is_ceiling=True)
+HELD_LOCKS = Target(title="CPU for 100 held locks", better_by=4.0, goal=1.0, is_ceiling=True, unit=" %")
 
 KEPT = 0.9
 """Of its earlier speed, for everything else."""
+TUNNEL_ECHO = _gain("tunnel", "ssh -L", "tunnel", "echo_us", "echo of one byte, p50", better_by=KEPT, goal=1.5)
+MESH_CALL = _gain("majula-2", "nats-2", "rpc", "p50_us", "RPC p50, one at a time", better_by=KEPT, goal=0.8)
+JSON_TOPICS = _gain("majula-ws-json", "nats", "topics16", "deliveries_per_s", "16 topics, messages/s", better_by=KEPT, goal=1.5)
+JSON_1K = _gain("majula-ws-json", "nats", "topic1k", "deliveries_per_s", "topic 1 KiB, messages/s", better_by=KEPT, goal=1.5)
+TRANSFER_FOLDER_RSYNC = Target(title="majula / rsync: time for small files", better_by=KEPT, goal=0.8, is_ceiling=True)
 RATE_KEPT = Target(title="a rate", better_by=KEPT)
 TIME_KEPT = Target(title="a time", better_by=KEPT, is_ceiling=True)
 
@@ -138,6 +144,8 @@ PEERS: tuple[RatioTarget, ...] = (
     _beside_nats("majula-ws-json", "topic128", "deliveries_per_s", "topic 128 B, messages/s", must=0.3),
     JSON_TOPICS,
     JSON_1K,
+    JSON_64K,
+    JSON_CALLS,
     _beside_nats("majula-ws-msgpack", "rpc", "p50_us", "RPC p50", must=1.0),
     _beside_nats("majula-ws-json", "rpc", "p50_us", "RPC p50", must=1.0),
 )
@@ -284,6 +292,8 @@ KCP_NO_LOSS = Target(title="throughput / the better TCP's", must=0.8)
 KCP_HEARTBEAT = Target(title="longest round trip in the control lane", must=150.0, is_ceiling=True, unit=" ms")
 KCP_SHARED = Target(title="CUBIC's share of the bottleneck", must=0.25)
 KCP_CPU = Target(title="bytes per CPU second / the better TCP's", must=0.2)
+
+HTTP_PUBLICATION = Target(title="requests/s: a publication / a bare aiohttp handler", must=0.5)
 
 PROXY = (
     Target(title="requests/s: ours / plain nginx", must=0.85),

@@ -55,12 +55,12 @@ def row_of(name: str, others_cores: float = 0.0, **sides: list[float]) -> str:
 
 def test_time_of_a_row_gains_by_being_shorter_and_is_compared_with_the_peer() -> None:
     line = row_of("echo", earlier=[600, 900, 500], now=[400, 300, 500], peer=[200, 100, 900])
-    assert line.endswith("600 400 1.50 1.00-3.00 (3) 1.3 reached ssh -L 200 2.00 1.5 goal missed by 33%")
+    assert line.endswith("600 400 1.50 1.00-3.00 (3) 0.9 reached ssh -L 200 2.00 1.5 goal missed by 33%")
 
 
 def test_row_compares_the_sides_within_each_round() -> None:
     line = row_of("echo", earlier=[300, 600, 900], now=[200, 600, 600], peer=[100, 200, 300])
-    assert line.endswith("600 600 1.50 1.00-1.50 (3) 1.3 reached ssh -L 200 2.00 1.5 goal missed by 33%")
+    assert line.endswith("600 600 1.50 1.00-1.50 (3) 0.9 reached ssh -L 200 2.00 1.5 goal missed by 33%")
 
 
 def test_figure_of_a_round_is_the_mean_of_the_slices_of_its_part() -> None:
@@ -72,7 +72,7 @@ def test_figure_of_a_round_is_the_mean_of_the_slices_of_its_part() -> None:
 
 
 def test_rate_of_a_row_can_miss_its_must_and_reach_its_goal() -> None:
-    line = row_of("json16", earlier=[100], now=[104], peer=[52])
+    line = row_of("jsoncalls", earlier=[100], now=[104], peer=[52])
     assert line.endswith("100 104 1.04 1.04-1.04 (1) 1.3 MISSED by 20% nats 52 2.00 1.5 goal reached")
 
 
@@ -106,3 +106,8 @@ def test_window_of_every_case_fits_the_default_queue_also_as_base64() -> None:
             ahead = case.window + case.batch
             assert ahead <= queue.limit_messages
             assert ahead * case.size_bytes * 4 / 3 <= queue.limit_bytes
+
+
+def test_goal_of_a_row_without_a_peer_is_the_figure_itself() -> None:
+    assert [side.name for side in contests_of(["locks"])[0]] == ["earlier", "now"]
+    assert row_of("locks", earlier=[15], now=[3]).endswith("4 reached 1 % goal missed by 200%")
