@@ -15,7 +15,6 @@ import statistics
 import subprocess
 import time
 from collections import defaultdict
-from collections.abc import Sequence
 from functools import partial
 from shutil import which
 
@@ -89,7 +88,7 @@ def _measure_costs(record: StoreRun, arguments: argparse.Namespace) -> None:
         pids = [started.process.pid, *machine.descendants(started.process.pid)]
         with NatsServers(scope.directory, jetstream=True, more=more) as servers:
             majula.run(_compare(record, started.unix, servers.urls, [*pids, servers[0].pid], arguments))
-        record.backlogs = majula.run(_fetch_from_backlogs(started.unix, pids, _BACKLOGS))
+        record.backlogs = majula.run(_fetch_from_backlogs(started.unix, pids))
         majula.run(_work_beside_delayed(record, started.unix))
 
 
@@ -100,8 +99,11 @@ def take_turn(order: TurnOrder) -> Slices:
         for _ in range(order.slices if "append" in order.parts else 0):
             yield [Part("append", {"appends/s": majula.run(_appends_per_s(started.unix))})]
         if "fetch" in order.parts:
-            (backlog,) = majula.run(_fetch_from_backlogs(started.unix, [], [_TURN_BACKLOG]))
-            yield [Part("fetch", {"p50 ms": backlog.fetch_ms + backlog.settle_ms})]
+            majula.run(_fill_backlog(started.unix, 0, _TURN_BACKLOG))
+            slices = min(order.slices, _FETCHES)
+            for share in range(slices):
+                fetch_ms, settle_ms = majula.run(_fetch_and_settle_ms(started.unix, len(range(share, _FETCHES, slices))))
+                yield [Part("fetch", {"p50 ms": fetch_ms + settle_ms})]
 
 
 def render(record: StoreRun) -> str:
@@ -170,30 +172,44 @@ async def _appends_per_s(address: str) -> float:
         return _TURN_APPENDS / (time.perf_counter() - began)
 
 
-async def _fetch_from_backlogs(address: str, pids: list[int], sizes: Sequence[int]) -> list[Backlog]:
+async def _fetch_from_backlogs(address: str, pids: list[int]) -> list[Backlog]:
     backlogs = []
+    appended = 0
+    for fetched, backlog in enumerate(_BACKLOGS):
+        total = backlog + fetched * _FETCHES * _BATCH
+        await _fill_backlog(address, appended, total)
+        appended = total
+        fetch_ms, settle_ms = await _fetch_and_settle_ms(address, _FETCHES)
+        backlogs.append(Backlog(backlog, fetch_ms, settle_ms, machine.pss_mb(pids)))
+    return backlogs
+
+
+async def _fill_backlog(address: str, appended: int, total: int) -> None:
+    """Append to a queue that has got `appended` messages so far, until it has got `total`."""
     async with majula.connect(address) as client:
-        store, appended = client.store("backlog"), 0
+        store = client.store("backlog")
 
         async def fill(firsts: range) -> None:
             for first in firsts:
                 await store.append_many(majula.NewMessage("t", _PAYLOAD, id=f"{at:09}") for at in range(first, first + _FILL))
 
-        for fetched, backlog in enumerate(sizes):
-            firsts = range(appended, backlog + fetched * _FETCHES * _BATCH, _FILL)
-            await asyncio.gather(*(fill(firsts[share::8]) for share in range(8)))
-            appended = firsts.stop
-            fetch_s, settle_s = [], []
-            for _ in range(_FETCHES):
-                began = time.perf_counter()
-                messages = await store.fetch("reader", limit=_BATCH)
-                fetch_s.append(time.perf_counter() - began)
-                assert len(messages) == _BATCH
-                await store.settle("reader", messages)
-                settle_s.append(time.perf_counter() - began - fetch_s[-1])
-            medians = statistics.median(fetch_s) * 1e3, statistics.median(settle_s) * 1e3
-            backlogs.append(Backlog(backlog, *medians, machine.pss_mb(pids)))
-    return backlogs
+        firsts = range(appended, total, _FILL)
+        await asyncio.gather(*(fill(firsts[share::8]) for share in range(8)))
+
+
+async def _fetch_and_settle_ms(address: str, fetches: int) -> tuple[float, float]:
+    """The median times to fetch a batch, and to settle it."""
+    async with majula.connect(address) as client:
+        store = client.store("backlog")
+        fetch_s, settle_s = [], []
+        for _ in range(fetches):
+            began = time.perf_counter()
+            messages = await store.fetch("reader", limit=_BATCH)
+            fetch_s.append(time.perf_counter() - began)
+            assert len(messages) == _BATCH
+            await store.settle("reader", messages)
+            settle_s.append(time.perf_counter() - began - fetch_s[-1])
+        return statistics.median(fetch_s) * 1e3, statistics.median(settle_s) * 1e3
 
 
 async def _work_beside_delayed(record: StoreRun, address: str) -> None:
