@@ -69,6 +69,8 @@ class HttpTally(msgspec.Struct):
 class Answering(RequestHandler):
     """The framework's protocol, with errors in our form."""
 
+    connection: HttpConnection
+
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
@@ -122,7 +124,7 @@ class HttpConnection(asyncio.Protocol):
         self._ends_at: float | None = None
         self._lingers_until = 0.0
         self._probes = 0  # to be sent; see PROBES
-        self._address = ""
+        self.address = ""
         self.started = 0
         self.finished = 0
         self.stream: OpenStream | None = None
@@ -135,7 +137,7 @@ class HttpConnection(asyncio.Protocol):
         transport = cast(asyncio.Transport, transport)
         self._transport = transport
         peer = transport.get_extra_info("peername")
-        self._address = str(peer[0]) if peer else ""
+        self.address = str(peer[0]) if peer else ""
         self._began_at = self._moved_at = self._now()
         owner = self._owner
         self.meter = meter_of(transport)
@@ -274,7 +276,7 @@ class HttpConnection(asyncio.Protocol):
             self._refuse(InvalidRequest("another request is not answered yet"))
             return
         try:
-            forwarded = forwarded_head(head, address=self._address, scheme=owner.rules.scheme)
+            forwarded = forwarded_head(head, address=self.address, scheme=owner.rules.scheme)
             owner.context.switch.load.check()
         except MajulaError as error:
             self._refuse(error)
@@ -313,14 +315,14 @@ class HttpConnection(asyncio.Protocol):
         token = bearer_of(head.get("authorization"))
         if token and opening.token:
             raise InvalidRequest("send the token in Authorization or as a subprotocol, not in both")
-        return self._owner.context.switch.accounts.identify(token or opening.token, self._address, self._now())
+        return self._owner.context.switch.accounts.identify(token or opening.token, self.address, self._now())
 
     def _pass_on(self, data: bytes) -> None:
         if self._transport is None:
             return
         if self._framework is None:
             self._framework = self._owner.answering()
-            self._framework.connection = self  # type: ignore[attr-defined] # found again by the middleware
+            self._framework.connection = self
             self._framework.connection_made(self._transport)
         self._framework.data_received(data)
 

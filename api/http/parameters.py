@@ -13,13 +13,12 @@ import difflib
 import re
 import types
 import zlib
-from email.message import Message
 from functools import cache
-from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin
+from typing import Annotated, Any, Union, get_args, get_origin
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
-from aiohttp import web
+from aiohttp import hdrs, web
 from aiohttp.multipart import BodyPartReader
 
 from majula.errors import InvalidRequest, TooLarge, UnsupportedMedia
@@ -38,11 +37,15 @@ _JSON_START = re.compile(rb"\s*[{\[]")
 _WINDOW_BITS = {"gzip": 31, "deflate": 15}  # zlib.decompressobj: 31 expects the gzip frame, 15 the zlib one (RFC 9110, 8.4.1)
 
 
-class Parts(NamedTuple):
+class Parts(msgspec.Struct, frozen=True):
     """The parameters of a request. values: from the JSON body. texts: from the query, then the form; names may repeat."""
 
     values: dict[str, Any]
     texts: list[tuple[str, str]]
+
+    def has(self, name: str) -> bool:
+        """Whether a parameter has this name."""
+        return name in self.values or name in dict(self.texts)
 
 
 async def read_parameters(request: web.BaseRequest, limits: GatewayLimits) -> dict[str, Any]:
@@ -51,12 +54,12 @@ async def read_parameters(request: web.BaseRequest, limits: GatewayLimits) -> di
     Raises:
         InvalidRequest, TooLarge, UnsupportedMedia: as `read_parts`.
     """
-    values, texts = await read_parts(request, limits)
-    return values | dict(texts)
+    parts = await read_parts(request, limits)
+    return parts.values | dict(parts.texts)
 
 
-GIVEN: web.RequestKey[set[str]] = web.RequestKey("given", set)
-"""The names of the parameters that a request has itself, and not by default."""
+GIVEN: web.RequestKey[Parts] = web.RequestKey("given", Parts)
+"""The parameters that a request has itself, and not by default."""
 
 
 async def read_parts(request: web.BaseRequest, limits: GatewayLimits) -> Parts:
@@ -73,7 +76,7 @@ async def read_parts(request: web.BaseRequest, limits: GatewayLimits) -> Parts:
         if kind == _MULTIPART:
             form = await _multipart(request, limits)
         else:
-            body = _unpacked(await _read_body(request, limits), request.headers.get("Content-Encoding", ""), limits)
+            body = _unpacked(await _read_body(request, limits), request.headers.get(hdrs.CONTENT_ENCODING, ""), limits)
             if body:
                 if kind == _FORM:
                     if _JSON_START.match(body):
@@ -83,7 +86,7 @@ async def read_parts(request: web.BaseRequest, limits: GatewayLimits) -> Parts:
                         )
                     form = _fields(body)
                 elif kind in {"", "application/json"} or kind.endswith("+json"):
-                    found |= _object(body, limits)
+                    found = _object(body, limits)
                 else:
                     raise UnsupportedMedia(f"{kind[:64]} is not served here; send application/json or a form")
     return Parts(found, _fields(request.rel_url.raw_query_string.encode("ascii")) + form)
@@ -122,21 +125,21 @@ def as_text(parameters: dict[str, Any], name: str) -> str:
 
 
 def _media_type(request: web.BaseRequest) -> str:
-    message = Message()
-    message["Content-Type"] = request.headers.get("Content-Type", "")
-    kind = message.get_content_type() if request.headers.get("Content-Type") else ""
-    return kind.lower()
+    """The Content-Type without its parameters; empty: there is none. A malformed one is plain text (RFC 2045, 5.2)."""
+    given = request.headers.get(hdrs.CONTENT_TYPE, "")
+    kind = given.partition(";")[0].strip().lower()
+    return kind if not given or kind.count("/") == 1 else "text/plain"
 
 
 async def _read_body(request: web.BaseRequest, limits: GatewayLimits) -> bytes:
+    content = request.content
     body = bytearray()
     while True:
-        chunk = await request.content.readany()
-        if not chunk:
-            return bytes(body)
-        body += chunk
+        body += await content.readany()
         if len(body) > body_limit(limits):
             raise _too_large(limits)
+        if content.at_eof():
+            return bytes(body)
 
 
 def body_limit(limits: GatewayLimits) -> int:
@@ -229,15 +232,20 @@ def typed_request(operation: Operation, parts: Parts, path: dict[str, str], *, n
     texts: dict[str, list[str]] = {}
     for name, text in parts.texts:
         texts.setdefault(name, []).append(text)
-    texts |= {name: [text] for name, text in path.items()}
+    for name, text in path.items():
+        texts[name] = [text]
     for name in (*parts.values, *texts):
         if name not in fields:
             near = difflib.get_close_matches(name[:64], fields, 1)
             known = f"; did you mean {near[0]}?" if near else f"; it has {', '.join(fields)}" if fields else "; it has none"
             raise InvalidRequest(f"{operation.name} has no parameter {name[:64]!r}{known}")
+    values = dict(parts.values)
+    for name, value in parts.values.items():
+        if type(value) is float and value.is_integer() and fields[name].kinds == {int}:
+            values[name] = int(value)  # JSON has one type of number, so 7.0 is a whole number
     try:
-        values = {name: _to_whole(fields[name], value) for name, value in parts.values.items()}
-        values |= {name: _read(name, fields[name], found, nesting) for name, found in texts.items()}
+        for name, found in texts.items():
+            values[name] = _read(name, fields[name], found, nesting)
         return msgspec.convert(values, operation.request)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"{operation.name}: {_in_words(error)}") from None
@@ -255,14 +263,21 @@ def _in_words(error: msgspec.ValidationError) -> str:
     return re.sub(r"matching regex '.*'", wanted, str(error))
 
 
+class _FieldType(msgspec.Struct, frozen=True):
+    """The annotation of a field, and its `_kinds`."""
+
+    wanted: Any
+    kinds: frozenset[type]
+
+
 @cache
-def _field_types(request: type[msgspec.Struct]) -> dict[str, Any]:
-    return {field.encode_name: field.type for field in msgspec.structs.fields(request)}
+def _field_types(request: type[msgspec.Struct]) -> dict[str, _FieldType]:
+    return {field.encode_name: _FieldType(field.type, _kinds(field.type)) for field in msgspec.structs.fields(request)}
 
 
-def _read(name: str, wanted: Any, texts: list[str], nesting: int) -> Any:
+def _read(name: str, field: _FieldType, texts: list[str], nesting: int) -> Any:
     """Convert text to the type of its field."""
-    kinds = _kinds(wanted)
+    wanted, kinds = field.wanted, field.kinds
     if tuple in kinds or list in kinds:
         return msgspec.to_builtins(msgspec.convert(texts, wanted, strict=False))
     text = texts[-1]
@@ -276,12 +291,6 @@ def _read(name: str, wanted: Any, texts: list[str], nesting: int) -> Any:
         raise InvalidRequest(f"{name}: {error}") from None
 
 
-def _to_whole(wanted: Any, value: Any) -> Any:
-    """JSON has one type of number, so 7.0 is a whole number."""
-    return int(value) if type(value) is float and value.is_integer() and _kinds(wanted) == {int} else value
-
-
-@cache
 def _kinds(wanted: Any) -> frozenset[type]:
     """The types that a value may have; empty: any."""
     origin = get_origin(wanted)

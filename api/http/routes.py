@@ -186,7 +186,7 @@ def _rest_route(context: GatewayContext, operation: Operation, handler: RestHand
         if takes_node:
             request[_NODE], parts = without_node(parts)
         typed = typed_request(operation, parts, path, nesting=context.settings.limits.nesting)
-        request[GIVEN] = {*parts.values, *(name for name, _ in parts.texts)}
+        request[GIVEN] = parts
         permit(request, operation, typed)
         return await handler(context, request, typed)
 

@@ -36,7 +36,7 @@ async def call(context: GatewayContext, http: web.Request, request: CallRequest)
     )
     arguments = {} if request.arguments is None else request.arguments
     if request.wait and wants_events(http):
-        timeout_s = request.timeout_ms / 1e3 if "timeout_ms" in http.get(GIVEN, ()) else LONGEST_S
+        timeout_s = request.timeout_ms / 1e3 if http[GIVEN].has("timeout_ms") else LONGEST_S
         return await stream_result(context, http, head, _encode(arguments), timeout_s=timeout_s)
     if not request.wait:
         started = http.app[STARTED_CALLS].start(http, head, _encode(arguments))

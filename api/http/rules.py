@@ -73,6 +73,7 @@ def make_rules(
 
 def refusal(head: Head, rules: Rules, *, is_mapped: bool = False) -> MajulaError | None:
     """The error for this request; None: it is allowed. is_mapped: it is for a service, which may take its own tokens in URLs."""
+    names = [name for name, _ in head.headers]
     given = head.get("host")
     found = _HOST.fullmatch(given)
     if found is None and given:
@@ -86,14 +87,14 @@ def refusal(head: Head, rules: Rules, *, is_mapped: bool = False) -> MajulaError
         return WrongHost(
             f"this gateway does not serve the host {named}; name it under `hosts` in the configuration if it is yours", host=named
         )
-    if not _is_same_site(head, host, port, rules):
+    if ("origin" in names or "sec-fetch-site" in names) and not _is_same_site(head, host, port, rules):
         if host and rules.scheme == "http" and _origin(head.get("origin")).startswith(f"https://{host}:"):
             return CrossSite(
                 "requests from other web sites are not served; if a proxy ends TLS for this gateway, let it pass on Host with the"
                 " port, and send X-Forwarded-Proto"
             )
         return CrossSite("requests from other web sites are not served; name the origin in the configuration if it is yours")
-    if sum(name == "authorization" for name, _ in head.headers) > 1:
+    if names.count("authorization") > 1:
         return InvalidRequest("a request has at most one header Authorization")
     holds_signed = rules.has_issuers and not is_mapped and SIGNED_SHAPE.search(unquote(f"{head.path}?{head.query}"))
     if holds_signed or _holds_token(head.path) or (head.query and _carries_secret(head.query, is_mapped=is_mapped)):

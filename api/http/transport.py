@@ -8,9 +8,8 @@ import asyncio
 import logging
 import socket
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
 
-from aiohttp import web
+from aiohttp import hdrs, web
 
 from majula.api.console_address import CONSOLE_PATH
 from majula.api.http.calls import STARTED_CALLS, StartedCalls
@@ -27,7 +26,6 @@ from majula.errors import InvalidRequest, MajulaError, MethodNotAllowed, NotFoun
 from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
-from majula.inbound.meter import meter_of
 from majula.system.sockets import stop_listening
 from majula.wire.signed_tokens import is_signed
 
@@ -241,9 +239,7 @@ class HttpTransport:
             self._in_flight -= 1
             if not self._in_flight:
                 self._idle.set()
-            connection = getattr(request.protocol, "connection", None)
-            if connection is not None:
-                connection.finished += 1
+            _connection_of(request).finished += 1
 
     def _refuse(self, request: web.Request, error: MajulaError) -> web.Response:
         resource = request.match_info.route.resource
@@ -255,32 +251,43 @@ class HttpTransport:
         """Authenticate a request. The files of the pages need no token; nor does `/health`, but it says more with one."""
         if request.method in {"GET", "HEAD"} and request.rel_url.raw_path in PAGE_FILES:
             return
-        token = bearer_of(request.headers.get("Authorization", ""))
-        transport = request.transport
+        token = bearer_of(request.headers.get(hdrs.AUTHORIZATION, ""))
+        connection = _connection_of(request)
+        accounts, now = self.context.switch.accounts, self.context.loop.time()
         try:
-            with meter_of(transport).verifying() if transport is not None and is_signed(token) else nullcontext():
-                identity = self.context.switch.accounts.identify(token, request.remote or "", self.context.loop.time())
+            if is_signed(token):
+                with connection.meter.verifying():
+                    identity = accounts.identify(token, connection.address, now)
+            else:
+                identity = accounts.identify(token, connection.address, now)
         except MajulaError:
             if request.path in CERTIFYING and request.method == "POST":
                 # The invite or signature in the request authenticates it; it may do nothing else.
-                request[IDENTITY] = stranger(request.remote or "")
+                request[IDENTITY] = stranger(connection.address)
             elif request.path != HEALTH:
                 raise
         else:
             request[IDENTITY] = identity
-            if identity.token is not None and transport is not None:
-                meter_of(transport).trust()
+            if identity.token is not None:
+                connection.meter.trust()
 
     async def _on_response_prepare(self, request: web.Request, response: web.StreamResponse) -> None:
+        headers = response.headers
         for name, value in SAFETY_HEADERS.items():
-            response.headers.setdefault(name, value)
-        response.headers["Server"] = "majula"  # without versions
-        response.headers.update(cors_headers(request.headers.get("Origin", ""), self.rules))
-        connection = getattr(request.protocol, "connection", None)
-        is_last = connection is not None and connection.count_response()
+            headers.setdefault(name, value)
+        headers[hdrs.SERVER] = "majula"  # without versions
+        if origin := request.headers.get(hdrs.ORIGIN):
+            headers.update(cors_headers(origin, self.rules))
+        is_last = _connection_of(request).count_response()
         if self.is_draining or is_last:
             response.force_close()
-            response.headers["Connection"] = "close"  # aiohttp has made its headers already
+            headers[hdrs.CONNECTION] = "close"  # aiohttp has made its headers already
+
+
+def _connection_of(request: web.Request) -> HttpConnection:
+    protocol = request.protocol
+    assert isinstance(protocol, Answering), "the transport makes no other protocol"
+    return protocol.connection
 
 
 def _error_answer(error: MajulaError) -> web.Response:
