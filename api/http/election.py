@@ -54,6 +54,6 @@ async def status(context: GatewayContext, http: web.Request, parameters: dict[st
 async def _ask(context: GatewayContext, http: web.Request, operation: Operation, arguments: Arguments) -> bytes:
     operation, request = request_of(operation, arguments)
     permit(http, operation, request)
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         _, body = await asker.ask(Request(0, operation.name, JSON), msgspec.json.encode(request))
     return body

@@ -30,7 +30,7 @@ async def frp(context: GatewayContext, http: web.Request, parameters: dict[str, 
     permit(http, OPEN, request)
     if warning:
         log.warning("request.corrected", extra={"reason": warning})
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         _, body = await asker.ask(Request(0, OPEN.name, JSON), msgspec.json.encode(request))
     listen = msgspec.json.decode(body, type=TunnelOpenAnswer).listen
     message = warning or f"{listen} reaches {request.target} behind node {request.to}"

@@ -44,7 +44,7 @@ async def _answer(context: GatewayContext, http: web.Request, parameters: dict[s
 
 async def _ask(context: GatewayContext, http: web.Request, operation: Operation, request: msgspec.Struct) -> bytes:
     permit(http, operation, request)
-    async with attached(context, http) as asker:
+    with attached(context, http) as asker:
         _, body = await asker.ask(Request(0, operation.name, JSON), msgspec.json.encode(request))
     return body
 

@@ -32,13 +32,13 @@ _decode_broadcast = msgspec.json.Decoder(BroadcastAnswer).decode
 
 async def send(context: GatewayContext, http: web.Request, request: SendRequest) -> web.StreamResponse:
     """Serve `POST /majula/v1/messages`."""
-    async with attached(context, http) as asker:
+    with attached(context, http) as asker:
         return json_answer(await _send(asker, request))
 
 
 async def broadcast(context: GatewayContext, http: web.Request, request: BroadcastRequest) -> web.StreamResponse:
     """Serve `POST /majula/v1/broadcast`."""
-    async with attached(context, http) as asker:
+    with attached(context, http) as asker:
         return json_answer(await _broadcast(asker, request))
 
 
@@ -53,7 +53,7 @@ async def send_inner(context: GatewayContext, http: web.Request, parameters: dic
     client = check_name(as_text(parameters, "target_client"), what="client", may_be_empty=True)
     message = parameters.get("msg", "")
     wait_s, ttl_s = _seconds(parameters, "wait_s", 2.0), _seconds(parameters, "ttl_s", 60.0)
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         answer: dict[str, Any] = {"status": "sent", "source_client": asker.client_id}
         answer |= {"target_node": node, "target_client": client, "message": message}
         if client:
@@ -101,7 +101,7 @@ def _seconds(parameters: dict[str, Any], name: str, usual: float) -> float:
 async def publish(context: GatewayContext, http: web.Request, request: PublishRequest) -> web.StreamResponse:
     """Serve `POST /majula/v1/topics/{topic}/messages`."""
     head = Publish(request.topic, JSON, RETAIN if request.retain else 0, 0, "", request.headers)
-    async with attached(context, http) as asker:
+    with attached(context, http) as asker:
         await asker.ask(head, encode_run([_encode(request.message)]))
     return json_answer(PublishAnswer("published", request.topic))
 
@@ -117,7 +117,7 @@ async def pub(context: GatewayContext, http: web.Request, parameters: dict[str, 
     topic = as_text(parameters, "topic")
     message = parameters["args"] if "args" in parameters and "msg" not in parameters else parameters.get("msg", "")
     payload = json_object(message, nesting=context.settings.limits.nesting)
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         await asker.ask(Publish(topic, JSON), encode_run([payload]))
         answer = {"status": "published", "topic": topic, "client": asker.client_id, "message": message}
     return json_answer(answer)

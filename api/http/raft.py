@@ -61,7 +61,7 @@ async def _called(
     group, key = _given(parameters, "group"), _given(parameters, "key")
     permit(http, operation, raft.GetRequest(group, key))
     head = Call(0, operation.name.removeprefix("raft."), JSON, provider="raft")
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         with default_outcome(UNKNOWN, is_write=operation.name in raft.WRITES):
             header, body = await asker.ask(head, _encode({"group": group, "key": key} | more))
             assert isinstance(header, Result), "the gateway answers a call by RESULT"
@@ -73,7 +73,7 @@ async def _called(
 
 async def _changed(context: GatewayContext, http: web.Request, operation: Operation, request: msgspec.Struct) -> None:
     permit(http, operation, request)
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         await asker.ask(Request(0, operation.name, JSON), _encode(request))
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import msgspec
 from aiohttp import web
@@ -121,14 +121,8 @@ class RequestSession:
             if not answer.done():
                 answer.set_result((header, body))
 
-        answer_s = ANSWER_S + wait_s
         self.start(header, body, on_answer)
-        try:
-            async with asyncio.timeout(None if isinstance(header, Call) else answer_s):
-                answered, content = await answer
-        except TimeoutError:
-            reason = f"the node did not confirm this within {answer_s:g} s; it may have been carried out"
-            raise Unavailable(reason, retry_after_s=1.0) from None
+        answered, content = await (answer if isinstance(header, Call) else _within(answer, ANSWER_S + wait_s))
         if isinstance(answered, Error):
             raise from_code(answered.code, answered.message, answered.detail)
         return answered, content
@@ -139,10 +133,19 @@ class RequestSession:
             self._answer.set_exception(Draining("this gateway is stopping; ask again"))
 
 
-@asynccontextmanager
-async def attached(
+async def _within(answer: asyncio.Future[tuple[AnyHeader, bytes]], answer_s: float) -> tuple[AnyHeader, bytes]:
+    try:
+        async with asyncio.timeout(answer_s):
+            return await answer
+    except TimeoutError:
+        reason = f"the node did not confirm this within {answer_s:g} s; it may have been carried out"
+        raise Unavailable(reason, retry_after_s=1.0) from None
+
+
+@contextmanager
+def attached(
     context: GatewayContext, http: web.Request, label: str = "", *, is_long_poll: bool = False
-) -> AsyncIterator[RequestSession]:
+) -> Iterator[RequestSession]:
     """A session for the time of a request. At the end an open call is cancelled.
 
     Args:
@@ -161,6 +164,7 @@ async def attached(
     try:
         yield session
     finally:
-        http.app[LONG_POLLS].discard(session)
+        if is_long_poll:
+            http.app[LONG_POLLS].discard(session)
         context.switch.end(exchange.session, context.loop.time())
         context.wake()

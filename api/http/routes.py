@@ -199,7 +199,7 @@ def _requested(operation: Operation) -> RestHandler:
     async def serve(context: GatewayContext, http: web.Request, request: Any) -> web.StreamResponse:
         asked = WireRequest(0, operation.name, JSON, _node_of(http, request))
         is_long_poll = operation.name in _POLLING and operation.wait_s(request) > 0
-        async with attached(context, http, is_long_poll=is_long_poll) as asker:
+        with attached(context, http, is_long_poll=is_long_poll) as asker:
             with default_outcome(UNKNOWN, is_write=operation.name in WRITES):
                 header, body = await asker.ask(asked, msgspec.json.encode(request), wait_s=operation.wait_s(request))
         if operation.answer is None or not isinstance(header, Reply):
@@ -247,7 +247,7 @@ def _document(context: GatewayContext) -> Handler:
 
 async def _metrics(context: GatewayContext, http: web.Request, request: Any) -> web.StreamResponse:
     """Serve `GET /metrics` for Prometheus; 503 while telemetry is away."""
-    async with attached(context, http) as asker:
+    with attached(context, http) as asker:
         _, body = await asker.ask(WireRequest(0, METRICS.name, JSON), b"")
     text = msgspec.json.decode(body, type=MetricsAnswer).text
     return web.Response(body=text.encode(), headers={"Content-Type": _METRICS_TYPE})

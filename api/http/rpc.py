@@ -41,7 +41,7 @@ async def call(context: GatewayContext, http: web.Request, request: CallRequest)
     if not request.wait:
         started = http.app[STARTED_CALLS].start(http, head, _encode(arguments))
         return json_answer(started.line, 202, location=f"/majula/v1/calls/{started.name}")
-    async with attached(context, http) as asker:
+    with attached(context, http) as asker:
         fault, result = await _called(asker, head, _encode(arguments))
     if fault is not None:
         raise fault_error(fault, JSON, result)
@@ -50,7 +50,7 @@ async def call(context: GatewayContext, http: web.Request, request: CallRequest)
 
 async def services(context: GatewayContext, http: web.Request, request: ServicesRequest) -> web.StreamResponse:
     """Serve `GET /majula/v1/services`."""
-    async with attached(context, http) as asker:
+    with attached(context, http) as asker:
         return json_answer(await _services(asker, request))
 
 
@@ -61,7 +61,7 @@ async def rpc(context: GatewayContext, http: web.Request, parameters: dict[str, 
     provider = check_name(as_text(parameters, "provider"), what="provider", may_be_empty=True)
     permit(http, CALL, CallRequest(function))
     arguments = _arguments(parameters, nesting=context.settings.limits.nesting)
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         fault, result = await _called(asker, Call(0, function, JSON, 10_000, provider, node), _encode(arguments))
         answer: dict[str, Any] = {"fun": function, "args": arguments, "client": asker.client_id}
     answer |= {"provider": provider, "target_node": node}
@@ -85,7 +85,7 @@ async def list_rpc(context: GatewayContext, http: web.Request, parameters: dict[
     """Serve `/majula/list_rpc`."""
     node = check_name(as_text(parameters, "target_node"), what="node", may_be_empty=True)
     provider = check_name(as_text(parameters, "provider"), what="provider", may_be_empty=True)
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         found = (await _services(asker, ServicesRequest(provider=provider, node=node))).services
     rpcs = [{"name": one.name, "note": one.note, "parameters": one.parameters, "results": one.results} for one in found]
     return json_answer({"target_node": node, "provider": provider, "rpcs": rpcs})

@@ -23,6 +23,6 @@ async def connect_to_node(context: GatewayContext, http: web.Request, parameters
     if not request.target:
         raise InvalidRequest("target_node_id cannot be empty", parameter="target_node_id")
     permit(http, CONNECT, request)
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         _, body = await asker.ask(Request(0, CONNECT.name, JSON), msgspec.json.encode(request))
     return json_answer(answer_of(body))

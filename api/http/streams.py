@@ -39,7 +39,7 @@ async def stream_result(
     Raises:
         MajulaError: the call failed before its first item, so the response has the status of the error.
     """
-    async with attached(context, http) as asker:
+    with attached(context, http) as asker:
         start = _starter(context, asker, call, arguments)
         async with aclosing(read_parts(start, timeout_s=timeout_s, first_timeout_s=call.timeout_ms / 1e3)) as parts:
             events = _Events(_render(await anext(parts)), lambda: context.switch.is_draining)

@@ -29,6 +29,6 @@ async def copy(context: GatewayContext, http: web.Request, parameters: dict[str,
         raise InvalidRequest(f"a parameter is invalid: {error}") from None
     request = given.request("upload" if http.path.startswith(f"/majula{START.go_path}") else "download")
     permit(http, START, request)
-    async with attached(context, http, label_of(http)) as asker:
+    with attached(context, http, label_of(http)) as asker:
         _, body = await asker.ask(Request(0, START.name, JSON), msgspec.json.encode(request))
     return json_answer(answer_of(body))

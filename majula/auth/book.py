@@ -53,9 +53,10 @@ class TokenEntry(msgspec.Struct, frozen=True, array_like=True):
 
     def admits(self, client_id: str) -> bool:
         """Whether its sessions may use this client id."""
+        if EVERYTHING in self.clients:
+            return True
         name = tuple(client_id.split("."))
-        patterns = (() if pattern == EVERYTHING else tuple(pattern.split(".")) for pattern in self.clients)
-        return any(covers(levels, name, pattern=False) for levels in patterns)
+        return any(covers(tuple(pattern.split(".")), name, pattern=False) for pattern in self.clients)
 
 
 encode_entry = msgspec.msgpack.Encoder().encode

@@ -83,9 +83,9 @@ class Meter:
             LimitReached: a bucket is empty, for `retry_after_s` seconds.
         """
         for limit, buckets in (("messages_per_s", self._messages), ("bytes_per_s", self._size)):
-            wait_s = max((bucket.wait_s(now) for bucket in buckets), default=0.0)
-            if wait_s > 0:
-                raise LimitReached("more was sent than is allowed in this time", limit=limit, retry_after_s=round(wait_s, 3))
+            for bucket in buckets:
+                if bucket.full_at > now and bucket.ready_at > now:  # most buckets are full, which is cheaper to see
+                    raise _spent(limit, buckets, now)
 
 
 UNMETERED = Meter((), (), OwnBuckets())
@@ -140,11 +140,7 @@ class Rates:
             self._shared("token bytes", token, token_bytes_per_s) if token else None,
             self._all_size,
         )
-        return Meter(
-            tuple(bucket for bucket in messages if bucket is not None),
-            tuple(bucket for bucket in size if bucket is not None),
-            own,
-        )
+        return Meter(tuple(filter(None, messages)), tuple(filter(None, size)), own)
 
     def statistics(self) -> dict[str, int]:
         return {"rate_buckets": len(self._kept)}
@@ -167,6 +163,11 @@ class Rates:
         if len(self._kept) > _KEPT:
             self._kept.popitem(last=False)
         return bucket
+
+
+def _spent(limit: str, buckets: tuple[Bucket, ...], now: float) -> LimitReached:
+    wait_s = max(bucket.wait_s(now) for bucket in buckets)
+    return LimitReached("more was sent than is allowed in this time", limit=limit, retry_after_s=round(wait_s, 3))
 
 
 def _bucket(per_s: float) -> Bucket | None:
