@@ -97,7 +97,7 @@ class LocalGateway:
             is_bound = request.surface != "sse" and not self.switch.accounts.is_open
             if is_bound and held is not None and held.who != identity.who:
                 raise Conflict(f"the client id {label!r} is in use by somebody else", client_id=label)
-        self.switch.load.check()
+        self.switch.admit_request(identity)
         return self.switch.open(
             connection, replace(request, client_id=label or self._name(identity)), is_claimed=False, now=self.loop.time()
         )

@@ -28,7 +28,6 @@ from majula.errors import (
     MajulaError,
     NotNow,
     Overloaded,
-    PermissionDenied,
     Unauthorized,
     Unavailable,
     from_code,
@@ -72,7 +71,6 @@ class SessionAdmission:
         self._claims = IdClaims(gateway.role)
         self._decisions: dict[int, asyncio.Future[SessionRecord | None]] = {}  # None: admitted; else the session that has the id
         self._pings: dict[str, asyncio.Task[bool]] = {}  # of clients of this gateway, by the session's name
-        self._used: dict[str, float] = {}  # ids of tokens used since the last report
         self._sessions: dict[str, Session] = {}
         self._last_session = 0
 
@@ -172,7 +170,7 @@ class SessionAdmission:
             return
         finally:
             gateway.wake()
-        self._note_use(identity)
+        gateway.switch.accounts.note_use(identity)
         if record != former:
             gateway.put(SESSIONS, *self._claims.opened(record))
         # A signed token allows nothing at those roles, and may have more scopes than they would parse.
@@ -300,7 +298,7 @@ class SessionAdmission:
 
     def _open(self, connection: Connection, request: ConnectRequest, claimant: SessionRecord) -> Session:
         now = self._gateway.loop.time()
-        self._note_use(request.identity)
+        self._gateway.switch.accounts.note_use(request.identity)
         older = self._gateway.switch.session_of(claimant.client_id)
         if older is not None:
             self._gateway.switch.close(older, Conflict("the client has connected again", reason="taken_over"), now)
@@ -323,10 +321,7 @@ class SessionAdmission:
             holder = self._claims.of_another(label, identity.who) if is_bound else None
             if holder is not None:
                 raise self._in_use(holder)
-        if identity.token is not None and identity.token.single_use:
-            raise PermissionDenied("a single-use token is for a session that owns its client id; this request has none")
-        self._gateway.switch.load.check()
-        self._note_use(identity)
+        self._gateway.switch.admit_request(identity)
         request = replace(request, client_id=label or self._new_label(identity, request.surface), agent=_printable(request.agent))
         return self._gateway.switch.open(connection, request, is_claimed=False, now=self._gateway.loop.time())
 
@@ -335,10 +330,6 @@ class SessionAdmission:
         label = _new_client_id(identity, surface)
         is_taken = label in _RESERVED or self._claims.of_another(label, identity.who) is not None
         return _new_client_id(ANYBODY, surface) if is_taken else label
-
-    def _note_use(self, identity: Identity) -> None:
-        if identity.token is not None and identity.issuer is None:
-            self._used[identity.token.id] = time.time()
 
     def session_ended(self, session: Session) -> None:
         """A session that had claimed its id has ended."""
@@ -351,8 +342,7 @@ class SessionAdmission:
 
     def report_used(self) -> None:
         """Tell the config actor which tokens were used since the last time."""
-        if self._used:
-            used, self._used = self._used, {}
+        if used := self._gateway.switch.accounts.take_used():
             self._gateway.send_role(roles.CONFIG, auth.Used(used))
 
     # --- inside

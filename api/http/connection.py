@@ -187,16 +187,17 @@ class HttpConnection(asyncio.Protocol):
             self._mapped.feed(data)
             return
         self._reader.feed(data)
-        body: list[bytes] = []  # passed on together, as each call of the framework is expensive
+        checked: list[bytes] = []  # of one request; passed on together, as each call of the framework is expensive
         while (piece := self._reader.next()) is not None:
             if isinstance(piece, bytes):
-                body.append(piece)
+                checked.append(piece)
                 continue
-            if body:
-                self._pass_on(b"".join(body))
-                body.clear()
+            if checked:
+                self._pass_on(b"".join(checked))
+                checked.clear()
             if isinstance(piece, Head):
-                self._begin(piece)
+                if self._begin(piece):
+                    checked.append(piece.raw)
             elif self._reader.owes_body:
                 self._refuse_body(piece)
             else:
@@ -204,8 +205,8 @@ class HttpConnection(asyncio.Protocol):
                 self._refuse(piece)
             if self._ends_at is not None or self._transport is None or self._mapped is not None:
                 return
-        if body:
-            self._pass_on(b"".join(body))
+        if checked:
+            self._pass_on(b"".join(checked))
         if not self._reader.owes_head:
             self._began_at = None
         elif self._began_at is None:
@@ -251,24 +252,24 @@ class HttpConnection(asyncio.Protocol):
         if is_call_path(path):
             self._owner.context.switch.calls.count_refused(error.code)
 
-    def _begin(self, head: Head) -> None:
+    def _begin(self, head: Head) -> bool:
+        """A request begins. Returns whether it is for the framework."""
         self._checked_path, self._begun_path = "", head.path
         target = mapped_target(self._owner.context, head)
         error = refusal(head, self._owner.rules, is_mapped=target is not None)
-        if error is None and target is not None:
-            self._join(head, target)
-            return
-        if error is None and wants_websocket(head):
-            self._upgrade(head)
-            return
         if error is not None:
             self._refuse(error)
-            return
-        self._began_at = None
-        self.started += 1
-        self._probes = PROBES if head.minor else 0
-        self._owner.tally.requests += 1
-        self._pass_on(head.raw)
+        elif target is not None:
+            self._join(head, target)
+        elif wants_websocket(head):
+            self._upgrade(head)
+        else:
+            self._began_at = None
+            self.started += 1
+            self._probes = PROBES if head.minor else 0
+            self._owner.tally.requests += 1
+            return True
+        return False
 
     def _join(self, head: Head, target: MappedTarget) -> None:
         owner, transport = self._owner, self._transport

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from math import isfinite
 from typing import Any
 
@@ -10,7 +11,7 @@ from aiohttp import web
 
 from majula.api.http import events
 from majula.api.http.parameters import as_text
-from majula.api.http.request_session import RequestSession, attached, label_of
+from majula.api.http.request_session import RequestSession, asker_of, attached, label_of
 from majula.api.http.responses import json_answer, json_object
 from majula.errors import InvalidRequest
 from majula.flow.operations import (
@@ -101,9 +102,17 @@ def _seconds(parameters: dict[str, Any], name: str, usual: float) -> float:
 async def publish(context: GatewayContext, http: web.Request, request: PublishRequest) -> web.StreamResponse:
     """Serve `POST /majula/v1/topics/{topic}/messages`."""
     head = Publish(request.topic, JSON, RETAIN if request.retain else 0, 0, "", request.headers)
-    with attached(context, http) as asker:
-        await asker.ask(head, encode_run([_encode(request.message)]))
-    return json_answer(PublishAnswer("published", request.topic))
+    message = _encode(request.message)
+    answer = json_answer(PublishAnswer("published", request.topic))
+    if request.retain:  # the topic manager confirms it, to a session
+        with attached(context, http) as asker:
+            await asker.ask(head, encode_run([message]))
+    else:
+        context.switch.publish_once(asker_of(context, http), head, message, context.loop.time())
+        context.wake()
+        # The gateway writes the message first. Then the responses of one turn leave together, which is much cheaper.
+        await asyncio.sleep(0)
+    return answer
 
 
 async def subscribe(context: GatewayContext, http: web.Request, request: SubscribeRequest) -> web.StreamResponse:

@@ -61,13 +61,12 @@ async def _called(
     group, key = _given(parameters, "group"), _given(parameters, "key")
     permit(http, operation, raft.GetRequest(group, key))
     head = Call(0, operation.name.removeprefix("raft."), JSON, provider="raft")
-    with attached(context, http, label_of(http)) as asker:
-        with default_outcome(UNKNOWN, is_write=operation.name in raft.WRITES):
-            header, body = await asker.ask(head, _encode({"group": group, "key": key} | more))
-            assert isinstance(header, Result), "the gateway answers a call by RESULT"
-            if header.fault is not None:
-                raise fault_error(header.fault)
-            result = msgspec.Raw(to_json_or_base64(header.encoding, body))
+    with attached(context, http, label_of(http)) as asker, default_outcome(UNKNOWN, is_write=operation.name in raft.WRITES):
+        header, body = await asker.ask(head, _encode({"group": group, "key": key} | more))
+        assert isinstance(header, Result), "the gateway answers a call by RESULT"
+        if header.fault is not None:
+            raise fault_error(header.fault)
+        result = msgspec.Raw(to_json_or_base64(header.encoding, body))
     return json_answer({"status": "ok", "result": result, "group": group, "key": key})
 
 

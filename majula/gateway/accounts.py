@@ -107,6 +107,7 @@ class Accounts:
         self._is_listed: dict[Issuer, bool] = {}  # for the entries of open sessions: whether a present one includes it
         self._untold: dict[str, tuple[int, str]] = {}  # wrong tokens since the address was named, and the last reason
         self._told_at: OrderedDict[str, float] = OrderedDict()
+        self._used: dict[str, float] = {}
         self._wrong = 0
 
     def update(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> Turned:
@@ -185,6 +186,16 @@ class Accounts:
     def over(self) -> tuple[str, ...]:
         """Expired token ids; close their sessions. Poll once a second."""
         return self._book.over(self._wall_clock()) if self._book is not None else ()
+
+    def note_use(self, identity: Identity) -> None:
+        """Note the time, if this identity has a stored token."""
+        if identity.token is not None and identity.issuer is None:
+            self._used[identity.token.id] = self._wall_clock()
+
+    def take_used(self) -> dict[str, float]:
+        """The ids of the tokens that were used since the last call, each with the time of its last use."""
+        used, self._used = self._used, {}
+        return used
 
     def take_news(self, now: float) -> list[tuple[str, int, str]]:
         """Addresses, their numbers of invalid tokens and the last reason, for the log: each at once, then once a minute."""

@@ -18,6 +18,7 @@ from majula.auth import Grants
 from majula.errors import InvalidRequest, MajulaError, ProtocolError
 from majula.flow.operations import BROADCAST, SEND
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS, check_frame
+from majula.gateway.rates import Meter
 from majula.gateway.routes import Route
 from majula.gateway.session import Session
 from majula.messages.base import Role
@@ -34,7 +35,10 @@ from majula.wire.frames import (
     Span,
     count_run,
     encode_frame,
+    encode_header,
+    encode_run,
     frame_span,
+    pack_frame,
     read_header,
     unpack_length,
 )
@@ -184,6 +188,31 @@ class ClientIngress:
             self._dispatch(session, header, body, now)
         except MajulaError as error:
             self._refuse(session, header, error, now)
+
+    def publish_once(self, grants: Grants, meter: Meter, header: Publish, message: bytes, now: float) -> None:
+        """One message of a client without a session. It is checked, counted and charged like the PUBLISH of a session.
+
+        Raises:
+            MajulaError: the message is refused.
+        """
+        assert not header.flags and not header.request, "only a session can get an ACK"
+        sent = size = 0
+        try:
+            header_bytes = encode_header(header)
+            frame = pack_frame(header_bytes, encode_run([message]))
+            size = len(frame)
+            self.frames += 1
+            route = self._routes.by_header().get(header_bytes) or self._routes.find(header_bytes)[0]
+            check_frame(grants, header)
+            if len(message) > self._limits.message_bytes:
+                raise too_large("the message", len(message), self._limits.message_bytes)
+            sent = self._publishing.deliver(route, frame, (0, PREFIX_BYTES + len(header_bytes), size), now)
+            self._publishing.messages += sent
+        except MajulaError:
+            self.refused += 1
+            raise
+        finally:
+            meter.charge(messages=sent, size=size, controls=0, now=now)
 
     # --- inside
 

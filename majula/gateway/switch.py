@@ -21,6 +21,7 @@ from majula.errors import (
     LimitReached,
     MajulaError,
     Overloaded,
+    PermissionDenied,
     ProtocolError,
     Unauthorized,
 )
@@ -37,7 +38,7 @@ from majula.gateway.mesh.requests import IncomingRequests, OutgoingRequests
 from majula.gateway.private.client_search import ClientDirectory, ClientSearch, EmptyDirectory
 from majula.gateway.private.messages import PrivateMessages
 from majula.gateway.raft.requests import GroupRequests
-from majula.gateway.rates import Meter, Rates
+from majula.gateway.rates import UNMETERED, Meter, Rates
 from majula.gateway.renewal import Renewals
 from majula.gateway.routes import Publishing, Routes
 from majula.gateway.rpc.calls import Calls
@@ -260,10 +261,7 @@ class Switch:
             Conflict: another session of this gateway holds the id.
         """
         client_id = request.client_id
-        if self.is_draining:
-            raise Draining("this gateway is stopping; connect again")
-        if len(self.sessions) >= self.limits.connections:
-            raise Overloaded("this gateway takes no more clients", retry_after_s=1.0, limit="connections")
+        self._check_capacity()
         if is_claimed and client_id in self._clients:
             raise Conflict(f"the client id {client_id!r} is in use", client_id=client_id)
         self._check_token(request.identity)
@@ -288,6 +286,32 @@ class Switch:
         if is_claimed:
             self._clients[client_id] = session
         return session
+
+    def admit_request(self, identity: Identity) -> None:
+        """Admit a client that claims no id, and note the use of its token.
+
+        Raises:
+            PermissionDenied: its token is for a single use.
+            Overloaded: this gateway accepts no more clients.
+        """
+        if identity.token is not None and identity.token.single_use:
+            raise PermissionDenied("a single-use token is for a session that owns its client id; this request has none")
+        self.load.check()
+        self.accounts.note_use(identity)
+
+    def publish_once(self, identity: Identity, header: Publish, message: bytes, now: float) -> None:
+        """Publish one message that is not retained, for a client without a session.
+
+        Raises:
+            MajulaError: `admit_request` or `open` would refuse the client, or its PUBLISH would get this error.
+        """
+        self.admit_request(identity)
+        self._check_capacity()
+        self._check_token(identity)
+        self._check_connections(identity)
+        meter = self._meter(identity, is_stream=False, former=UNMETERED)  # buckets of its own would end with this message
+        meter.check(now)
+        self.client_ingress.publish_once(identity.grants, meter, header, message, now)
 
     def replace_identity(self, session: Session, identity: Identity) -> None:
         """Let an open session act on behalf of another token.
@@ -546,6 +570,12 @@ class Switch:
 
     def _has_chores(self) -> bool:
         return self.session_changes.followers.has_lookups() or self.local_requests.has_waiting() or self.messages.has_waiting()
+
+    def _check_capacity(self) -> None:
+        if self.is_draining:
+            raise Draining("this gateway is stopping; connect again")
+        if len(self.sessions) >= self.limits.connections:
+            raise Overloaded("this gateway takes no more clients", retry_after_s=1.0, limit="connections")
 
     def _check_token(self, identity: Identity) -> None:
         """Refuse a token that has ended.
