@@ -11,6 +11,7 @@ are those of calls. In reading order:
     health       findings of a store whose engine answers: failing requests, a full queue, deleted messages
     offers       whether several nodes may offer one store
     tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
+    receipts     how it names a delivery
     database     its transactions; `file` is the format and its damage, `lineage` tells its write-ahead log from another
     backup       a copy of the file while the store runs
     salvage      what a damaged file still has

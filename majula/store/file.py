@@ -419,7 +419,7 @@ def about_row(name: str, value: Totals | Progress) -> tuple[str, bytes, int]:
 
 def checked_row(key: object, stored_at: object, data: object, crc: object) -> bytes:
     """The data of a row. Raises ValueError if the row is damaged."""
-    if not (isinstance(data, bytes) and isinstance(stored_at, int | float) and isfinite(stored_at)):
+    if not (isinstance(data, bytes) and isinstance(stored_at, (float, int)) and isfinite(stored_at)):
         raise ValueError(f"row {key!r} is malformed")
     if crc != placed_crc(key, int(stored_at), data):
         raise ValueError(f"row {key!r} has another checksum")

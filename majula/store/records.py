@@ -72,15 +72,19 @@ def record_of(message: NewMessage, limit_bytes: int) -> Record:
 
 def message_of(topic: str, encoding: Encoding, data: bytes, headers: dict[str, str] | None, id: str) -> NewMessage:
     """An encoded message, as `append` takes it. Data that is no value stays bytes."""
-    if encoding != RAW:
-        try:
-            value = decode_value(encoding, data)
-            if encoding == JSON:
-                encode_value(value)  # JSON has numbers that msgpack has not
-        except InvalidRequest:
-            return NewMessage(topic, None, data, headers, id)
-        return NewMessage(topic, value, None, headers, id)
-    return NewMessage(topic, None, data, headers, id)
+    return NewMessage(topic, *_payload_and_data(encoding, data), headers, id)
+
+
+def _payload_and_data(encoding: Encoding, data: bytes) -> tuple[object, bytes | None]:
+    if encoding == RAW:
+        return None, data
+    try:
+        value = decode_value(encoding, data)
+        if encoding == JSON:
+            encode_value(value)  # JSON has numbers that msgpack has not
+    except InvalidRequest:
+        return None, data
+    return value, None
 
 
 def as_seen_by(consumer: str, record: Record) -> Record | None:
@@ -96,13 +100,25 @@ def as_seen_by(consumer: str, record: Record) -> Record | None:
 def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
     """A delivery, as `fetch` returns it. attempts: the store's limit."""
     record = delivery.record
-    message = message_of(record.topic, record.encoding, record.data, record.headers, record.id)
-    content = message.topic, message.payload, message.data, message.headers, message.id
+    payload, data = _payload_and_data(record.encoding, record.data)
     due_at = delivery.stored_at + record.delay_s if record.delay_s and not delivery.attempt else 0.0
     is_last = is_last_attempt(delivery.failures, attempts)
     failures = attempts - 1 if is_last else delivery.failures  # JetStream may count more
-    history = delivery.stored_at, delivery.is_suspect, due_at, failures, is_last
-    return FetchedMessage(delivery.sequence, delivery.attempt, delivery.receipt, *content, *history)
+    return FetchedMessage(
+        delivery.sequence,
+        delivery.attempt,
+        delivery.receipt,
+        record.topic,
+        payload,
+        data,
+        record.headers,
+        record.id,
+        delivery.stored_at,
+        delivery.is_suspect,
+        due_at,
+        failures,
+        is_last,
+    )
 
 
 def answer_of(deliveries: Sequence[Delivery], message_bytes: int, attempts: int = 0) -> list[FetchedMessage]:

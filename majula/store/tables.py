@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from majula.errors import Conflict, InvalidRequest, LimitReached, TooLarge
+from majula.errors import Conflict, LimitReached, TooLarge
 from majula.messages.base import prepare_for_threads
 from majula.sqlite_file import placed_crc
 from majula.store.attempts import WAITING, Attempts
@@ -24,6 +24,7 @@ from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, FROZEN_S, RECONNECT_S,
 from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
 from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, Start
 from majula.store.progress import Lease, Progress
+from majula.store.receipts import Claim, read_receipts, receipt_head, receipt_tail
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.waiting import DELAYED, Waiting
 
@@ -47,6 +48,20 @@ _decode_record = msgspec.msgpack.Decoder(Record).decode
 
 def _random() -> int:
     return secrets.randbits(32) or 1
+
+
+def _spans(sequences: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """The first and the last of each run of consecutive numbers among these."""
+    if not sequences:
+        return
+    first, *others = sorted(sequences)
+    last = first
+    for sequence in others:
+        if sequence > last + 1:
+            yield first, last
+            first = sequence
+        last = sequence
+    yield first, last
 
 
 class Tables:
@@ -160,59 +175,71 @@ class Tables:
     ) -> tuple[list[Delivery], float]:
         """The next messages of a consumer, and the seconds until a further one is due.
 
+        Messages of silent workers come first, then those whose time has come, then new ones.
+
         announces: the worker will say when it runs a suspect alone.
         """
         progress = self._consumers.get(consumer) or self._add_consumer(consumer, start)
         progress.drop_before(self._first())
-        is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
-        due_at = self._now + self._settings.ack_s
-        new_turn = _random()
+        turn = _random()
         deliveries: list[Delivery] = []
-        for (sequence, stored_at, data, crc), former in self._next_rows(consumer, progress, limit):
-            limit_bytes -= len(checked_row(sequence, stored_at, data, crc))
+        lapsed = [(sequence, progress.leases[sequence]) for sequence in progress.lapsed(self._now)[:limit]]
+        lapsed.sort(key=lambda entry: not entry[1].attempts.is_suspect)
+        for sequence, former in lapsed + self._due(consumer, progress, min(limit - len(lapsed), progress.free_leases)):
+            row = self._row(sequence)
+            limit_bytes -= len(checked_row(*row))
             if limit_bytes < 0 and deliveries:
-                break
-            record = _decode_record(data)
-            history: Attempts | int = 1
-            attempt = 1
-            failures = 0
-            is_suspect = False
-            cause = ""
-            if former is None:
-                progress.cursor = sequence
-            else:
-                if sequence not in progress.leases:
-                    self._stop_waiting(consumer, sequence, sequence)
-                cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
-                history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=announces)
-                attempt = history.count
-                failures = history.failures
-                is_suspect = is_worker and former.attempts.is_suspect and not cause
-            turn = former.turn if former and cause else new_turn  # so a repeated burial has the same `life`
-            progress.leases[sequence] = Lease(history, due_at, record.mark, turn)
-            receipt = f"{self.totals.file_id}.{consumer}.{sequence}.{attempt}.{record.mark:x}.{turn:x}"
-            life = f"{turn:x}" if cause else ""
-            shown_at = stored_at + self._offset_s
-            deliveries.append(Delivery(sequence, attempt, receipt, record, shown_at, is_suspect, cause, life, failures))
-            self._changed.add(consumer)
-            if is_suspect:  # they come first, so no living message is before it
-                break
+                return deliveries, 0.0
+            deliveries.append(self._lease_due(consumer, row, former, turn, announces))
+            if deliveries[-1].is_suspect:  # they come first, so no living message is before it
+                return deliveries, 0.0
+        count = min(limit - len(deliveries), progress.free_leases)
+        if count > 0 and progress.cursor < self.totals.last:
+            self._lease_new(consumer, deliveries, count, limit_bytes, turn)
         if deliveries:
             return deliveries, 0.0
         return [], self._next_due_at(consumer, progress) - self._now
 
-    def _next_rows(self, consumer: str, progress: Progress, limit: int) -> Iterator[tuple[Any, Lease | None]]:
-        """Messages of silent workers, then those whose time has come, then new ones. Each is read when it is asked for."""
-        lapsed = [(sequence, progress.leases[sequence]) for sequence in progress.lapsed(self._now)[:limit]]
-        lapsed.sort(key=lambda entry: not entry[1].attempts.is_suspect)
-        count = min(limit - len(lapsed), progress.free_leases)
-        due = self._due(consumer, progress, count)
-        for sequence, lease in lapsed + due:
-            yield self._row(sequence), lease
-        if count > len(due) and progress.cursor < self.totals.last:
-            with closing(self._run(self._undelayed_onwards, (progress.cursor + 1, count - len(due)))) as rows:
-                for row in rows:
-                    yield row, None
+    def _lease_due(self, consumer: str, row: Any, former: Lease, turn: int, announces: bool) -> Delivery:
+        """Lease the message of a checked row whose former lease, or whose delay, has ended."""
+        sequence, stored_at, data, _ = row
+        record = _decode_record(data)
+        leases = self._consumers[consumer].leases
+        if sequence not in leases:
+            self._stop_waiting(consumer, sequence, sequence)
+        is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
+        cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
+        history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=announces)
+        is_suspect = is_worker and former.attempts.is_suspect and not cause
+        life = ""
+        if cause:
+            turn = former.turn  # so a repeated burial has the same `life`
+            life = f"{turn:x}"
+        leases[sequence] = Lease(history, self._now + self._settings.ack_s, record.mark, turn)
+        self._changed.add(consumer)
+        receipt = f"{receipt_head(self.totals.file_id, consumer)}{sequence}{receipt_tail(history.count, record.mark, turn)}"
+        shown_at = stored_at + self._offset_s
+        return Delivery(sequence, history.count, receipt, record, shown_at, is_suspect, cause, life, history.failures)
+
+    def _lease_new(self, consumer: str, deliveries: list[Delivery], count: int, limit_bytes: int, turn: int) -> None:
+        """Lease up to `count` messages after the consumer's cursor, and add them to `deliveries`."""
+        progress = self._consumers[consumer]
+        head = receipt_head(self.totals.file_id, consumer)
+        mark = None
+        with closing(self._run(self._undelayed_onwards, (progress.cursor + 1, count))) as rows:
+            for sequence, stored_at, data, crc in rows:
+                limit_bytes -= len(checked_row(sequence, stored_at, data, crc))
+                if limit_bytes < 0 and deliveries:
+                    break
+                record = _decode_record(data)
+                if record.mark != mark:  # the messages of one commit have the same
+                    mark = record.mark
+                    lease = Lease(1, self._now + self._settings.ack_s, mark, turn)
+                    tail = receipt_tail(1, mark, turn)
+                    self._changed.add(consumer)
+                progress.cursor = sequence
+                progress.leases[sequence] = lease
+                deliveries.append(Delivery(sequence, 1, f"{head}{sequence}{tail}", record, stored_at + self._offset_s))
 
     def _due(self, consumer: str, progress: Progress, count: int) -> list[tuple[int, Lease]]:
         """The retries and delayed messages whose time has come, the earliest first."""
@@ -273,11 +300,14 @@ class Tables:
         return progress
 
     def settle(self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = "") -> list[Delivery]:
-        claims = [self._read_receipt(consumer, receipt) for receipt in receipts]
+        claims = read_receipts(receipts, self.totals.file_id, consumer, store=self._settings.name)
         progress = self._consumers.get(consumer)
         if progress is None or not claims:
             return []
         self._changed.add(consumer)
+        if how in ("done", "drop"):
+            self._finish(consumer, claims, how)
+            return []
         if how in ("retry", "postpone", "give_up"):
             progress.drop_before(self._first())
         dead: list[Delivery] = []
@@ -286,15 +316,9 @@ class Tables:
             lease = progress.leases.get(sequence) or (self._waiting.find(consumer, sequence) if progress.retries else None)
             if lease is None or lease.mark != mark:
                 continue
-            if how == "done" and not isinstance(lease.history, int) and lease.history.was_returned(attempt):
-                continue
-            if how in ("done", "drop"):  # also by a worker that has been silent for too long
-                self._release(consumer, sequence)
-                if self._settings.kind == "queue":
-                    self._delete(sequence)
-            elif (lease.attempts.count, lease.turn) != (attempt, turn):
+            if (lease.attempts.count, lease.turn) != (attempt, turn):
                 continue  # a worker whose message has gone to another one has no say in it
-            elif how in ("retry", "postpone", "give_up"):
+            if how in ("retry", "postpone", "give_up"):
                 attempts = lease.attempts.returned(attempt, how, error, self._settings.attempts)
                 pause_s = delay_s
                 if cause := attempts.cause_of_death(self._settings.attempts):
@@ -311,6 +335,21 @@ class Tables:
                 progress.leases[sequence] = replace(lease, history=history, due_at=self._now + self._settings.ack_s)
         return dead
 
+    def _finish(self, consumer: str, claims: Sequence[Claim], how: Settling) -> None:
+        """Apply `done` or `drop`, also of a worker that has been silent for too long."""
+        progress = self._consumers[consumer]
+        finished = []
+        for sequence, attempt, mark, _ in claims:
+            lease = progress.leases.get(sequence) or (self._waiting.find(consumer, sequence) if progress.retries else None)
+            if lease is None or lease.mark != mark:
+                continue
+            if how == "done" and not isinstance(lease.history, int) and lease.history.was_returned(attempt):
+                continue
+            self._release(consumer, sequence)
+            finished.append(sequence)
+        if self._settings.kind == "queue":
+            self._delete(finished)
+
     def _postpone(self, consumer: str, sequence: int, lease: Lease) -> None:
         progress = self._consumers[consumer]
         if self._file.is_full and sequence in progress.leases:  # rows without a limit would use up the reserve
@@ -319,17 +358,6 @@ class Tables:
         self._release(consumer, sequence)
         self._waiting.add(consumer, [(sequence, lease)])
         progress.retries += 1
-
-    def _read_receipt(self, consumer: str, receipt: str) -> tuple[int, int, int, int]:
-        """Sequence, attempt, mark and turn. Version 0.2 gave only the first two."""
-        match receipt[:256].split("."):
-            case [self.totals.file_id, name, sequence, attempt, *more] if name == consumer and len(sequence) < 17:
-                try:
-                    mark, turn = more or ("0", "0")
-                    return int(sequence), int(attempt), int(mark, 16), int(turn, 16)
-                except ValueError:
-                    pass
-        raise InvalidRequest(f"{receipt[:64]!r} is not a receipt of the consumer {consumer} of the store {self._settings.name}")
 
     def _release(self, consumer: str, sequence: int) -> None:
         """The message no longer has a lease, and no longer waits for a retry."""
@@ -420,20 +448,20 @@ class Tables:
     # --- deleting
 
     def delete(self, sequences: Sequence[int]) -> None:
+        self._delete(sequences)
         for sequence in sequences:
-            self._delete(sequence)
             self._stop_waiting(None, sequence, sequence)
             for name, progress in self._consumers.items():
                 if progress.leases.pop(sequence, None):
                     self._changed.add(name)
 
-    def _delete(self, sequence: int) -> None:
-        row = self._run("SELECT length(data) FROM messages WHERE sequence = ?", (sequence,)).fetchone()
-        if row:  # else it has expired
-            self._run("DELETE FROM messages WHERE sequence = ?", (sequence,))
-            self.totals.messages -= 1
-            self.totals.bytes -= row[0]
-            self._changed.add(TOTALS)
+    def _delete(self, sequences: Sequence[int]) -> None:
+        for span in _spans(sequences):
+            (size,) = self._run("SELECT sum(length(data)) FROM messages WHERE sequence BETWEEN ? AND ?", span).fetchone()
+            if size is not None:  # else they have expired
+                self.totals.messages -= self._run("DELETE FROM messages WHERE sequence BETWEEN ? AND ?", span).rowcount
+                self.totals.bytes -= size
+                self._changed.add(TOTALS)
 
     def purge(self, last: int) -> int:
         """Delete some of the messages up to this sequence, and return their number; 0: none is left."""

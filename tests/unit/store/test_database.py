@@ -382,3 +382,35 @@ def test_file_that_is_deleted_with_its_messages_is_a_loss_until_that_is_accepted
     assert store.append(b"c") == [1]
     assert "was deleted with 2 messages" in store.database.loss
     assert (store.database.loss, "") == (store.database.salvage(*store.clocks), store.database.loss)
+
+
+def test_settle_with_gaps_and_repetitions_deletes_and_counts_only_its_messages(open_store):
+    store = open_store()
+    for _ in range(4):  # each commit has another mark
+        store.append(b"a", b"bb")
+    held = {one.sequence: one for one in store.fetch()}
+    assert len({one.record.mark for one in held.values()}) == 4
+    store.settle([held[sequence] for sequence in (8, 2, 1, 5, 2, 3)])
+    store.restart()
+    assert [one.sequence for one in store.ask(lambda tables: tables.peek(1, 10, 1_000))] == [4, 6, 7]
+    store.ask(lambda tables: tables.delete(range(1, 10)))
+    contents = store.ask(Tables.contents)
+    assert (contents.messages, contents.bytes) == (0, 0)
+
+
+@pytest.mark.parametrize("form", ["x{}", "{}.0", "{}x"])
+def test_malformed_receipt_after_a_valid_one_settles_nothing(open_store, form):
+    store = open_store()
+    store.append(b"a", b"b")
+    first, second = store.fetch()
+    with pytest.raises(InvalidRequest, match="is not a receipt"):
+        store.ask(lambda tables: tables.settle("c", [first.receipt, form.format(second.receipt)], "done", 0))
+    assert store.ask(Tables.contents).messages == 2
+
+
+@pytest.mark.parametrize(("limit", "limit_bytes"), [(2, 10_000), (10, 2_500)])
+def test_repeated_and_new_messages_share_the_limits_of_a_fetch(open_store, limit, limit_bytes):
+    store = open_store()
+    store.append(*[bytes(1_000)] * 3)
+    store.settle(store.fetch(1), "retry")
+    assert attempts(store.ask(lambda tables: tables.fetch("c", limit, limit_bytes, "first"))[0]) == [(1, 2), (2, 1)]
