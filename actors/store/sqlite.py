@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
+from majula.actors.store.thread import DiskThread
 from majula.errors import MajulaError, Overloaded, Unavailable
 from majula.inventory import Entry
 from majula.store.database import Database, Request
@@ -48,20 +49,23 @@ async def _until(deadline: float, event: asyncio.Event | None) -> AsyncIterator[
 
 
 class SqliteEngine:
-    """An `Engine` that keeps a store in an SQLite file. It works while `run` does. The arguments are those of `Database`."""
+    """An `Engine` that keeps a store in an SQLite file. It needs a task for `run`. The arguments are those of `Database`."""
 
     def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None) -> None:
         self._path = path
         self._loop = asyncio.get_running_loop()
         self._database = Database(path, settings, entry)
-        self._thread = ThreadPoolExecutor(1, f"store:{settings.name}")
+        self._thread = DiskThread(f"store:{settings.name}")
         self._waiting: list[tuple[Request, asyncio.Future[Any]]] = []
         self._waiting_bytes = 0
-        self._has_work = asyncio.Event()
+        self._must_tidy = True
+        self._crash: asyncio.Future[Exception | None] = self._loop.create_future()
+        """The unexpected error of a commit; None: the engine was closed without one."""
         self._written = asyncio.Event()
         """Set and replaced after each commit that has changed something."""
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._busy_since: float | None = None
+        """When the present commit was scheduled; None: there is none."""
         self._salvages = 0
         self.purges = 0
         """Steps of purges so far. Whoever keeps fetched messages learns by it that they may be unwanted."""
@@ -81,27 +85,43 @@ class SqliteEngine:
         return self._database.loss
 
     async def run(self) -> None:
-        """Commit requests, and tidy the file, until the engine is closed."""
-        tidy_at = 0.0
-        while not self._is_closed:
-            batch = [(request, answer) for request, answer in self._waiting if not answer.cancelled()]
-            self._waiting, self._waiting_bytes = [], 0
-            self._has_work.clear()
+        """Tidy the file until the engine is closed. Raises the unexpected error of a commit, after which no other begins."""
+        while not self._crash.done():
+            self._must_tidy = True
+            self._schedule_commit()
+            await asyncio.wait([self._crash], timeout=_TIDY_S)
+        if error := self._crash.result():
+            raise error
+
+    def _schedule_commit(self) -> None:
+        if self._busy_since is None:
             self._busy_since = self._loop.time()
-            tidies = self._busy_since >= tidy_at
-            if tidies:
-                tidy_at = self._busy_since + _TIDY_S
-                self._loop.call_later(_TIDY_S + 0.01, self._has_work.set)
-            writes = self._database.writes
-            results = await self._loop.run_in_executor(self._thread, self._commit, [request for request, _ in batch], tidies)
-            self._busy_since = None
-            for (_, answer), result in zip(batch, results, strict=True):
-                if not answer.cancelled():
-                    answer.set_result(result)
-            if self._database.writes != writes:
-                self._written.set()
-                self._written = asyncio.Event()
-            await self._has_work.wait()
+            self._loop.call_soon(self._begin_commit)  # the other requests of this turn of the loop share it
+
+    def _begin_commit(self) -> None:
+        if self._is_closed:
+            return
+        batch = {answer: request for request, answer in self._waiting if not answer.cancelled()}
+        commit = partial(self._commit, list(batch.values()), self._must_tidy)
+        self._waiting, self._waiting_bytes = [], 0
+        self._must_tidy = False
+        self._busy_since = self._loop.time()
+        self._thread.run(commit, partial(self._end_commit, list(batch), self._database.writes))
+
+    def _end_commit(self, answers: list[asyncio.Future[Any]], writes_before: int, results: list[Any] | Exception) -> None:
+        if isinstance(results, Exception):
+            if not self._crash.done():
+                self._crash.set_result(results)
+            return
+        for answer, result in zip(answers, results, strict=True):
+            if not answer.cancelled():
+                answer.set_result(result)
+        if self._database.writes != writes_before:
+            self._written.set()
+            self._written = asyncio.Event()
+        self._busy_since = None
+        if self._waiting or self._must_tidy:
+            self._begin_commit()
 
     def _commit(self, requests: list[Request], tidies: bool) -> list[Any]:
         """Commit the requests together with the due chores. It runs in the store's thread."""
@@ -115,7 +135,7 @@ class SqliteEngine:
         """Call a function in the thread, with the steady clock and the wall clock."""
         if self._is_closed:
             raise Unavailable("the store is stopping", retry_after_s=1.0)
-        return await self._loop.run_in_executor(self._thread, lambda: function(clock.now(), time.time()))
+        return await self._thread.submit(lambda: function(clock.now(), time.time()))
 
     async def _ask(self, request: Callable[[Tables], T], size_bytes: int = 0) -> T:
         if self._is_closed:
@@ -125,7 +145,7 @@ class SqliteEngine:
         answer: asyncio.Future[T | MajulaError] = self._loop.create_future()
         self._waiting.append((request, answer))
         self._waiting_bytes += size_bytes
-        self._has_work.set()
+        self._schedule_commit()
         result = await answer
         if isinstance(result, MajulaError):
             raise result.with_traceback(None)  # one error may answer many requests
@@ -224,11 +244,12 @@ class SqliteEngine:
         if self._is_closed:
             return
         self._is_closed = True
-        self._has_work.set()
+        if not self._crash.done():
+            self._crash.set_result(None)
         self._written.set()
         for _, answer in self._waiting:
             if not answer.cancelled():
                 answer.set_result(Unavailable("the store is stopping", retry_after_s=1.0))
-        closed = self._loop.run_in_executor(self._thread, self._database.close)
-        self._thread.shutdown(wait=False)
+        closed = self._thread.submit(self._database.close)
+        self._thread.close()
         await closed

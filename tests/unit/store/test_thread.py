@@ -1,0 +1,48 @@
+"""How requests reach the thread of a store on SQLite, and how its results come back."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from contextlib import closing
+
+import pytest
+
+from majula.actors.store.sqlite import SqliteEngine
+from majula.actors.store.thread import DiskThread
+from majula.store.engine import Record
+from majula.store.settings import StoreSettings
+from majula.store.tables import Tables
+
+JOB = Record("t", 0, b"job")
+
+
+@pytest.fixture
+async def engine(tmp_path):
+    made = SqliteEngine(tmp_path / "jobs.sqlite3", StoreSettings(name="jobs"))
+    yield made
+    await made.close()
+
+
+async def test_cancelled_job_does_not_run_and_a_failed_one_does_not_end_the_thread():
+    may_go_on, ran = threading.Event(), []
+    with closing(DiskThread("test")) as thread:
+        thread.submit(may_go_on.wait)
+        thread.submit(lambda: ran.append("cancelled")).cancel()
+        failed = thread.submit(lambda: 1 / 0)
+        last = thread.submit(lambda: ran.append("last"))
+    may_go_on.set()
+    await last
+    assert isinstance(failed.exception(), ZeroDivisionError)
+    assert ran == ["last"]
+
+
+async def test_requests_of_one_turn_of_the_loop_share_a_commit(engine):
+    await asyncio.gather(*(engine.append([JOB]) for _ in range(3)))
+    assert len({one.record.mark for one in await engine.peek(1, limit=3, limit_bytes=1_000)}) == 1
+
+
+async def test_unexpected_error_of_a_commit_ends_the_engine(engine, monkeypatch):
+    monkeypatch.setattr(Tables, "expire", lambda _: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        await engine.run()
