@@ -51,6 +51,10 @@ _PROBE = b"HTTP/1.1 100 Continue\r\n\r\n"  # every client of HTTP/1.1 skips it (
 
 _HEAD_BYTES = 32_768  # a stranger's budget is four heads, of at least this size
 
+# A program sends few different heads, one for each path and length of a body. To check one is an eighth of a short request.
+_KNOWN_HEADS = 512
+_KNOWN_HEAD_BYTES = 1_024
+
 IDLE_S = 75.0
 """Seconds for which a connection may be idle. Browsers and load balancers keep theirs for a minute."""
 
@@ -91,6 +95,8 @@ class ConnectionOwner(Protocol):
 
     context: GatewayContext
     rules: Rules
+    known_heads: dict[bytes, Head]
+    """Recent heads of trusted connections that have passed the reader and the present `rules`, by their bytes."""
     tally: HttpTally
     websocket_tally: Tally
     connections: set[HttpConnection]
@@ -112,6 +118,7 @@ class HttpConnection(asyncio.Protocol):
             body_bytes=body_limit(limits),
             is_unlimited=self._has_no_limit,
         )
+        self._short_bytes = min(limits.header_bytes, body_limit(limits))  # no request of this size is too large
         self._checked_path = ""  # of the head whose size the reader checks; empty once it has passed
         self._begun_path = ""  # of the last head that has passed
         self._mapped: MappedRequest | None = None  # the last request of this connection
@@ -185,7 +192,24 @@ class HttpConnection(asyncio.Protocol):
         now = self._progress_at = self._now()
         if self._mapped is not None:
             self._mapped.feed(data)
-            return
+        elif head := self._known_head(data):
+            self._reader.origin = head.get("origin")
+            self._count_request(head)
+            self._pass_on(data)
+        else:
+            self._read(data, now)
+
+    def _known_head(self, data: bytes) -> Head | None:
+        """The head, if these bytes are exactly one request for the framework, and its head has passed before."""
+        if not self.meter.is_trusted or len(data) > self._short_bytes or self._reader.owes_head or self._reader.owes_body:
+            return None
+        head_bytes = data.find(b"\r\n\r\n") + 4
+        head = self._owner.known_heads.get(data[:head_bytes])
+        if head is None or head.body_bytes != len(data) - head_bytes:
+            return None
+        return head if mapped_target(self._owner.context, head) is None else None
+
+    def _read(self, data: bytes, now: float) -> None:
         self._reader.feed(data)
         checked: list[bytes] = []  # of one request; passed on together, as each call of the framework is expensive
         while (piece := self._reader.next()) is not None:
@@ -264,12 +288,18 @@ class HttpConnection(asyncio.Protocol):
         elif wants_websocket(head):
             self._upgrade(head)
         else:
-            self._began_at = None
-            self.started += 1
-            self._probes = PROBES if head.minor else 0
-            self._owner.tally.requests += 1
+            self._count_request(head)
+            known = self._owner.known_heads
+            if self.meter.is_trusted and len(known) < _KNOWN_HEADS and len(head.raw) <= _KNOWN_HEAD_BYTES:
+                known[head.raw] = head
             return True
         return False
+
+    def _count_request(self, head: Head) -> None:
+        self._began_at = None
+        self.started += 1
+        self._probes = PROBES if head.minor else 0
+        self._owner.tally.requests += 1
 
     def _join(self, head: Head, target: MappedTarget) -> None:
         owner, transport = self._owner, self._transport

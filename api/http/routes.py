@@ -199,9 +199,11 @@ def _requested(operation: Operation) -> RestHandler:
     async def serve(context: GatewayContext, http: web.Request, request: Any) -> web.StreamResponse:
         asked = WireRequest(0, operation.name, JSON, _node_of(http, request))
         is_long_poll = operation.name in _POLLING and operation.wait_s(request) > 0
-        with attached(context, http, is_long_poll=is_long_poll) as asker:
-            with default_outcome(UNKNOWN, is_write=operation.name in WRITES):
-                header, body = await asker.ask(asked, msgspec.json.encode(request), wait_s=operation.wait_s(request))
+        with (
+            attached(context, http, is_long_poll=is_long_poll) as asker,
+            default_outcome(UNKNOWN, is_write=operation.name in WRITES),
+        ):
+            header, body = await asker.ask(asked, msgspec.json.encode(request), wait_s=operation.wait_s(request))
         if operation.answer is None or not isinstance(header, Reply):
             return web.Response(status=204)
         return json_answer(msgspec.Raw(body), operation.status, location=location_of(operation, body))

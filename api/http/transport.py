@@ -27,6 +27,7 @@ from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
 from majula.system.sockets import stop_listening
+from majula.wire.http_head import Head
 from majula.wire.signed_tokens import is_signed
 
 log = logging.getLogger("majula.http")
@@ -56,6 +57,7 @@ class HttpTransport:
         self.websocket_tally = Tally()
         self.connections: set[HttpConnection] = set()
         self.websockets: set[WebSocketConnection] = set()
+        self.known_heads: dict[bytes, Head] = {}
         self.is_draining = False
         self._runner: web.AppRunner | None = None
         self._sessions: Sessions | None = None
@@ -117,6 +119,7 @@ class HttpTransport:
         self._listener.apply_settings(settings)
         scheme = "https" if self._listener.is_encrypted else "http"
         only_paths = (METRICS_PATH, HEALTH) if settings.is_metrics_port else ()
+        self.known_heads.clear()
         self.rules = make_rules(
             bind=settings.bind,
             hosts=settings.hosts,
@@ -195,6 +198,7 @@ class HttpTransport:
         is_idle = not (self.connections or self.websockets or self._sessions or self._calls)
         next_at = round(now) + 1 if is_idle else now + SWEEP_S  # on whole seconds the gateway wakes anyway
         self._sweep_timer = self.context.loop.call_at(next_at, self._sweep)
+        self.known_heads.clear()  # they hold tokens
         for connection in list(self.connections):
             connection.sweep(now)
         if self._sessions is not None and self._calls is not None:

@@ -36,6 +36,7 @@ LOWERED = {
     "actors.transfer.actor": {"_FINISHED": 2},
     "actors.tunnel.udp": {"_IDLE_CHECK_S": SOON_S},
     "actorsystem.forked.endpoint": {"_ROUTES_LIMIT": 1},
+    "api.http.connection": {"_KNOWN_HEADS": 1},
     "api.packages.publications": {"_CACHED": 1},
     "api.sdk.interests": {"_MAX_ROUTES": 1},
     "api.sdk.last_values": {"_REMOVALS": 1},
