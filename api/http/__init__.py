@@ -7,8 +7,8 @@ upgrade. `mapped_request`: a request that goes on to a service instead.
 - `parameters`: path, query and body become an operation's typed request. `routes`: the paths of all operations.
 - `messages`, `rpc`, `calls` (results that are fetched later), `streams` (streamed results), `sessions` (a whole client over
 HTTP): the handlers.
-- `request_session`: a short session of the gateway for one request. `events`: event streams. `responses`: values and errors as
-HTTP.
+- `request_session`: a short session of the gateway for one request; a plain publication needs none. `events`: event streams.
+`responses`: values and errors as HTTP.
 - `transport`: connects these parts.
 
 `openapi` builds the API document, `reference` the generated pages. `paths` describes what does not follow from operations: the Go

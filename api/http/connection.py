@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hmac
 import logging
 from collections.abc import Callable
 from typing import Protocol, cast
@@ -28,11 +29,12 @@ from majula.api.http.service_connection import reset
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.api.websocket.handshake import Opening, open_websocket, wants_websocket
 from majula.errors import InvalidRequest, MajulaError, Overloaded
-from majula.gateway.accounts import Identity
+from majula.gateway.accounts import ANYBODY, Identity
 from majula.gateway.mapped_paths import MappedTarget, forwarded_head
 from majula.gateway.transport import GatewayContext
 from majula.inbound.meter import meter_of
 from majula.wire.http_head import Head, RequestReader
+from majula.wire.signed_tokens import is_signed
 
 log = logging.getLogger("majula.http")
 
@@ -132,6 +134,8 @@ class HttpConnection(asyncio.Protocol):
         self._lingers_until = 0.0
         self._probes = 0  # to be sent; see PROBES
         self.address = ""
+        self._authorization = b""  # the header that has proved `_identity`
+        self._identity = ANYBODY
         self.started = 0
         self.finished = 0
         self.stream: OpenStream | None = None
@@ -260,6 +264,25 @@ class HttpConnection(asyncio.Protocol):
             self._mapped.is_writable.set()
 
     # --- requests ----------------------------------------------------------------------------------------------------------
+
+    def authenticate(self, authorization: str) -> Identity:
+        """The identity of a request with this header Authorization. A valid token makes the connection trusted.
+
+        Raises:
+            Unauthorized, LimitReached, Unavailable: as `Accounts.identify`.
+        """
+        accounts = self._owner.context.switch.accounts
+        shown = authorization.encode("utf-8", "surrogateescape")
+        # In constant time, as a proxy sends the requests of many clients over one connection.
+        if hmac.compare_digest(self._authorization, shown) and accounts.is_current(self._identity):
+            return self._identity
+        token = bearer_of(authorization)
+        with self.meter.verifying() if is_signed(token) else contextlib.nullcontext():
+            identity = accounts.identify(token, self.address, self._now())
+        if identity.token is not None:
+            self.meter.trust()
+            self._authorization, self._identity = shown, identity
+        return identity
 
     def count_response(self) -> bool:
         """A response begins. Returns whether it must close the connection."""

@@ -84,8 +84,11 @@ def raw_refusal(error: MajulaError, headers: Mapping[str, str]) -> bytes:
     return "\r\n".join(lines).encode("latin-1") + body
 
 
-class _Answer(web.Response):
-    """Forgets its body when that is written. aiohttp keeps the last response of a connection until the next request."""
+class JsonAnswer(web.Response):
+    """A response of `json_answer`, which has the `SAFETY_HEADERS` already.
+
+    It forgets its body when that is written, as aiohttp keeps the last response of a connection until the next request.
+    """
 
     async def write_eof(self, data: bytes = b"") -> None:
         await super().write_eof(data)
@@ -94,10 +97,10 @@ class _Answer(web.Response):
 
 def json_answer(value: object, status: int = 200, *, location: str = "") -> web.Response:
     """The value as JSON. location: path of the created object."""
-    headers = {"Content-Type": JSON_TYPE}
+    headers = {"Content-Type": JSON_TYPE, **SAFETY_HEADERS}
     if location:
         headers["Location"] = location
-    return _Answer(status=status, body=_encode(value), headers=headers)
+    return JsonAnswer(status=status, body=_encode(value), headers=headers)
 
 
 def json_object(value: Any, *, nesting: int) -> bytes:

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import socket
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from aiohttp import hdrs, web
 
@@ -16,9 +17,9 @@ from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
 from majula.api.http.pages import API_ROOTS, DOCUMENTATION_PATH, PAGE_FILES
 from majula.api.http.request_session import CALL_SUBMITTED, IDENTITY, LONG_POLLS, RequestSession
-from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, error_headers, internal_error
+from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, JsonAnswer, error_body, error_headers, internal_error
 from majula.api.http.routes import CERTIFYING, HEALTH, METRICS_PATH, PAGES, has_effects, is_call_path, make_routes
-from majula.api.http.rules import Rules, bearer_of, check_site_is_proven, cors_headers, make_rules, wants_page
+from majula.api.http.rules import Rules, check_site_is_proven, cors_headers, make_rules, wants_page
 from majula.api.http.sessions import SESSIONS, Sessions
 from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.websocket.connection import Tally, WebSocketConnection
@@ -28,7 +29,6 @@ from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
 from majula.system.sockets import stop_listening
 from majula.wire.http_head import Head
-from majula.wire.signed_tokens import is_signed
 
 log = logging.getLogger("majula.http")
 
@@ -42,6 +42,7 @@ _PREFLIGHT = {
 }
 """The answer to a preflight request of an allowed origin."""
 
+_Application = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
@@ -78,8 +79,9 @@ class HttpTransport:
         if settings.http_socket not in sockets:
             return
         self._socket = sockets[settings.http_socket]
-        app = web.Application(middlewares=[self._answer])
-        app.add_routes(make_routes(context))
+        app = web.Application()
+        for route in make_routes(context):  # wrapped here once: the framework's `middlewares` add work to each request
+            app.add_routes([web.route(route.method, route.path, partial(self._answer, route.handler), **route.kwargs)])
         self._sessions = app[SESSIONS] = Sessions(context)
         app[LONG_POLLS] = self._long_polls
         self._calls = app[STARTED_CALLS] = StartedCalls(context)
@@ -88,6 +90,7 @@ class HttpTransport:
         await self._runner.setup()
         framework = self._runner.server
         assert framework is not None
+        framework.request_handler = partial(self._route, framework.request_handler)
         loop = context.loop
 
         def answering() -> Answering:
@@ -207,8 +210,15 @@ class HttpTransport:
         for websocket in list(self.websockets):
             websocket.sweep(now)
 
-    @web.middleware
-    async def _answer(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def _route(self, application: _Application, request: web.BaseRequest) -> web.StreamResponse:
+        """Let the application serve a request. One without a route passes the middleware too."""
+        try:
+            return await application(request)
+        except (web.HTTPNotFound, web.HTTPMethodNotAllowed):
+            assert isinstance(request, web.Request), "an application makes no other requests"
+            return await self._answer(request.match_info.handler, request)
+
+    async def _answer(self, handler: _Handler, request: web.Request) -> web.StreamResponse:
         """Middleware of every request: counts it, authenticates it, and turns errors into responses."""
         self._in_flight += 1
         self._idle.clear()
@@ -255,30 +265,21 @@ class HttpTransport:
         """Authenticate a request. The files of the pages need no token; nor does `/health`, but it says more with one."""
         if request.method in {"GET", "HEAD"} and request.rel_url.raw_path in PAGE_FILES:
             return
-        token = bearer_of(request.headers.get(hdrs.AUTHORIZATION, ""))
         connection = _connection_of(request)
-        accounts, now = self.context.switch.accounts, self.context.loop.time()
         try:
-            if is_signed(token):
-                with connection.meter.verifying():
-                    identity = accounts.identify(token, connection.address, now)
-            else:
-                identity = accounts.identify(token, connection.address, now)
+            request[IDENTITY] = connection.authenticate(request.headers.get(hdrs.AUTHORIZATION, ""))
         except MajulaError:
             if request.path in CERTIFYING and request.method == "POST":
                 # The invite or signature in the request authenticates it; it may do nothing else.
                 request[IDENTITY] = stranger(connection.address)
             elif request.path != HEALTH:
                 raise
-        else:
-            request[IDENTITY] = identity
-            if identity.token is not None:
-                connection.meter.trust()
 
     async def _on_response_prepare(self, request: web.Request, response: web.StreamResponse) -> None:
         headers = response.headers
-        for name, value in SAFETY_HEADERS.items():
-            headers.setdefault(name, value)
+        if type(response) is not JsonAnswer:
+            for name, value in SAFETY_HEADERS.items():
+                headers.setdefault(name, value)
         headers[hdrs.SERVER] = "majula"  # without versions
         if origin := request.headers.get(hdrs.ORIGIN):
             headers.update(cors_headers(origin, self.rules))

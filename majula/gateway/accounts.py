@@ -164,6 +164,13 @@ class Accounts:
             self._note_wrong(address, error.message)
             raise
 
+    def is_current(self, identity: Identity) -> bool:
+        """Whether it has a stored token, for which `identify` would give the same identity now."""
+        token = identity.token
+        if token is None or self._book is None or self.is_open:
+            return False
+        return self._book.get(token.id) is token and not token.is_over(self._wall_clock())
+
     def has_ended(self, identity: Identity) -> bool:
         """Whether its token has expired or was revoked since `identify`, or its issuer's entry was removed or narrowed."""
         token, issuer = identity.token, identity.issuer
