@@ -65,11 +65,24 @@ class Fetched(list[StoredMessage]):
 
     def __init__(self, answer: FetchAnswer) -> None:
         self.ack_s = answer.ack_s
-        for one in answer.messages:
-            payload = one.payload if one.data is None else one.data
-            failures = max(one.attempt - 1, 0) if one.failures is None else one.failures
-            delivery = (one.sequence, one.attempt, one.receipt, one.stored_at, one.due_at, one.alone)
-            self.append(StoredMessage(one.topic, payload, one.headers or {}, one.id, *delivery, failures, one.is_last_attempt))
+        messages = [
+            StoredMessage(
+                one.topic,
+                one.payload if one.data is None else one.data,
+                one.headers or {},
+                one.id,
+                one.sequence,
+                one.attempt,
+                one.receipt,
+                one.stored_at,
+                one.due_at,
+                one.alone,
+                max(one.attempt - 1, 0) if one.failures is None else one.failures,
+                one.is_last_attempt,
+            )
+            for one in answer.messages
+        ]
+        super().__init__(messages)
 
 
 class RetryLater(Exception):

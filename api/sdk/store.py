@@ -18,6 +18,7 @@ from majula.api.sdk.calls import Retry, check_timeout
 from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.jobs import Fetched, StoredMessage, is_number, to_completion
 from majula.api.sdk.middleware import Chain, Passed, Step
+from majula.api.sdk.payloads import PayloadType
 from majula.api.sdk.verdicts import Owner
 from majula.errors import (
     ConnectionLost,
@@ -28,11 +29,13 @@ from majula.errors import (
     NoProvider,
     NotNow,
     ProviderLost,
+    RemoteError,
     Unavailable,
 )
 from majula.store import operations as declared
 from majula.store.operations import How, NewMessage, Start
 from majula.wire.outcomes import UNKNOWN
+from majula.wire.values import Encoded
 
 PATIENCE_S = 15.0
 """How long a request is repeated. It outlasts the restart of a store, and an election in JetStream."""
@@ -42,8 +45,10 @@ _LAST_ATTEMPT_S = 0.25  # with less time, `deadline_exceeded` would hide why the
 _YEAR_S = 366 * 86_400
 _OLD_S = 10.0  # for so long a store that has refused a hint gets none; its node may be upgraded at any time
 _HINTS = ("worker", "error")  # fields without which a request still works
+_NAME = re.compile(declared.NAME)
 _UNKNOWN_FIELD = re.compile(r"unknown field `(\w+)`|Invalid enum value '(alone|postpone|give_up)'")
 _NO_DELAY = NewMessage("").delay_s  # msgspec omits only this very object, and an old store refuses the field
+_FETCH_ANSWER = PayloadType(declared.FetchAnswer)
 _NO_MIDDLEWARE = Chain()
 _random = secrets.SystemRandom()  # differs between forked workers
 
@@ -65,10 +70,8 @@ def check_store_name(name: str, *, what: str = "store") -> None:
     Raises:
         InvalidRequest: no store or consumer can have this name.
     """
-    try:
-        msgspec.convert(name, declared.Name)
-    except msgspec.ValidationError:
-        raise InvalidRequest(f"the name of a {what} has 1 to 64 letters, digits, _ and -, unlike {name!r:.80}") from None
+    if not (isinstance(name, str) and _NAME.match(name)):
+        raise InvalidRequest(f"the name of a {what} has 1 to 64 letters, digits, _ and -, unlike {name!r:.80}")
 
 
 def _without_hints(request: msgspec.Struct) -> msgspec.Struct:
@@ -270,8 +273,7 @@ class Store:
         check_store_name(consumer, what="consumer")
         request = declared.FetchRequest(consumer, limit, wait_s, start, worker)
         _checked(request)
-        answer = await self._call("fetch", request, wait_s + check_timeout(timeout_s), type=declared.FetchAnswer)
-        return Fetched(answer)
+        return await self._fetch(request, wait_s + check_timeout(timeout_s))
 
     async def peek(self, start: int = 1, *, limit: int = 100, timeout_s: float = PATIENCE_S) -> list[StoredMessage]:
         """Show the messages that the store keeps, in order, and take none. It needs the right to fetch.
@@ -287,7 +289,7 @@ class Store:
         """
         request = declared.FetchRequest(limit=limit, start=start, peek=True)
         _checked(request)
-        return list(Fetched(await self._call("fetch", request, timeout_s, type=declared.FetchAnswer)))
+        return list(await self._fetch(request, timeout_s))
 
     async def settle(
         self,
@@ -338,6 +340,14 @@ class Store:
             error.detail["ids"] = [message.id for message in messages]
             raise
         return list(answer["sequences"])
+
+    async def _fetch(self, request: declared.FetchRequest, timeout_s: float) -> Fetched:
+        # A call with the answer's type would first make a dict of each message.
+        answer = await self._call("fetch", request, timeout_s, type=Encoded)
+        try:
+            return Fetched(_FETCH_ANSWER.read(answer.encoding, answer.data))
+        except InvalidRequest as error:
+            raise RemoteError(f"{declared.function_of(self._name, 'fetch')}: {error}", type="ValidationError") from None
 
     def _consuming(self, consumer: str, message: StoredMessage) -> Step:
         return Step("consume", message.topic, message.headers, store=self._name, group=consumer)

@@ -22,9 +22,11 @@ from majula.errors import (
     NoProvider,
     PermissionDenied,
     ProviderLost,
+    RemoteError,
     Unavailable,
 )
 from majula.store.operations import ERROR_CHARACTERS, LONGEST_DELAY_S, FetchAnswer, FetchedMessage, NewMessage
+from majula.wire.values import Encoded, encode_value
 
 
 class Asked(NamedTuple):
@@ -45,7 +47,7 @@ class Scripted:
     async def call(self, function, arguments, *, timeout_s, type, headers):
         answer = asyncio.get_running_loop().create_future()
         self.asked[function.removeprefix("@store.jobs.")].put_nowait(Asked(arguments, answer))
-        return await answer
+        return Encoded(*encode_value(await answer)) if type is Encoded else await answer
 
     async def answer(self, verb, answer=None):
         """Answer the next call of a verb, and return its request."""
@@ -597,3 +599,10 @@ async def test_a_drain_waits_until_its_cancelled_call_has_ended(client, monkeypa
     monkeypatch.setattr(client.store, "settle", settle)
     await consumer.drain()
     assert ended
+
+
+async def test_malformed_answer_of_a_fetch_is_the_fault_of_the_store(client):
+    fetching = asyncio.create_task(client.store.fetch("workers"))
+    await client.answer("fetch", {"messages": 1})
+    with pytest.raises(RemoteError, match=r"@store\.jobs\.fetch: .*messages"):
+        await fetching
