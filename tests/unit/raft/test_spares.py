@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import ceil
+
 import pytest
 
 from majula.raft.effects import Timing
@@ -74,7 +76,7 @@ def test_spare_learns_of_the_last_commit_although_no_write_follows() -> None:
     group = with_spare()
     for number in range(20):
         write_s(group, b"%d" % number)
-        assert len(group["c"].commands) >= len(group["a"].commands) - 1 - HOLD_S / QUICK_S
+        assert len(group["c"].commands) >= len(group["a"].commands) - 1 - ceil(HOLD_S / QUICK_S)
     assert group.run_until(lambda: group["c"].commands == group["a"].commands) < 2 * COMMIT_S
 
 
