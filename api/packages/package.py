@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 
+from majula.api.packages.publications import MAX_BATCH, is_batch
 from majula.errors import Draining, InvalidRequest, MajulaError, NoProvider, Overloaded, RemoteError, TooLarge
 from majula.wire import headers, jsontext
 from majula.wire.calls import BUSY
@@ -49,6 +50,24 @@ class Package(msgspec.Struct):
     sequence: int = 0
     oldest: int = 1
     ttl_ms: int = 60_000
+
+
+class _Batch(msgspec.Struct, forbid_unknown_fields=True):
+    method: Literal["BATCH"]
+    packages: Annotated[list[Package], msgspec.Meta(max_length=MAX_BATCH)]
+
+
+class IncomingCall(msgspec.Struct, tag_field="method", tag="RPC_CALL_FROM_REMOTE", omit_defaults=True, gc=False):
+    """A call to a provider."""
+
+    fun: str
+    invokeid: int
+    headers: dict[str, str] | None = None
+    source: str | None = None
+    source_node: str | None = None
+    timeout_ms: int | None = None
+    node: str = ""
+    args: msgspec.Raw = ABSENT
 
 
 class Bare(msgspec.Struct):
@@ -96,12 +115,22 @@ class Naming(msgspec.Struct):
 
 _encode = msgspec.json.Encoder().encode
 decode_package = msgspec.json.Decoder(Package).decode
+_decode_batch = msgspec.json.Decoder(_Batch).decode
 _decode_bare = msgspec.json.Decoder(Bare).decode
 decode_object = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 decode_text = msgspec.json.Decoder(str).decode
 decode_registration = msgspec.json.Decoder(Registration).decode
 decode_failure = msgspec.json.Decoder(Failure).decode
 decode_named = msgspec.json.Decoder(Naming).decode
+
+
+def read_sound_batch(text: bytes, *, nesting: int) -> list[Package]:
+    """The packages of a BATCH, read and checked together; empty: the text is something else, or a package may be malformed."""
+    try:
+        packages = _decode_batch(text).packages if is_batch(text) else []
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return []
+    return packages if packages and jsontext.is_strict(text, nesting=nesting) else []
 
 
 def error_package(error: MajulaError, *, method: str = "", id: bytes = b"") -> bytes:
@@ -175,7 +204,7 @@ def result_package(function: str, invokeid: int | None, fault: Fault | None, res
     if invokeid is not None:
         start += b',"invokeid":%d' % invokeid
     if fault is None:
-        return start + (b',"ok":true}' if result in {b"", b"null"} else b',"result":%b,"ok":true}' % result)
+        return start + (b',"ok":true}' if result in (b"", b"null") else b',"result":%b,"ok":true}' % result)
     error = failure_fields(fault, result)
     return start + b',"result":%b,"ok":false,"error":%b}' % (_encode({"error": fault.message or fault.code}), _encode(error))
 

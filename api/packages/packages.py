@@ -18,11 +18,13 @@ from itertools import groupby
 from typing import Any
 
 import msgspec
+from pybase64 import b64encode
 
-from majula.api.packages import election, frp, mappings, private, raft, signaling, transfer
+from majula.api.packages import calls, election, frp, mappings, private, raft, signaling, transfer
 from majula.api.packages.package import (
     ABSENT,
     Failure,
+    IncomingCall,
     Package,
     check_id,
     decode_failure,
@@ -34,6 +36,7 @@ from majula.api.packages.package import (
     error_package,
     is_object,
     read_bare,
+    read_sound_batch,
     result_package,
     returned_id,
     unreadable,
@@ -41,6 +44,7 @@ from majula.api.packages.package import (
 from majula.api.packages.publications import (
     MAX_BATCH,
     RUN_BYTES,
+    WRAPPED_NESTING,
     PublicationWriter,
     is_publication,
     join_packages,
@@ -49,23 +53,28 @@ from majula.api.packages.publications import (
 from majula.api.packages.results import result_json
 from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, TooLarge
 from majula.wire import headers, jsontext
-from majula.wire.frames import encode_frame, encode_run, split_frame, split_run
-from majula.wire.headers import JSON, OUTDATED, RETAIN, RETAINED, AnyHeader, Encoding, Fault
+from majula.wire.frames import encode_frame, encode_run, result_frame, split_frame, split_run
+from majula.wire.headers import JSON, MSGPACK, OUTDATED, RETAIN, RETAINED, AnyHeader, Encoding, Fault
 from majula.wire.outcomes import NOT_APPLIED
 from majula.wire.values import from_exact_json, refusal_json, to_exact_json, to_json_or_base64
 
 _encode = msgspec.json.Encoder().encode
 _MAX_OPEN_REQUESTS = 4096
 _CALLING_METHODS = frozenset({"RPC", *raft.FUNCTIONS})
-_INT64 = range(-(1 << 63), 1 << 64)
+_UNDERSCORE, _BACKSLASH = b"_\\"
 
 
 def _as_json(text: bytes) -> tuple[Encoding, bytes]:
     return JSON, text
 
 
+def _may_name_target(args: bytes) -> bool:
+    """Whether JSON text may have the key `_target_node` or `_provider`, in any spelling."""
+    return _UNDERSCORE in args or _BACKSLASH in args
+
+
 def _check_invokeid(package: Package) -> None:
-    if package.invokeid is not None and package.invokeid not in _INT64:
+    if package.invokeid is not None and not -(1 << 63) <= package.invokeid < 1 << 64:
         raise InvalidRequest("invokeid is a whole number of 64 bits")
 
 
@@ -87,7 +96,7 @@ def _delivery_start(header: headers.Publish) -> bytes:
 _writer = PublicationWriter(_delivery_start)
 
 
-class _Open(msgspec.Struct):
+class _Open(msgspec.Struct, gc=False):
     """A request or call of this client without an answer."""
 
     method: str
@@ -183,8 +192,14 @@ class Packages:
 
     def receive(self, text: bytes) -> Taken:
         """Translate a text. Errors in it become answers; nothing raises."""
-        taken = Taken(read_published(text, self._payload_of, nesting=self._nesting, run_bytes=self._run_bytes), [])
+        frames = self._usual_calls(text) or read_published(
+            text, self._payload_of, nesting=self._nesting, run_bytes=self._run_bytes
+        )
+        taken = Taken(frames, [])
         if taken.frames:
+            return taken
+        if packages := read_sound_batch(text, nesting=self._nesting):
+            self._take_all(packages, taken)
             return taken
         package = self._read(text, taken)
         if package is None:
@@ -194,6 +209,22 @@ class Packages:
         else:
             self._take(package, taken)
         return taken
+
+    def _usual_calls(self, text: bytes) -> list[bytes]:
+        """The frames of a text that has only calls, or only results, in the forms of `calls`; empty: nothing was done."""
+        frames: list[bytes] = []
+        if self._payload_of is not from_exact_json or self._nesting < WRAPPED_NESTING:
+            return frames
+        for (_, invokeid), result in calls.RESULT.read(text):
+            if self._incoming.pop(number := int(invokeid), None) is not None:
+                frames.append(result_frame(number, MSGPACK, result))
+        found = calls.CALL.read(text)
+        if len(self._open) + len(found) <= _MAX_OPEN_REQUESTS:
+            for (name, invokeid, timeout_ms), arguments in found:
+                self._number += 1
+                self._open[self._number] = _Open("RPC", b"", function := name.decode(), int(invokeid))
+                frames.append(encode_frame(headers.Call(self._number, function, MSGPACK, int(timeout_ms)), arguments))
+        return frames
 
     def _read(self, text: bytes | msgspec.Raw, taken: Taken) -> Package | None:
         raw = bytes(text)
@@ -222,12 +253,12 @@ class Packages:
             except InvalidRequest as error:
                 taken.answers.append(unreadable(text, error))
                 return
+        self._take_all(filter(None, (self._read(raw, taken) for raw in inner)), taken)
+
+    def _take_all(self, packages: Iterable[Package], taken: Taken) -> None:
         topic, head, size = "", None, 0
         run: list[bytes] = []
-        for raw in inner:
-            one = self._read(raw, taken)
-            if one is None:
-                continue
+        for one in packages:
             if one.method == "PUBLISH" and not (one.ack or one.headers or one.id or one.retain or one.queue):
                 encoding, message = self._payload_of(bytes(one.args) or b"{}")
                 if one.topic != topic or head is None or encoding != head.encoding or size + len(message) > self._run_bytes:
@@ -360,7 +391,7 @@ class Packages:
 
     def _split_arguments(self, args: bytes) -> tuple[str, str, bytes]:
         """Split `args` into the node, the provider, and the arguments without these two."""
-        if args and not is_object(args) and self._batches:
+        if args and self._batches and not (_may_name_target(args) and is_object(args)):
             return "", "", args
         fields = decode_object(args or b"{}")
         node, provider = fields.pop("_target_node", None), fields.pop("_provider", None)
@@ -387,13 +418,14 @@ class Packages:
         if package.invokeid is None or self._incoming.pop(package.invokeid, None) is None:
             return
         if package.ok:
-            fault = None
             encoding, body = self._payload_of(bytes(package.result) or b"null")
-        else:
-            failure = decode_failure(bytes(package.error)) if is_object(package.error) else Failure()
-            fault = failure.fault()
-            encoding, body = JSON, refusal_json(fault, JSON, bytes(failure.data))
-        taken.frames.append(encode_frame(headers.Result(package.invokeid, encoding, fault), body))
+            taken.frames.append(result_frame(package.invokeid, encoding, body))
+            return
+        failure = decode_failure(bytes(package.error)) if is_object(package.error) else Failure()
+        fault = failure.fault()
+        taken.frames.append(
+            encode_frame(headers.Result(package.invokeid, JSON, fault), refusal_json(fault, JSON, bytes(failure.data)))
+        )
 
     def _send(self, package: Package, taken: Taken) -> None:
         if package.flow and self._speaks_flows:
@@ -498,8 +530,13 @@ class Packages:
             if are_publications:
                 packages += _writer.packages(neighbours, self._text_of, self._deliveries)
             else:
-                for frame in neighbours:
-                    packages += self.render(*split_frame(frame))
+                for header, body in map(split_frame, neighbours):
+                    if type(header) is headers.Result:
+                        packages += self._answered_call(header, body)
+                    elif type(header) is headers.Call:
+                        packages += self._called(header, body)
+                    else:
+                        packages += self.render(header, body)
         return packages
 
     def render(self, header: AnyHeader, body: bytes | memoryview) -> list[bytes]:
@@ -511,20 +548,7 @@ class Packages:
             case headers.Result():
                 return self._answered_call(header, bytes(body))
             case headers.Call():
-                self._incoming[header.call] = header.function
-                arguments = self._object(self._text_of(header.encoding, bytes(body)))
-                start = b'{"method":"RPC_CALL_FROM_REMOTE","fun":%b,"invokeid":%d' % (_encode(header.function), header.call)
-                if header.headers:
-                    start += b',"headers":' + _encode(header.headers)
-                if self._batches:
-                    start += b',"source":%b,"source_node":%b,"timeout_ms":%d' % (
-                        _encode(header.source),
-                        _encode(header.source_node or self._node_id),
-                        header.timeout_ms,
-                    )
-                    if header.node:
-                        start += b',"node":' + _encode(header.node)
-                return [start + (b"}" if arguments == b"{}" else b',"args":%b}' % arguments)]
+                return self._called(header, bytes(body))
             case headers.Ack():
                 return self._acknowledged(header)
             case headers.Reply():
@@ -568,6 +592,22 @@ class Packages:
             return b"{}"
         return text if self._batches or is_object(text) else b'{"message":%b}' % text
 
+    def _called(self, header: headers.Call, body: bytes) -> list[bytes]:
+        self._incoming[header.call] = header.function
+        if header.encoding == MSGPACK and self._text_of is to_exact_json and not (header.headers or header.node):
+            source, node = _encode(header.source), _encode(header.source_node or self._node_id)
+            return [
+                calls.INCOMING_CALL.layout
+                % (_encode(header.function), header.call, source, node, header.timeout_ms, b64encode(body))
+            ]
+        package = IncomingCall(header.function, header.call, header.headers or None)
+        if self._batches:
+            package.source, package.source_node = header.source, header.source_node or self._node_id
+            package.timeout_ms, package.node = header.timeout_ms, header.node
+        if (arguments := self._object(self._text_of(header.encoding, body))) != b"{}":
+            package.args = msgspec.Raw(arguments)
+        return [_encode(package)]
+
     def _answered_call(self, header: headers.Result, body: bytes) -> list[bytes]:
         asked = self._open.pop(header.call, None)
         if asked is None:
@@ -575,6 +615,8 @@ class Packages:
         if header.fault:
             text = refusal_json(header.fault, header.encoding, body)
         elif self._text_of is to_exact_json:
+            if header.encoding == MSGPACK and asked.method == "RPC" and asked.invokeid is not None:
+                return [calls.INCOMING_RESULT.layout % (_encode(asked.function), asked.invokeid, b64encode(body))]
             text = to_exact_json(header.encoding, body)
         else:
             text = result_json(asked.function, header.encoding, body)

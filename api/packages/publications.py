@@ -5,13 +5,17 @@ The results are those of translating package by package, at a fraction of the co
 
 from __future__ import annotations
 
+import binascii
+import re
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import lru_cache
 from itertools import count, repeat
 from math import inf
-from typing import Any, Generic, Literal, TypeVar
+from typing import Generic, Literal, TypeVar
 
 import msgspec
+from pybase64 import b64decode, b64encode
 
 from majula.wire import jsontext
 from majula.wire.frames import (
@@ -39,79 +43,96 @@ _CACHED = 4_096
 _CACHED_LENGTH = 512
 
 _FIRST_PAYLOAD_BYTES = 384  # the first payload of a batch begins within these, as a topic has at most 256
-_WRAPPED_NESTING = 4  # the batch, its list, a package and the wrapping
+WRAPPED_NESTING = 4  # the batch, its list, a package and the wrapping
+BATCH_START = b'{"method":"BATCH","packages":['
+PLAIN_NAME = rb"([ !#-\[\]-~]{0,256})"  # a pattern for printable ASCII that needs no escape
+# {"method":"PUBLISH","topic":"TOPIC","args":{"msgpack":"PAYLOAD"}}: its quotes, and how many of them precede these two
+_FORM_QUOTES, _TOPIC_AT, _PAYLOAD_AT = 14, 7, 13
 
 PayloadOf = Callable[[bytes], tuple[Encoding, bytes]]
 TextOf = Callable[[Encoding, bytes], bytes]
 PackagesOf = Callable[[Iterable[tuple[bytes, bytes]]], list[bytes]]
 _Method = TypeVar("_Method")
-_Args = TypeVar("_Args")
 
-_encode = msgspec.json.Encoder().encode  # writes bytes as a string in base64, faster than `binascii`
+_encode = msgspec.json.Encoder().encode
+_decode_topics = msgspec.json.Decoder(list[str]).decode
 
 
-class _Plain(msgspec.Struct, Generic[_Method, _Args], forbid_unknown_fields=True, gc=False):
+class _Plain(msgspec.Struct, Generic[_Method], forbid_unknown_fields=True, gc=False):
     """A publication without options."""
 
     method: _Method
     topic: str
-    args: _Args
+    args: msgspec.Raw
 
 
-class _Batch(msgspec.Struct, Generic[_Method, _Args], forbid_unknown_fields=True):
+class _Batch(msgspec.Struct, Generic[_Method], forbid_unknown_fields=True):
     method: Literal["BATCH"]
-    packages: list[_Plain[_Method, _Args]]
-
-
-class _WrappedBytes(msgspec.Struct, forbid_unknown_fields=True, gc=False):
-    data: bytes = msgspec.field(name="base64")
-
-
-class _WrappedMsgpack(msgspec.Struct, forbid_unknown_fields=True, gc=False):
-    data: bytes = msgspec.field(name="msgpack")
+    packages: list[_Plain[_Method]]
 
 
 class _BatchReader:
     """Reads a BATCH of publications without options that have this method; one of more than `max_packages` is something else."""
 
     def __init__(self, method: str, *, max_packages: float) -> None:
-        def decoder(args: type) -> Callable[[bytes], _Batch[str, Any]]:
-            return msgspec.json.Decoder(_Batch[Literal[method], args]).decode  # type: ignore[valid-type]
-
         self._max_packages = max_packages
-        self._decode = decoder(msgspec.Raw)
-        self._wrappings = ((MSGPACK, WRAPPED_MSGPACK, decoder(_WrappedMsgpack)), (RAW, BASE64, decoder(_WrappedBytes)))
+        self._decode: Callable[[bytes], _Batch[str]] = msgspec.json.Decoder(_Batch[Literal[method]]).decode  # type: ignore[valid-type]
         self._batch_bytes = len(_encode(_Batch("BATCH", []))) - 1  # each package counts a comma, but the last has none
         self._package_bytes = len(_encode(_Plain(method, "", msgspec.Raw(b","))))
+        start = b'{"method":"%b","topic":"' % method.encode()
+        self._starts = (start, BATCH_START + start)
+        self._match_lone = re.compile(re.escape(start) + PLAIN_NAME + rb'","args":\{"(?:(msgpack)|base64)":"').match
+        self._forms = [
+            (encoding, opening, b'%b","args":%b"}}' % (start, opening))
+            for encoding, opening in ((MSGPACK, WRAPPED_MSGPACK), (RAW, BASE64))
+        ]
 
-    def packages(self, text: bytes) -> list[_Plain[str, msgspec.Raw]]:
+    def packages(self, text: bytes) -> list[_Plain[str]]:
         """The packages, with their payloads as JSON text; empty: the text is something else."""
-        return self._read(text, self._decode)
+        if not is_batch(text):
+            return []
+        try:
+            packages = self._decode(text).packages
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return []
+        return packages if len(packages) <= self._max_packages else []
 
     def wrapped_frames(self, text: bytes, run_bytes: int) -> list[bytes]:
-        """The frames, if all payloads have the same wrapping of `to_exact_json`; else empty. The decoder of the text undoes the
-        base64, so that it is the only pass over the payloads."""
-        for encoding, opening, decode in self._wrappings:
-            if text.find(opening, 0, _FIRST_PAYLOAD_BYTES) < 0:
-                continue
-            packages = self._read(text, decode)
-            topics = [one.topic for one in packages]
-            messages = [one.args.data for one in packages]
-            base64_bytes = 4 * sum([(len(message) + 2) // 3 for message in messages])
-            if self.is_shortest(text, topics, base64_bytes + len(messages) * len(opening + b'"}')):
-                return _frames(topics, repeat(encoding), messages, run_bytes)
+        """The frames of a package or a batch, if all payloads have the same wrapping of `to_exact_json`; else empty."""
+        if (lone := self._match_lone(text)) and text.endswith(b'"}}', lone.end()):
+            with suppress(binascii.Error):
+                message = b64decode(memoryview(text)[lone.end() : -3], validate=True)
+                return pack_runs([_head(lone[1].decode(), MSGPACK if lone[2] else RAW)], [0], [message])
+        elif text.startswith(self._starts):
+            for encoding, opening, form in self._forms:
+                if text.find(opening, 0, _FIRST_PAYLOAD_BYTES) >= 0:
+                    topics, messages = self._read_forms(text, form)
+                    if messages:
+                        return _frames(topics, repeat(encoding), messages, run_bytes)
         return []
+
+    def _read_forms(self, text: bytes, form: bytes) -> tuple[list[str], list[bytes]]:
+        """The topics and payloads of packages that are exactly `form` without these two; empty: the text is something else.
+
+        No JSON decoder sees the payloads: it needs twenty times as long to skip base64 as `b64decode` to check and decode it.
+        """
+        parts = jsontext.split_at_quotes(text)
+        packages, first = divmod(len(parts) - 1, _FORM_QUOTES)  # the start of a batch has fewer quotes than a package
+        if not 0 < packages <= self._max_packages:
+            return [], []
+        at_topics, at_payloads = slice(first + _TOPIC_AT, None, _FORM_QUOTES), slice(first + _PAYLOAD_AT, None, _FORM_QUOTES)
+        topics, payloads = b'["%b"]' % b'","'.join(parts[at_topics]), parts[at_payloads]
+        parts[at_topics] = parts[at_payloads] = [b""] * packages
+        if b'"'.join(parts) != join_packages([form] * packages) or b"\\" in topics:
+            return [], []
+        try:
+            return _decode_topics(topics), [b64decode(payload, validate=True) for payload in payloads]
+        except (msgspec.DecodeError, UnicodeDecodeError, binascii.Error):
+            return [], []
 
     def is_shortest(self, text: bytes, topics: list[str], payload_bytes: int) -> bool:
         """Whether no shorter text has these packages. Then it has no repeated key, space or escape around the payloads."""
         return len(text) == self._batch_bytes + len(topics) * self._package_bytes + len("".join(topics).encode()) + payload_bytes
-
-    def _read(self, text: bytes, decode: Callable[[bytes], _Batch[str, _Args]]) -> list[_Plain[str, _Args]]:
-        try:
-            packages = decode(text).packages
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            return []
-        return packages if len(packages) <= self._max_packages else []
 
 
 _published = _BatchReader("PUBLISH", max_packages=MAX_BATCH)
@@ -119,10 +140,8 @@ _delivered = _BatchReader("SUB_RESULT", max_packages=inf)
 
 
 def read_published(text: bytes, payload_of: PayloadOf, *, nesting: int, run_bytes: int = RUN_BYTES) -> list[bytes]:
-    """The frames for a client's BATCH of PUBLISH without options; empty: the text is something else, or may be invalid."""
-    if not _is_batch(text):
-        return []
-    if payload_of is from_exact_json and nesting >= _WRAPPED_NESTING and (frames := _published.wrapped_frames(text, run_bytes)):
+    """The frames for a client's PUBLISH packages without options; empty: the text is something else, or may be invalid."""
+    if payload_of is from_exact_json and nesting >= WRAPPED_NESTING and (frames := _published.wrapped_frames(text, run_bytes)):
         return frames
     packages = _published.packages(text)
     if not packages:
@@ -142,9 +161,7 @@ def read_published(text: bytes, payload_of: PayloadOf, *, nesting: int, run_byte
 
 
 def read_delivered(text: bytes) -> list[bytes]:
-    """The frames for a gateway's BATCH of SUB_RESULT without options; empty: the text is something else."""
-    if not _is_batch(text):
-        return []
+    """The frames for a gateway's SUB_RESULT packages without options; empty: the text is something else."""
     if frames := _delivered.wrapped_frames(text, RUN_BYTES):
         return frames
     packages = _delivered.packages(text)
@@ -154,7 +171,7 @@ def read_delivered(text: bytes) -> list[bytes]:
     return _frames([one.topic for one in packages], encodings, list(messages), RUN_BYTES)
 
 
-def _is_batch(text: bytes) -> bool:
+def is_batch(text: bytes) -> bool:
     """Whether a text looks like a BATCH. This check spares a single package the cost of an exception."""
     return text.find(b'"packages"', 0, 64) >= 0
 
@@ -183,7 +200,7 @@ def join_packages(packages: list[bytes]) -> bytes:
     """The text for one or more packages: the package, or a BATCH. It is built with one copy."""
     if len(packages) == 1:
         return packages[0]
-    return b",".join([b'{"method":"BATCH","packages":[' + packages[0], *packages[1:-1], packages[-1] + b"]}"])
+    return b",".join([BATCH_START + packages[0], *packages[1:-1], packages[-1] + b"]}"])
 
 
 def is_publication(frame: bytes) -> bool:
@@ -226,9 +243,9 @@ class PublicationWriter:
                 encodings += [encoding] * len(run)
                 messages += run
         if text_of is to_exact_json and encodings.count(MSGPACK) == len(messages):
-            return [b'%b,"args":{"msgpack":%b}}' % parts for parts in zip(starts, map(_encode, messages), strict=True)]
+            return _wrapped(starts, WRAPPED_MSGPACK, messages)
         if encodings.count(RAW) == len(messages):
-            return [b'%b,"args":{"base64":%b}}' % parts for parts in zip(starts, map(_encode, messages), strict=True)]
+            return _wrapped(starts, BASE64, messages)
         if encodings.count(JSON) == len(messages) > 1 and _stay_unchanged(messages):
             return packages_of(zip(starts, messages, strict=True))
         return packages_of(zip(starts, map(text_of, encodings, messages), strict=True))
@@ -242,6 +259,11 @@ class PublicationWriter:
                 self._known.clear()
             self._known[head] = known
         return known
+
+
+def _wrapped(starts: list[bytes], opening: bytes, messages: list[bytes]) -> list[bytes]:
+    """Packages with their payloads in base64. `join` copies a long one once, where `%` may move it again."""
+    return list(map(b"".join, zip(starts, repeat(b',"args":' + opening), map(b64encode, messages), repeat(b'"}}'))))
 
 
 def _stay_unchanged(texts: list[bytes]) -> bool:

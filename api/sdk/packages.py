@@ -6,18 +6,33 @@ The rest of the client knows only frames. Request numbers are in `id`, call numb
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby
-from typing import Any
+from operator import itemgetter
+from typing import Annotated, Any
 
 import msgspec
+from pybase64 import b64encode
 
+from majula.api.packages import calls
 from majula.api.packages.package import failure_fields
-from majula.api.packages.publications import PublicationWriter, is_publication, join_packages, read_delivered
+from majula.api.packages.publications import PublicationWriter, TextOf, join_packages, read_delivered
 from majula.errors import MajulaError, NotBuilt, ProtocolError, TooLarge
 from majula.wire import headers
-from majula.wire.frames import Span, encode_frame, encode_run, join_frames, split_frame, split_run
-from majula.wire.headers import JSON, OUTDATED, RAW, RETAIN, RETAINED, Encoding, Fault, Header
+from majula.wire.frames import (
+    CALL_TYPE,
+    PUBLISH_TYPE,
+    RESULT_TYPE,
+    TYPE_AT,
+    Span,
+    encode_frame,
+    encode_run,
+    join_frames,
+    result_frame,
+    split_frame,
+    split_run,
+)
+from majula.wire.headers import JSON, MSGPACK, OUTDATED, RETAIN, RETAINED, Encoding, Fault, Header
 from majula.wire.values import from_exact_json, refusal_json, to_exact_json, to_json, to_json_or_base64
 
 _EMPTY = msgspec.Raw(b"")
@@ -54,7 +69,7 @@ class _Package(msgspec.Struct):
     topic: str = ""
     fun: str = ""
     args: msgspec.Raw = _EMPTY
-    invokeid: int = 0
+    invokeid: Annotated[int, msgspec.Meta(ge=0)] = 0
     result: msgspec.Raw = _EMPTY
     id: int | str = 0
     ok: bool = True
@@ -84,7 +99,20 @@ class _Package(msgspec.Struct):
     timeout_ms: int = 10_000  # older gateways do not send it
     hold_ms: int = 0
     is_for_path: bool = False
-    packages: list[msgspec.Raw] | None = None
+    packages: list[_Package] | None = None
+
+
+class _Call(msgspec.Struct, tag_field="method", tag="RPC", omit_defaults=True, gc=False):
+    """A call to the gateway."""
+
+    fun: str
+    invokeid: int
+    timeout_ms: int
+    args: msgspec.Raw
+    node: str = ""
+    provider: str = ""
+    idempotent: bool = False
+    headers: dict[str, str] | None = None
 
 
 class _Private(msgspec.Struct):
@@ -107,6 +135,7 @@ class _Receipt(msgspec.Struct):
 
 
 _encode = msgspec.json.Encoder().encode
+_type_of = itemgetter(TYPE_AT)  # of a frame that this client has built
 _decode_package = msgspec.json.Decoder(_Package).decode
 
 
@@ -163,9 +192,13 @@ class JsonPackages:
     def _translate(self, frames: list[bytes]) -> Iterator[tuple[list[bytes], bool]]:
         """Packages in order, and whether they need a text of their own."""
         may_refuse = self.limit_bytes or not self.knows_msgpack  # a refusal concerns one frame
-        for are_publications, neighbours in groupby(frames, is_publication):
-            if are_publications and not may_refuse:
+        for kind, neighbours in groupby(frames, _type_of):
+            if kind == PUBLISH_TYPE and not may_refuse:
                 yield _writer.packages(neighbours, to_exact_json, _publications), False
+                continue
+            if kind in (CALL_TYPE, RESULT_TYPE) and not may_refuse:
+                write: Callable[[Any, bytes, TextOf], bytes] = _call if kind == CALL_TYPE else self._result
+                yield [write(header, body, to_exact_json) for header, body in map(split_frame, neighbours)], False
                 continue
             for header, body in map(split_frame, neighbours):
                 try:
@@ -192,16 +225,9 @@ class JsonPackages:
             case headers.Publish():
                 return self._publications(header, body)
             case headers.Call():
-                return [_call(header, self._text(header.encoding, body))]
+                return [_call(header, body, self._text)]
             case headers.Result():
-                function = self._serving.pop(header.call, "")
-                fields: dict[str, Any] = {"method": "RETURN_RESULT", "fun": function, "invokeid": header.call}
-                if header.fault is None:
-                    fields["result"] = self._text(header.encoding, body)
-                else:
-                    data = refusal_json(header.fault, header.encoding, body)
-                    fields |= {"ok": False, "error": failure_fields(header.fault, data)}
-                return [_encode(fields)]
+                return [self._result(header, body, self._text)]
             case headers.Subscribe():
                 return [
                     _encode(
@@ -237,7 +263,7 @@ class JsonPackages:
             case headers.Request():
                 asked = {"method": "REQUEST", "id": header.request, "operation": header.operation}
                 asked |= {"node": header.node} if header.node else {}
-                return [_encode(asked | {"args": self._text(header.encoding, body)})]
+                return [_encode(asked | {"args": msgspec.Raw(self._text(header.encoding, body))})]
             case headers.Hello():
                 self._is_unnamed = not header.client_id
                 named = {"client_id": header.client_id, "secret": header.secret, "flows": True, "msgpack": True}
@@ -251,17 +277,23 @@ class JsonPackages:
             case _:
                 raise NotBuilt(f"{type(header).__name__.upper()} has no JSON package; use msgpack or the native port")
 
-    def _text(self, encoding: Encoding, payload: bytes) -> msgspec.Raw:
-        return msgspec.Raw(self._exact_text(encoding, payload)) if self.knows_msgpack else to_json(encoding, payload)
+    def _result(self, header: headers.Result, body: bytes, text_of: TextOf) -> bytes:
+        function = self._serving.pop(header.call, "")
+        if header.fault is None:
+            result = text_of(header.encoding, body)
+            return b'{"method":"RETURN_RESULT","fun":%b,"invokeid":%d,"result":%b}' % (_encode(function), header.call, result)
+        error = failure_fields(header.fault, refusal_json(header.fault, header.encoding, body))
+        return _encode({"method": "RETURN_RESULT", "fun": function, "invokeid": header.call, "ok": False, "error": error})
+
+    def _text(self, encoding: Encoding, payload: bytes) -> bytes:
+        return self._exact_text(encoding, payload) if self.knows_msgpack else bytes(to_json(encoding, payload))
 
     def _exact_text(self, encoding: Encoding, payload: bytes) -> bytes:
         return to_exact_json(encoding, payload, avoid_base64=self.limit_bytes > 0)
 
     def _publications(self, header: headers.Publish, body: bytes) -> list[bytes]:
         start = _publication_start(header)
-        if header.encoding == RAW:
-            return [b'%b,"args":{"base64":%b}}' % (start, _encode(message)) for message in split_run(body)]
-        return _publications((start, bytes(self._text(header.encoding, message))) for message in split_run(body))
+        return _publications((start, self._text(header.encoding, message)) for message in split_run(body))
 
     # --- from the gateway
 
@@ -271,8 +303,19 @@ class JsonPackages:
         Raises:
             ProtocolError: the text is not a package.
         """
-        frames = read_delivered(text)
+        frames = self._usual_calls(text) or read_delivered(text)
         return join_frames(frames) if frames else self.receive_all([text])
+
+    def _usual_calls(self, text: bytes) -> list[bytes]:
+        """The frames of a text that has only calls, or only results, in the forms of `calls`; else empty."""
+        frames = [result_frame(int(invokeid), MSGPACK, result) for (_, invokeid), result in calls.INCOMING_RESULT.read(text)]
+        for (name, invokeid, source, node, timeout_ms), arguments in calls.INCOMING_CALL.read(text):
+            call = headers.Call(
+                int(invokeid), name.decode(), MSGPACK, int(timeout_ms), source=source.decode(), source_node=node.decode()
+            )
+            self._serving[call.call] = call.function
+            frames.append(encode_frame(call, arguments))
+        return frames
 
     def receive_all(self, texts: list[bytes]) -> tuple[bytes, list[Span]]:
         """The frames for several texts that were received together."""
@@ -280,7 +323,7 @@ class JsonPackages:
         try:
             for text in texts:
                 package = _decode_package(text)
-                packages += [package] if package.packages is None else [_decode_package(raw) for raw in package.packages]
+                packages += [package] if package.packages is None else package.packages
             return join_frames(self._frames(packages))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise ProtocolError(f"a package cannot be read: {error}") from None
@@ -366,7 +409,7 @@ class JsonPackages:
     def _answer(self, package: _Package) -> bytes:
         if package.ok:
             encoding, payload = _payload(package.result)
-            return encode_frame(headers.Result(package.invokeid, encoding), payload)
+            return result_frame(package.invokeid, encoding, payload)
         failure = msgspec.json.decode(package.error, type=_Failure) if package.error else _Failure()
         fault = Fault(failure.code, failure.message, failure.type, failure.retry_after_s)
         return encode_frame(headers.Result(package.invokeid, JSON, fault), bytes(failure.data))
@@ -466,23 +509,23 @@ def _acknowledgement(package: _Package) -> bytes:
     return encode_frame(header)
 
 
-def _call(header: headers.Call, arguments: msgspec.Raw) -> bytes:
-    package: dict[str, Any] = {
-        "method": "RPC",
-        "fun": header.function,
-        "invokeid": header.call,
-        "timeout_ms": header.timeout_ms,
-        "args": arguments,
-    }
-    if header.node:
-        package["node"] = header.node
-    if header.provider:
-        package["provider"] = header.provider
-    if header.idempotent:
-        package["idempotent"] = True
-    if header.headers:
-        package["headers"] = header.headers
-    return _encode(package)
+def _call(header: headers.Call, body: bytes, text_of: TextOf) -> bytes:
+    has_options = header.node or header.provider or header.idempotent or header.headers
+    if header.encoding == MSGPACK and text_of is to_exact_json and not has_options:
+        return calls.CALL.layout % (_encode(header.function), header.call, header.timeout_ms, b64encode(body))
+    arguments = msgspec.Raw(text_of(header.encoding, body))
+    return _encode(
+        _Call(
+            header.function,
+            header.call,
+            header.timeout_ms,
+            arguments,
+            header.node,
+            header.provider,
+            header.idempotent,
+            header.headers or None,
+        )
+    )
 
 
 def _payload(text: msgspec.Raw) -> tuple[Encoding, bytes]:

@@ -10,7 +10,7 @@ except ImportError:
     from majula.wire.websocket import unmask
 else:
 
-    def unmask(payload: bytes, mask: bytes) -> bytes:
+    def unmask(payload: bytes | memoryview, mask: bytes) -> bytes:
         """The payload XOR the repeated mask (RFC 6455, 5.3)."""
         data = bytearray(payload)
         websocket_mask(mask, data)

@@ -11,6 +11,7 @@ import binascii
 from typing import Any
 
 import msgspec
+from pybase64 import b64decode, b64encode
 
 from majula.errors import InvalidRequest
 from majula.wire import jsontext
@@ -94,7 +95,7 @@ def to_json(encoding: Encoding, data: bytes) -> msgspec.Raw:
             _check_json(data)
         return msgspec.Raw(data)
     if encoding == RAW:
-        return msgspec.Raw(_encode_json({"base64": data}))
+        return msgspec.Raw(b'{"base64":"%b"}' % b64encode(data))
     try:
         return msgspec.Raw(_encode_json(decode_value(encoding, data)))
     except (TypeError, ValueError, RecursionError) as error:
@@ -155,12 +156,12 @@ def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False
     """The payload as JSON text, from which `from_exact_json` makes the same value.
 
     JSON changes nested bytes, NaN, times, and keys that are no text. So msgpack becomes `{"msgpack": "<base64>"}`, which is also
-    three times as fast as a translation, and keeps the size that a gateway compares with its limit.
+    faster than a translation, and keeps the size that a gateway compares with its limit.
 
     avoid_base64: use JSON where it carries the same value, for an older gateway whose requests have no room for base64.
     """
     if encoding == MSGPACK and (len(data) < _LARGE_BYTES or not avoid_base64):
-        return b'{"msgpack":%b}' % _encode_json(data)
+        return b'{"msgpack":"%b"}' % b64encode(data)
     try:
         if encoding != MSGPACK:
             text = bytes(to_json(encoding, data))
@@ -176,16 +177,17 @@ def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False
     except (InvalidRequest, msgspec.DecodeError, UnicodeDecodeError, TypeError, ValueError, RecursionError):
         if encoding != MSGPACK:
             return bytes(to_json(RAW, data))
-    return b'{"msgpack":%b}' % _encode_json(data)
+    return b'{"msgpack":"%b"}' % b64encode(data)
 
 
 def from_exact_json(text: bytes) -> tuple[Encoding, bytes]:
     """Encoding and bytes of a payload that came as the text of `to_exact_json`, or as other JSON."""
-    encoding: Encoding = MSGPACK if text.startswith(WRAPPED_MSGPACK) else RAW if text.startswith(BASE64) else JSON
-    if encoding != JSON and text.endswith(b'"}'):
-        start = len(WRAPPED_MSGPACK if encoding == MSGPACK else BASE64)
+    if text.endswith(b'"}'):
         try:
-            return encoding, binascii.a2b_base64(text[start:-2], strict_mode=True)
+            if text.startswith(WRAPPED_MSGPACK):
+                return MSGPACK, b64decode(text[len(WRAPPED_MSGPACK) : -2], validate=True)
+            if text.startswith(BASE64):
+                return RAW, b64decode(text[len(BASE64) : -2], validate=True)
         except binascii.Error:
             pass  # a value of the application that only looks similar
     return JSON, text

@@ -97,12 +97,12 @@ _TEXT_HEADS = tuple(bytes((0x80 | Opcode.TEXT, size)) for size in range(126))
 _CLOSE_CODES_ON_THE_WIRE = frozenset({1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014})
 
 
-def unmask(payload: bytes, mask: bytes) -> bytes:
+def unmask(payload: bytes | memoryview, mask: bytes) -> bytes:
     """The payload XOR the repeated mask (RFC 6455, 5.3). As one big number it takes 0.7 us for 200 bytes, and 2.6 ns for each
     further byte."""
     size = len(payload)
     if not size or mask == b"\0\0\0\0":
-        return payload
+        return bytes(payload)
     key = mask * ((size + 3) >> 2)
     return (int.from_bytes(payload, "little") ^ int.from_bytes(key[:size], "little")).to_bytes(size, "little")
 
@@ -146,7 +146,7 @@ class WebSocketReader:
         unmask: a faster equivalent of `unmask`.
     """
 
-    def __init__(self, *, message_bytes: int, now: float, unmask: Callable[[bytes, bytes], bytes] = unmask) -> None:
+    def __init__(self, *, message_bytes: int, now: float, unmask: Callable[[bytes | memoryview, bytes], bytes] = unmask) -> None:
         self._unmask = unmask
         self._message_bytes = message_bytes
         self._parts: list[bytes] = []
@@ -221,7 +221,7 @@ class WebSocketReader:
             if after > end:
                 self._wanted = head + size
                 break
-            payload = self._unmask(data[at + head : after], data[at + head - 4 : at + head])
+            payload = self._unmask(memoryview(data)[at + head : after], data[at + head - 4 : at + head])
             at = after
             event = self._frame(first, payload, now)
             if event is not None:

@@ -101,10 +101,10 @@ def test_the_gateway_reads_a_batch_as_it_reads_its_packages(packages, exact):
 
 
 @pytest.mark.parametrize("wrapping", WRAPPINGS)
-def test_wrapped_payloads_are_unwrapped_by_the_decoder_of_the_batch(wrapping, monkeypatch):
+def test_wrapped_payloads_are_unwrapped_together(wrapping, monkeypatch):
     packages = [(topic, wrapping % text, b"") for topic in (b'"a"', '"é"'.encode()) for text in BASE64]
     expected = client().receive_all([batch(packages, b"SUB_RESULT")])
-    monkeypatch.delattr("binascii.a2b_base64")
+    monkeypatch.delattr("majula.wire.values.b64decode")
     assert client().receive(batch(packages, b"SUB_RESULT")) == expected
     assert join_frames(gateway(exact=True).receive(batch(packages)).frames) == expected
 
