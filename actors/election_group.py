@@ -12,6 +12,7 @@ import secrets
 import time
 from collections import OrderedDict
 from collections.abc import Iterator
+from itertools import compress
 from math import inf
 from typing import assert_never
 
@@ -32,6 +33,8 @@ from majula.election.operations import (
     ElectionsAnswer,
     ElectionsRequest,
     ElectionStatusRequest,
+    HoldAnswer,
+    HoldRequest,
     PassRequest,
 )
 from majula.election.rows import CANDIDATES, CLOCK, HANDOVER_S
@@ -70,6 +73,7 @@ class ElectionGroupActor(MajulaActor):
         self._mesh_changes: dict[str, bytes | None] = {}
         self._unannounced: dict[str, bytes | None] = {}
         self._waiting: dict[tuple[str, str], asyncio.Event] = {}
+        self._holding: dict[tuple[str, str], asyncio.Event] = {}  # duties that are unchanged since `hold` has answered
         self._audited_locks: OrderedDict[tuple[str, str], None] = OrderedDict()  # by session and group
         self._gateways: set[Role] = set()
         self._way_out: Role = ""
@@ -175,6 +179,21 @@ class ElectionGroupActor(MajulaActor):
             return found
         await until_set(self._waiting.setdefault(name, asyncio.Event()), min(request.wait_s, found.base_overtime_ms / 3_000))
         return elections.describe(*name, caller, asked_at)
+
+    @serves(operations.HOLD, bound=_WAITING)
+    async def hold(self, request: HoldRequest, caller: Caller) -> HoldAnswer:
+        elections = await self._recovered()
+        asked_at = clock.now()
+        self._step([])  # after a pause of this process, timers are overdue
+        wait_s = elections.hold(request, caller, asked_at)
+        names, has_changed = [(duty.group, duty.candidate) for duty in request.duties], asyncio.Event()
+        if wait_s and all(name in self._holding for name in names):
+            self._holding |= dict.fromkeys(names, has_changed)
+            await until_set(has_changed, wait_s)
+        found = elections.describe_held(request, caller, asked_at)
+        for name in compress(names, found.valid_s):
+            self._holding.setdefault(name, has_changed)
+        return found
 
     @serves(operations.GIVE_UP)
     async def give_up(self, request: ElectionEndRequest, caller: Caller) -> CandidateAnswer:
@@ -316,8 +335,9 @@ class ElectionGroupActor(MajulaActor):
             case Ask():
                 self._ask(effect)
             case Wake(group=group, name=name):
-                if waiting := self._waiting.pop((group, name), None):
-                    waiting.set()
+                for events in (self._waiting, self._holding):
+                    if event := events.pop((group, name), None):
+                        event.set()
             case ReportEvent(name=name, fields=fields):
                 self.event(name, **fields)
             case _:

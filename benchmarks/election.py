@@ -32,7 +32,7 @@ from majula.testing.processes import send
 _NODES = 3
 _PATIENCE_S = 60.0
 _WAITERS = 10
-_HELD = 100
+_HELD, _HELD_S = 100, 6.0
 _SLICES = 5  # puts and hand-overs alternate, so that a change of the machine's speed affects both
 PROGRAM, GATEWAY, NODE, SILENT, ETCD = "program killed", "gateway killed", "node killed", "node silent", "etcd: program killed"
 _ROUNDS_PER_FAULT = {PROGRAM: 1, GATEWAY: 5, NODE: 20, SILENT: 20, ETCD: 5}
@@ -86,12 +86,13 @@ def run(arguments: argparse.Namespace) -> None:
 
 
 def take_turn(order: TurnOrder) -> Slices:
-    """The part `held`: the CPU that 100 locks add to three idle nodes and their program, and that of all together."""
-    with Scope(grace_s=0.3) as scope:
-        nodes = raft.start_nodes(scope)
+    """The part `held`: the CPU of three nodes and a program with 100 locks, less that of three idle nodes at the same time."""
+    with Scope(grace_s=0.3) as scope, Scope(grace_s=0.3) as idle_scope:
+        nodes, idle_nodes = raft.start_nodes(scope), raft.start_nodes(idle_scope)
         pids = [os.getpid(), *(pid for one in nodes for pid in scope.tree(one.process.pid))]
-        idle, held = majula.run(asyncio.wait_for(_hold(nodes, pids), _PATIENCE_S))
-    yield [Part("held", {"% of a core": held - idle, "% with the idle nodes": held})]
+        idle_pids = [pid for one in idle_nodes for pid in idle_scope.tree(one.process.pid)]
+        held, idle = majula.run(asyncio.wait_for(_hold(nodes, [pids, idle_pids]), _PATIENCE_S))
+    yield [Part("held", {"% of a core": held - idle, "% of the idle nodes": idle})]
 
 
 def render(record: ElectionRun) -> str:
@@ -129,26 +130,21 @@ async def _leader(client: majula.Client) -> str:
     return (await client.raft(GROUP).status()).leader
 
 
-async def _hold(nodes: list[node.Node], pids: list[int]) -> tuple[float, float]:
-    """The percent of a core without locks and with them. The program is at a follower, and takes each lock at another moment."""
+async def _hold(nodes: list[node.Node], groups: list[list[int]]) -> list[float]:
+    """Take the locks at a follower, each at another moment. Returns the percent of a core that each group of pids then uses."""
     async with majula.connect(nodes[0].tcp) as client:
         follower = nodes[await _leader(client) == "n0"]
     async with majula.connect(follower.tcp) as client, contextlib.AsyncExitStack() as locks:
-        idle, duties = await _settled_cpu(pids), []
+        duties = []
         for number in range(_HELD):
             duties.append(await locks.enter_async_context(client.raft(GROUP).lock(f"held{number}")))
             await asyncio.sleep(random.uniform(0, 2 / _HELD))
-        held = await _settled_cpu(pids)
+        await asyncio.sleep(TIMEOUT_S)
+        before_s = list(map(machine.cpu_s, groups))
+        await asyncio.sleep(_HELD_S)
         if not all(duty.is_valid for duty in duties):
             raise StartFailed("a lock was lost")
-        return idle, held
-
-
-async def _settled_cpu(pids: list[int]) -> float:
-    await asyncio.sleep(TIMEOUT_S)
-    before_s, began = machine.cpu_s(pids), time.perf_counter()
-    await asyncio.sleep(2 * TIMEOUT_S)
-    return 100 * (machine.cpu_s(pids) - before_s) / (time.perf_counter() - began)
+        return [100 * (machine.cpu_s(pids) - used_s) / _HELD_S for pids, used_s in zip(groups, before_s, strict=True)]
 
 
 async def _hand_overs(nodes: list[node.Node], seconds: float) -> HandOvers:

@@ -9,9 +9,10 @@ import os
 import sys
 from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
-from functools import partial
+from functools import cached_property, partial
 from types import TracebackType
 from typing import Any, Literal, TypeVar
+from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
@@ -19,7 +20,7 @@ from majula.api.sdk import signals, store_operations
 from majula.api.sdk.address import Address, find_default_address, parse_address
 from majula.api.sdk.callbacks import callback_task, is_async, wait_for_tasks
 from majula.api.sdk.consumer import note_exit
-from majula.api.sdk.election import Candidate, Duty
+from majula.api.sdk.election import Candidate, Duty, SharedHeartbeat
 from majula.api.sdk.middleware import Middleware
 from majula.api.sdk.operations import Operations
 from majula.api.sdk.outbox import BUFFER_BYTES
@@ -298,8 +299,14 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """
         self._running_loop()
         request = ElectionJoinRequest(check_name(group, what="group"), candidate or self.client_id, base_overtime_ms, backed_by)
-        async with Candidate(request, ask=self.ask, until_connected=self._until_connected).on_duty(wait_s) as duty:
+        shared = self._heartbeats.setdefault(base_overtime_ms, SharedHeartbeat(self.ask, base_overtime_ms))
+        async with Candidate(request, ask=self.ask, until_connected=self._until_connected, shared=shared).on_duty(wait_s) as duty:
             yield duty
+
+    @cached_property
+    def _heartbeats(self) -> WeakValueDictionary[int, SharedHeartbeat]:
+        """The heartbeats of this client's duties, by their timeout."""
+        return WeakValueDictionary()
 
     async def set_proxy(
         self,

@@ -6,14 +6,22 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Protocol
 
 import msgspec
 
 from majula.api.sdk.requests import Ask
 from majula.election import operations as election
-from majula.election.operations import CandidateAnswer, ElectionEndRequest, ElectionJoinRequest, ElectionStatusRequest
+from majula.election.operations import (
+    CandidateAnswer,
+    ElectionEndRequest,
+    ElectionJoinRequest,
+    ElectionStatusRequest,
+    HeldDuty,
+    HoldAnswer,
+    HoldRequest,
+)
 from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NotFound, NotNow, Unavailable
 from majula.operations import Operation
 from majula.raft import operations as raft
@@ -27,12 +35,25 @@ _TRY_S = 5.0  # for the node and the Raft group to say whether the duty is free
 _LAST_TRY_S = 2.0  # the same, after a wait
 _TRY_AGAIN_S = 0.05
 _RESUME_S = 1.0  # timers stand still in suspend, so a holder reads the clock this often
+_IN_ONE_WAIT = 16  # shared heartbeats at most: each duty that ends also ends the wait at the node
 
 
 def _retrieve(task: asyncio.Task[Any]) -> None:
     """Keep asyncio from logging the error of a task whose result is not needed any more."""
     if not task.cancelled():
         task.exception()
+
+
+def _begin(ask: Ask, operation: Operation, request: msgspec.Struct, timeout_s: float) -> asyncio.Task[Any]:
+    """Begin a request that leaving must not cancel: the client would log a refusal that nobody waits for."""
+    asking = asyncio.create_task(ask(operation, request, timeout_s=timeout_s))
+    asking.add_done_callback(_retrieve)
+    return asking
+
+
+def _wait_s(overtime_ms: int) -> float:
+    """How long a heartbeat waits at the node. An answer counts from when its request was sent, so a duty must outlast two."""
+    return min(overtime_ms / 4_000, 30.0)
 
 
 class Fence(Protocol):
@@ -80,10 +101,73 @@ class Duty:
         await self._is_lost.wait()
         return self._reason
 
+    def _try_prolong(self, until: float) -> bool:
+        if is_valid := self.is_valid:
+            self._ends_at = max(self._ends_at, until)
+        return is_valid
+
     def _end(self, reason: str) -> None:
         self._ends_at = min(self._ends_at, clock.now())
         self._reason = self._reason or reason
         self._is_lost.set()
+
+
+class SharedHeartbeat:
+    """One heartbeat for the duties of a client that have the same timeout, while there are at least two.
+
+    It only prolongs duties. If anything else happens to one, its candidate sends its own heartbeat again, and learns the reason.
+    """
+
+    def __init__(self, ask: Ask, overtime_ms: int) -> None:
+        self._ask = ask
+        self._wait_s = _wait_s(overtime_ms)
+        self._duties: dict[Duty, HeldDuty] = {}
+        self._covered: dict[Duty, asyncio.Event] = {}  # those of the last request; the event ends their `cover`
+        self._task: asyncio.Task[None] | None = None
+        self._is_refused = False  # the node is of a version without this operation
+
+    async def cover(self, duty: Duty, candidate: str) -> None:
+        """Include a duty from the next request on. Return when it needs a heartbeat of its own: until that request, at once."""
+        self._duties[duty] = HeldDuty(duty.group, candidate, duty.token)
+        if duty in self._covered:
+            await self._covered[duty].wait()
+        elif self._task is None and len(self._duties) > 1 and not self._is_refused:
+            self._task = asyncio.create_task(self._run(), name="majula election")
+
+    def drop(self, duty: Duty) -> None:
+        """Leave a duty out from now on."""
+        self._duties.pop(duty, None)
+        if covered := self._covered.pop(duty, None):
+            covered.set()
+
+    async def _run(self) -> None:
+        try:
+            while len(self._duties) > 1:
+                duties, sent_at = list(self._duties), clock.now()
+                self._covered |= {duty: asyncio.Event() for duty in duties if duty not in self._covered}
+                for duty, valid_s in zip(duties, await self._beat(), strict=True):
+                    if not (valid_s and duty._try_prolong(sent_at + valid_s)):
+                        self.drop(duty)
+                if len(self._duties) > 1:
+                    await asyncio.sleep(sent_at + min(self._wait_s, _RESUME_S) / _IN_ONE_WAIT - clock.now())
+        except MajulaError as error:
+            self._is_refused = not isinstance(error, NotNow | ConnectionLost)
+        finally:
+            self._task = None
+            for duty in list(self._duties):
+                self.drop(duty)
+
+    async def _beat(self) -> Sequence[float]:
+        """How long each duty lasts. Those that end before the answer comes are dropped at that time."""
+        request = HoldRequest(tuple(self._duties.values()), self._wait_s)
+        asking = _begin(self._ask, election.HOLD, request, self._wait_s + _ASK_S)
+        while not asking.done():
+            now = clock.now()
+            for duty in [duty for duty in self._covered if duty._ends_at <= now]:
+                self.drop(duty)
+            await asyncio.wait([asking], timeout=min([_RESUME_S, *(duty._ends_at - now for duty in self._covered)]))
+        found: HoldAnswer = asking.result()
+        return found.valid_s
 
 
 class Candidate:
@@ -91,13 +175,21 @@ class Candidate:
 
     Args:
         ask: fails when the connection breaks. until_connected: waits for the next connection.
+        shared: the heartbeat of the client's other duties.
     """
 
-    def __init__(self, request: ElectionJoinRequest, *, ask: Ask, until_connected: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        request: ElectionJoinRequest,
+        *,
+        ask: Ask,
+        until_connected: Callable[[], Awaitable[None]],
+        shared: SharedHeartbeat | None = None,
+    ) -> None:
         self._request = request
         self._ask, self._until_connected = ask, until_connected
-        # An answer counts from when its request was sent, so the duty has to outlast two waits.
-        self._wait_s = min(request.base_overtime_ms / 4_000, 30.0)
+        self._wait_s = _wait_s(request.base_overtime_ms)
+        self._shared = shared or SharedHeartbeat(ask, request.base_overtime_ms)
         self._may_have_joined = self._has_seen_group = False
         self._token = ""
         self._state: CandidateAnswer | None = None  # the last answer
@@ -115,6 +207,7 @@ class Candidate:
             duty = await (self._stand_by() if wait_s is None else self._stand_by_for(wait_s))
             beating = asyncio.create_task(self._hold(duty), name="majula election")
             beating.add_done_callback(lambda _: duty._end("the client was closed"))  # its event loop cancels the task
+            beating.add_done_callback(lambda _: self._shared.drop(duty))
             try:
                 yield duty
             finally:
@@ -170,7 +263,7 @@ class Candidate:
             return self._announced_holder()
         # The node may not know yet that a holder at another node has left.
         key = raft.GetRequest(self._request.backed_by, election.duty_key(self._request.group))
-        found: raft.GetAnswer = await asyncio.shield(self._begin(raft.GET, key, _ASK_S))
+        found: raft.GetAnswer = await asyncio.shield(_begin(self._ask, raft.GET, key, _ASK_S))
         holder = str(found.value.get("holder", "")) if isinstance(found.value, dict) else ""
         if self._state is None or holder == self._state.candidate:
             return ""
@@ -220,7 +313,7 @@ class Candidate:
         self._has_seen_group |= bool(found.holder)
         if found.problem and not self._has_seen_group and election.is_lock(found.group, raft_group):
             with contextlib.suppress(NotNow, ConnectionLost):
-                await asyncio.shield(self._begin(raft.STATUS, raft.StatusRequest(raft_group), _ASK_S))
+                await asyncio.shield(_begin(self._ask, raft.STATUS, raft.StatusRequest(raft_group), _ASK_S))
                 self._has_seen_group = True
 
     async def _join(self) -> None:
@@ -253,8 +346,8 @@ class Candidate:
                 is_other = found.holder not in ("", found.candidate)
                 reason = f"{found.holder} is on duty" if is_other else found.problem or "the duty was given up"
                 break
-            if duty.is_valid:
-                duty._ends_at = max(duty._ends_at, until)
+            if duty._try_prolong(until):
+                await self._shared.cover(duty, self._request.candidate)
         duty._end(reason)
         # On standby it could get a duty that the program never sees. The token would say that the work has stopped.
         self._leaving = asyncio.create_task(self._leave(""), name="majula election")
@@ -263,7 +356,7 @@ class Candidate:
         """One heartbeat. Returns the state, and the end of a duty by `clock.now`. Raises TimeoutError if `duty` ends first."""
         request = ElectionStatusRequest(self._request.group, self._request.candidate, self._token, self._wait_s)
         sent_at = clock.now()
-        asking = self._begin(election.STATUS, request, self._wait_s + _ASK_S)
+        asking = _begin(self._ask, election.STATUS, request, self._wait_s + _ASK_S)
         while not asking.done():
             if duty is not None and not duty.is_valid:
                 raise TimeoutError
@@ -271,9 +364,3 @@ class Candidate:
         found: CandidateAnswer = asking.result()
         self._token, self._state = found.token, found
         return found, sent_at + found.valid_s
-
-    def _begin(self, operation: Operation, request: msgspec.Struct, timeout_s: float) -> asyncio.Task[Any]:
-        """A request that leaving must not cancel: the client would log a refusal that nobody waits for."""
-        asking = asyncio.create_task(self._ask(operation, request, timeout_s=timeout_s))
-        asking.add_done_callback(_retrieve)
-        return asking

@@ -6,7 +6,7 @@ from math import inf
 
 from msgspec import Struct
 
-from majula.election.lease import Lease
+from majula.election.lease import DRIFT, Lease
 from majula.election.operations import Line
 from majula.election.rows import Row, token_of
 
@@ -47,6 +47,13 @@ class Candidate(Struct):
     @property
     def expires_at(self) -> float:
         return self.heard_at + self.row.overtime_s if self.name else inf
+
+    def valid_s(self, asked_at: float) -> float:
+        """How long its duty lasts without another heartbeat, for a request that came at this time; 0: it has none."""
+        until = min(self.expires_at, asked_at + self.row.overtime_s)
+        if self.lease is not None:
+            until = min(until, self.lease.valid_until)
+        return round(max(0.0, DRIFT * (until - asked_at)), 4) if self.row.counter else 0.0
 
 
 class Group:

@@ -35,7 +35,7 @@ from majula.election.candidates import Candidate, Group, Name, Pause
 from majula.election.effects import Announce, Ask, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.handover import line_now
 from majula.election.hidden import HiddenCandidates
-from majula.election.lease import DRIFT, Lease
+from majula.election.lease import Lease
 from majula.election.operations import (
     JOIN,
     MOST_CANDIDATES,
@@ -44,16 +44,21 @@ from majula.election.operations import (
     CandidateLine,
     ElectionEndRequest,
     ElectionJoinRequest,
+    HeldDuty,
+    HoldAnswer,
+    HoldRequest,
     Line,
     PassRequest,
     State,
 )
 from majula.election.releases import Releases
+from majula.election.renewals import Renewals
 from majula.election.rows import CLOCK, LogicalClock, Row, decode_clock, decode_row, encode, full_name, token_of
 from majula.election.vacancy import Vacancy
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
 from majula.messages.base import DECODE_ERRORS
 from majula.messages.operations import Caller, SessionRenewed
+from majula.raft.operations import PutRequest
 from majula.tables.mesh import split_mesh_key
 from majula.wire.headers import check_name
 
@@ -112,6 +117,7 @@ class Elections:
         self._clock = LogicalClock(wall_clock, decode_clock(rows[CLOCK]) if CLOCK in rows else 0)
         self._refused = 0
         self._hidden = HiddenCandidates()
+        self._renewals = Renewals(numbers=self._numbers, emit=self._effects.append)
         self._releases = Releases(
             node_id,
             numbers=self._numbers,
@@ -168,15 +174,12 @@ class Elections:
         """The state of a candidate, for a request that came at `asked_at`. Raises as `heartbeat`."""
         candidate = self._find(group, name, caller)
         row = candidate.row
-        until = min(candidate.expires_at, asked_at + row.overtime_s)
-        if candidate.lease is not None:
-            until = min(until, candidate.lease.valid_until)
         return CandidateAnswer(
             group=group,
             candidate=full_name(self._node_id, name),
             state=row.state,
             token=self._token(candidate),
-            valid_s=round(max(0.0, DRIFT * (until - asked_at)), 4) if row.counter else 0.0,
+            valid_s=candidate.valid_s(asked_at),
             holder=candidate.group.holder,
             base_overtime_ms=row.overtime_ms,
             backed_by=row.backed_by,
@@ -184,6 +187,21 @@ class Elections:
             state_changes=candidate.state_changes,
             problem=candidate.problem,
         )
+
+    def hold(self, request: HoldRequest, caller: Caller, now: float) -> float:
+        """The holders of these duties are alive. Returns how long the answer may wait; 0 if the caller lacks one of them."""
+        wait_s = request.wait_s if request.duties else 0.0
+        for duty in request.duties:
+            if holder := self._holder(duty, caller):
+                holder.heard_at = now
+                holder.heartbeats += 1
+            wait_s = min(wait_s, holder.row.overtime_s / 3 if holder else 0.0)
+        return wait_s
+
+    def describe_held(self, request: HoldRequest, caller: Caller, asked_at: float) -> HoldAnswer:
+        """How long these duties last, for a request that came at `asked_at`."""
+        holders = [self._holder(duty, caller) for duty in request.duties]
+        return HoldAnswer(tuple(holder.valid_s(asked_at) if holder else 0.0 for holder in holders))
 
     def give_up(self, request: ElectionEndRequest) -> None:
         """End a candidate's duty, if it has one, and if that is the one of the request's token. Raises NotFound."""
@@ -318,6 +336,10 @@ class Elections:
 
     def answered(self, number: int, answer: bytes | None, now: float, *, code: str = "", message: str = "") -> None:
         """The answer to an `Ask`; None: it has failed, with this error."""
+        for awaited in self._renewals.answered(number, code):
+            self._take_answer(awaited, answer, now, code, message)
+
+    def _take_answer(self, number: int, answer: bytes | None, now: float, code: str, message: str) -> None:
         self._releases.answered(number, answer, code, now)
         candidate = self._take_awaited(number)
         if candidate is None or candidate.lease is None:
@@ -348,12 +370,13 @@ class Elections:
                 self._timers.add((group.due, group.name))
             elif not group.rows and group.name not in self._changed:
                 del self._groups[group.name]
+        self._renewals.send()
         if now >= self._announce_at:
             self._announce()
         elif self._has_news:
             self._announce_at = min(self._announce_at, now + _LATER_S)
         effects = self._effects.copy()
-        self._effects.clear()  # `Releases` appends to this very list
+        self._effects.clear()  # its parts append to this very list
         return effects
 
     def next_deadline(self) -> float:
@@ -454,7 +477,11 @@ class Elections:
         row = candidate.row
         lease = candidate.lease = candidate.lease or self._new_lease(candidate, now)
         if request := lease.take_request(now, is_next=is_next):
-            self._effects.append(Ask(self._await(candidate), *request))
+            ask = Ask(self._await(candidate), *request)
+            if lease.counter and isinstance(ask.request, PutRequest):
+                self._renewals.add(ask.number, ask.request)
+            else:
+                self._effects.append(ask)
         if lease.counter != row.counter:
             reason = f"the Raft group {row.backed_by!r} has not renewed it"
             self._set(candidate, "on_duty" if lease.counter else "standby", counter=lease.counter, reason=reason)
@@ -485,6 +512,13 @@ class Elections:
             who = full_name(self._node_id, name)
             raise NotFound(f"{who} has joined the election group {group!r} by another connection", group=group)
         return candidate
+
+    def _holder(self, duty: HeldDuty, caller: Caller) -> Candidate | None:
+        """The candidate that has this duty, if it has joined by the caller's connection."""
+        candidate = self._joined[duty.group].own.get(duty.candidate) if duty.group in self._joined else None
+        if candidate is None or not caller.session or candidate.row.session != caller.session:
+            return None
+        return candidate if candidate.row.counter and self._token(candidate) == duty.token else None
 
     def _not_joined(self, group: str, name: str) -> NotFound:
         message = f"{full_name(self._node_id, name)} has not joined the election group {group!r}"

@@ -1,6 +1,6 @@
 """Duty as a key of a Raft group, for one candidate: `elect/GROUP`.
 
-The holder writes the key again after each third of the timeout, with the expected revision. Its duty lasts one timeout from when
+The holder writes the key again in each third of the timeout, with the expected revision. Its duty lasts one timeout from when
 it *sent* the last write that succeeded. Another candidate takes the key when it has seen the same revision for one timeout,
 counted from when it *received* that revision. So two duties never overlap, and no clocks are compared: only their rates must be
 about equal. The key also has the timeout as its TTL, so a lock whose holder has died becomes free while no candidate waits.
@@ -15,7 +15,7 @@ lost, and restarts of the actor. If it has this candidate's first write, no duty
 
 from __future__ import annotations
 
-from math import inf
+from math import ceil, inf
 from typing import Final
 
 import msgspec
@@ -31,6 +31,7 @@ DRIFT: Final = 0.99
 REFUSALS: Final = frozenset(error.code for error in (Conflict, InvalidRequest, NotFound, PermissionDenied))
 """The errors after which a request has changed nothing, and repeating it does not help."""
 
+_APART: Final = 0.01  # the share of an interval that lies between two renewals at least
 _WATCH_S: Final = 1.0  # a request for changes outlasts a candidate that leaves, so it is kept short
 
 RaftRequest = tuple[Operation, msgspec.Struct]
@@ -210,7 +211,11 @@ class Lease:
         if not self.counter:
             return self._free_at + (0 if is_next else self._overtime_s)
         was_renewed = self.valid_until >= self._sent_at + DRIFT * self._overtime_s  # by the last request
-        return self._sent_at + (self._overtime_s / 3 if was_renewed else 0)
+        if not was_renewed:
+            return self._sent_at
+        # At a multiple of the interval, so that leases with the same timeout share a write.
+        interval_s = self._overtime_s / 3
+        return ceil(self._sent_at / interval_s + _APART) * interval_s
 
     def _read_at(self, *, is_next: bool) -> float:
         """When to read the key again."""

@@ -60,6 +60,29 @@ class ElectionStatusRequest(msgspec.Struct, frozen=True):
     wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
 
 
+class HeldDuty(msgspec.Struct, frozen=True):
+    """One duty. group: the name of its group. candidate: the name under which its holder has joined. token: its fencing token."""
+
+    group: FunctionName
+    candidate: ClientName
+    token: TokenText
+
+
+class HoldRequest(msgspec.Struct, frozen=True):
+    """A request for the operation `elections.hold`. duties: those of candidates that have joined by this connection. wait_s: how
+    long to wait for a change of one; a third of the shortest `base_overtime_ms` at most is used."""
+
+    duties: Annotated[tuple[HeldDuty, ...], msgspec.Meta(max_length=MOST_GROUPS)]
+    wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
+
+
+class HoldAnswer(msgspec.Struct, frozen=True):
+    """The duties in the order of the request. valid_s: how long each lasts without another heartbeat, counted from when the
+    request was sent; 0: the connection does not have this duty, and `elections.status` says why."""
+
+    valid_s: tuple[float, ...]
+
+
 class ElectionEndRequest(msgspec.Struct, frozen=True):
     """A request for the operation `elections.giveup` or `elections.leave`. group: the name of the group. candidate: the name
     under which it has joined. token: the token of a duty whose work has stopped. Without it, the next candidate of a group with
@@ -194,6 +217,17 @@ STATUS = Operation(
     role=roles.ELECTION_GROUP,
 )
 
+HOLD = Operation(
+    name="elections.hold",
+    summary="Send one heartbeat for many duties of this connection.",
+    request=HoldRequest,
+    answer=HoldAnswer,
+    scope="",  # joining has needed the scopes, and a candidate ends with them
+    path="",
+    method="GET",
+    role=roles.ELECTION_GROUP,
+)
+
 GIVE_UP = Operation(
     name="elections.giveup",
     summary="End the duty of a candidate. It stands by behind all others.",
@@ -238,4 +272,4 @@ PASS = Operation(
     role=roles.ELECTION_GROUP,
 )
 
-OPERATIONS = (LIST, JOIN, STATUS, GIVE_UP, LEAVE, PASS)
+OPERATIONS = (LIST, JOIN, STATUS, HOLD, GIVE_UP, LEAVE, PASS)

@@ -3,10 +3,12 @@
 import asyncio
 import signal
 import sys
+from contextlib import AsyncExitStack
 
 import pytest
 import pytest_asyncio
 
+from majula.election.operations import GIVE_UP, HOLD, ElectionEndRequest, HeldDuty, HoldRequest
 from majula.testing.processes import send
 from tests.cluster.raft.test_raft import NAMES, group
 from tests.cluster.rigs.mesh_rig import PATIENT, TRIANGLE, MeshRig
@@ -122,3 +124,39 @@ async def test_duty_ends_with_the_gateway_or_the_node_and_the_next_takes_over(me
         await mesh.stop(at)
         await mesh.restart(at)
     await mesh.until_linked()
+
+
+@pytest.mark.parametrize("backed_by", ["", "orders"])
+async def test_duties_of_one_client_share_a_heartbeat_and_end_one_by_one(mesh, backed_by):
+    client, other = await mesh.client("a"), await mesh.client("a")
+    ask, held = client.ask, asyncio.Queue(1_000)
+
+    async def noting(operation, request, **options):
+        answer = await ask(operation, request, **options)
+        if operation is HOLD:
+            held.put_nowait(sum(map(bool, answer.valid_s)))
+        return answer
+
+    client.ask = noting
+    async with AsyncExitStack() as stack:
+        elections = [client.election(f"many{backed_by}{name}", base_overtime_ms=8_000, backed_by=backed_by) for name in "xyz"]
+        first, *others = [await stack.enter_async_context(one) for one in elections]
+        while await held.get() < 3:
+            pass
+        await other.ask(GIVE_UP, ElectionEndRequest(first.group, client.client_id))
+        assert await first.lost() == "the duty was given up"
+        until = max(duty.valid_until for duty in others)
+        while min(duty.valid_until for duty in others) < until + 0.01:
+            assert await held.get() >= 2
+
+
+async def test_shared_heartbeat_waits_until_one_of_its_duties_ends(mesh):
+    client = await mesh.client("a")
+    async with client.election("waited", base_overtime_ms=HOUR_MS) as duty:
+        request = HoldRequest((HeldDuty("waited", client.client_id, duty.token),), wait_s=60)
+        assert (await client.ask(HOLD, request, timeout_s=50)).valid_s[0] > 3_000  # the first answer is news
+        waiting = asyncio.create_task(client.ask(HOLD, request, timeout_s=50))
+        for _ in range(2):
+            await client.elections()
+        assert not waiting.done()
+    assert (await waiting).valid_s == (0.0,)

@@ -1,0 +1,99 @@
+"""The duties of one node share their writes and their heartbeats, but not their fate."""
+
+from math import inf
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from majula.election.core import Elections, ElectionSettings
+from majula.election.effects import Ask
+from majula.election.operations import ElectionEndRequest, ElectionJoinRequest, HeldDuty, HoldRequest
+from majula.messages.operations import Caller
+from majula.raft.operations import DELETE, GET, PUT, WRITE, WriteAnswer
+
+CALLER = Caller("", "ann", "", "gateway:1", "s1")
+
+
+def asks(node, now):
+    return [effect for effect in node.take_effects(now) if isinstance(effect, Ask)]
+
+
+def confirm(node, ask, now, revision):
+    node.answered(ask.number, msgspec.msgpack.encode(WriteAnswer(revision, "2/3")), now)
+
+
+def holding(*raft_groups, caller=CALLER):
+    """A node with a duty for each name, taken at different moments of its first second; and the request that holds them."""
+    node = Elections("n", ElectionSettings(), wall_clock=lambda: 1.0, rows={}, started_at=-inf, now=0.0)
+    for number, raft_group in enumerate(raft_groups, 1):
+        now = 0.9 * number / len(raft_groups)
+        node.join(ElectionJoinRequest(f"g{number}", "x", backed_by=raft_group), caller, now)
+        confirm(node, *asks(node, now), now, number)
+    assert not asks(node, 0.99)
+    return node, HoldRequest(tuple(HeldDuty(line.group, "x", line.token) for line in node.lines()), 5.0)
+
+
+def valid_s(node, request, now):
+    node.hold(request, CALLER, now)
+    return [round(seconds, 1) for seconds in node.describe_held(request, CALLER, now).valid_s]
+
+
+def test_duties_are_renewed_by_one_write_that_expects_the_revision_of_each():
+    node, request = holding("r", "r", "r")
+    expected = [1, 2, 3]
+    for now in range(1, 6):
+        (write,) = asks(node, now)
+        assert sorted((change.expected, change.ttl_s) for change in write.request.changes) == [(one, 3) for one in expected]
+        confirm(node, write, now, 10 + now)
+        expected = 3 * [10 + now]
+        assert valid_s(node, request, now) == [2.9] * 3
+
+
+def test_write_has_a_hundred_keys_of_one_group_at_most():
+    node, _ = holding(*"r" * 102, "other")
+    sizes = [(ask.request.group, len(ask.request.changes) if ask.operation is WRITE else 1) for ask in asks(node, 1)]
+    assert sorted(sizes) == [("other", 1), ("r", 2), ("r", 100)]
+
+
+@pytest.mark.parametrize("code", ["conflict", "invalid_request", "limit_reached", "too_large"])
+def test_refused_write_is_repeated_key_by_key(code):
+    node, request = holding("r", "r", "r")
+    node.answered(asks(node, 1)[0].number, None, 1, code=code)
+    lost, *kept = sorted(asks(node, 1), key=lambda ask: ask.request.key)
+    node.answered(lost.number, None, 1, code=code)
+    for put in kept:
+        assert put.operation is PUT
+        confirm(node, put, 1, 9)
+    assert valid_s(node, request, 1) == [2.2, 2.9, 2.9]
+
+
+def test_write_with_an_unknown_outcome_prolongs_nothing_and_each_key_is_read():
+    node, request = holding("r", "r", "r")
+    node.answered(asks(node, 1)[0].number, None, 1, code="unavailable")
+    assert valid_s(node, request, 1) == [2.2, 2.5, 2.8]
+    assert [ask.operation for ask in asks(node, 1.2)] == [GET] * 3
+
+
+def test_holder_that_leaves_during_the_write_frees_its_key_afterwards():
+    node, request = holding("r", "r")
+    (write,) = asks(node, 1)
+    node.leave(ElectionEndRequest("g1", "x", request.duties[0].token), CALLER)
+    confirm(node, write, 1, 9)
+    assert [(ask.operation, ask.request.key, ask.request.expected) for ask in asks(node, 1)] == [(DELETE, "elect/g1", 9)]
+
+
+@pytest.mark.parametrize("wrong", [{"token": "old"}, {"candidate": "y"}, {"group": "other"}])
+def test_heartbeat_waits_only_if_it_has_all_its_duties(wrong):
+    node, request = holding("r", "r", "r")
+    assert node.hold(request, CALLER, 1) == 1.0
+    request = replace(request, duties=(replace(request.duties[0], **wrong), *request.duties[1:]))
+    assert (node.hold(request, CALLER, 1), valid_s(node, request, 1)) == (0.0, [0.0, 2.5, 2.8])
+
+
+@pytest.mark.parametrize(("joined_by", "held_by"), [("s1", "s2"), ("s1", ""), ("", ""), ("", "s1")])
+def test_only_the_connection_that_has_joined_can_hold_a_duty(joined_by, held_by):
+    node, request = holding("r", caller=replace(CALLER, session=joined_by))
+    other = replace(CALLER, session=held_by)
+    assert (node.hold(request, other, 1), node.describe_held(request, other, 1).valid_s) == (0.0, (0.0,))
+    assert node.describe("g1", "x", None, 1).heartbeats == 0
