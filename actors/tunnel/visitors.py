@@ -111,16 +111,14 @@ class VisitorSocket(TunnelSocket):
     def write(self, data: bytes | memoryview) -> bool:
         has_room = super().write(data)
         self._progress.received(data)
-        if self._progress.phase is not Phase.RUNNING:
-            self._moved()
+        self._moved()
         return has_room
 
     def data_received(self, data: bytes) -> None:
         self._progress.sent(data)
         if self._other is not None:
             super().data_received(data)
-            if self._progress.phase is not Phase.RUNNING:
-                self._moved()
+            self._moved()
         elif not self._has_written_all:
             self.read_bytes += len(data)
             self._early.append(data)
@@ -144,8 +142,10 @@ class VisitorSocket(TunnelSocket):
         self._visitors.forget(self)
 
     def _moved(self) -> None:
-        self._moved_at = self._visitors.time()
-        self._visitors.review(self)
+        visitors = self._visitors
+        self._moved_at = visitors.time()
+        if visitors.is_leaving(self.node) and self._progress.phase is not Phase.RUNNING:
+            visitors.review(self)
 
 
 class _Drain(Struct):
@@ -291,6 +291,10 @@ class Visitors:
         # Only once: on a slow line each target is late, and the connection would never arrive.
         if is_first_try and sock.side is not None and len(self._groups.get(own.group, ())) > 1:
             self._actor.loop.call_later(_ANSWER_S, self._pass_on, sock, sock.side)
+
+    def is_leaving(self, node: str) -> bool:
+        """Whether this node or the proxy stops, or the node has gone. Only then `review` has anything to do."""
+        return self._is_stopping or node in self._drains or node not in self._epochs
 
     def review(self, sock: VisitorSocket) -> None:
         """Free a node that stops or has gone from this connection, unless a request is running on it."""

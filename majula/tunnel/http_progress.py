@@ -2,6 +2,9 @@
 
 Between two requests, a connection of the proxy can continue on another connection to the service. An error here could turn the
 rest of a body into a request, so every doubt makes the connection `OPAQUE` for good. The framing is that of RFC 9112, 6.3.
+
+The phase is rarely asked for, so a plain GET and its short response are read only then. The proxy sends no request before the
+last response is complete, so both are dropped unread when the next request comes.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import Final
 from majula.wire.http_head import SERVICE_HEAD_BYTES
 
 _HEAD_BYTES: Final = 5 * SERVICE_HEAD_BYTES  # nginx has four buffers for a head, and adds headers
+_UNREAD_BYTES: Final = 8_192
 _CHUNKED: Final = -1
 _UNTIL_CLOSED: Final = 1 << 62
 
@@ -21,6 +25,7 @@ _UNTIL_CLOSED: Final = 1 << 62
 _REQUEST: Final = re.compile(rb"([a-z_-]+) [^\r\n]+ http/1\.[01]\r\n")
 _STATUS: Final = re.compile(rb"http/1\.[01] ([0-9]{3})")
 _FRAMING: Final = re.compile(rb"\n(content-length|transfer-encoding):([^\r\n]*)")
+_NOT_PLAIN: Final = re.compile(rb"\n(?:\r|\n|content-length:|transfer-encoding:|connection: close)")
 _EVENT_STREAM: Final = re.compile(rb"\ncontent-type:[ \t]*text/event-stream")
 _CHUNK: Final = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t;\r\n]")
 
@@ -45,38 +50,78 @@ class Phase(Enum):
 class HttpProgress:
     """One connection."""
 
-    __slots__ = ("_has_switched", "_is_answered", "_is_last", "_method", "_requests", "_responses", "phase")
+    __slots__ = (
+        "_has_switched",
+        "_is_answered",
+        "_is_last",
+        "_method",
+        "_phase",
+        "_requests",
+        "_responses",
+        "_unread_get",
+        "_unread_response",
+    )
 
     def __init__(self) -> None:
-        self.phase = Phase.IDLE
+        self._phase = Phase.IDLE
         self._requests = _Messages()
         self._responses = _Messages()
         self._method = b""
         self._is_answered = True
         self._is_last = self._has_switched = False
+        self._unread_get = self._unread_response = b""
+
+    @property
+    def phase(self) -> Phase:
+        self._catch_up()
+        return self._phase
 
     def sent(self, data: bytes) -> None:
         """Follow bytes that the proxy has sent."""
-        if self.phase is Phase.IDLE:
-            self.phase = Phase.RUNNING if data[:1].isalpha() else Phase.OPAQUE
-        if self.phase is not Phase.OPAQUE and not self._has_switched:
-            self._follow(self._requests, data, self._request_body)
+        if (self._unread_response or self.phase is Phase.IDLE) and _is_plain_get(data):
+            self._unread_get, self._unread_response = data, b""
+        else:
+            self._catch_up()
+            self._read_sent(data)
 
     def received(self, data: bytes | memoryview) -> None:
         """Follow bytes that the service has sent."""
-        if self.phase is Phase.IDLE:
-            self.phase = Phase.OPAQUE
-        elif self.phase is not Phase.OPAQUE:
+        if self._unread_get and len(self._unread_response) + len(data) <= _UNREAD_BYTES:
+            self._unread_response += data
+            if self._unread_response.startswith(b"HTTP/1.1 200 "):  # another status may switch the protocol
+                return
+            data = b""
+        self._catch_up()
+        if data:
+            self._read_received(data)
+
+    def _catch_up(self) -> None:
+        if self._unread_get:
+            self._read_sent(self._unread_get)
+            if self._unread_response:
+                self._read_received(self._unread_response)
+            self._unread_get = self._unread_response = b""
+
+    def _read_sent(self, data: bytes) -> None:
+        if self._phase is Phase.IDLE:
+            self._phase = Phase.RUNNING if data[:1].isalpha() else Phase.OPAQUE
+        if self._phase is not Phase.OPAQUE and not self._has_switched:
+            self._follow(self._requests, data, self._request_body)
+
+    def _read_received(self, data: bytes | memoryview) -> None:
+        if self._phase is Phase.IDLE:
+            self._phase = Phase.OPAQUE
+        elif self._phase is not Phase.OPAQUE:
             self._follow(self._responses, data, self._response_body)
 
     def _follow(self, messages: _Messages, data: bytes | memoryview, body_of: Callable[[bytes], int]) -> None:
         try:
             messages.skip(data, body_of)
         except ValueError:
-            self.phase = Phase.OPAQUE
+            self._phase = Phase.OPAQUE
             return
         if self._is_answered and self._responses.is_complete() and self._requests.is_complete():
-            self.phase = Phase.IDLE
+            self._phase = Phase.IDLE
 
     def _request_body(self, head: bytes) -> int:
         found = _REQUEST.match(head)
@@ -97,12 +142,19 @@ class HttpProgress:
         self._is_answered = True
         self._has_switched = status == b"101"
         if self._has_switched or (self._method == b"get" and _EVENT_STREAM.search(head)):
-            self.phase = Phase.ENDLESS
+            self._phase = Phase.ENDLESS
         if self._has_switched or self._is_last:
             return _UNTIL_CLOSED
         if self._method == b"head" or status in (b"204", b"304"):
             return 0
         return _announced_body(head, default=_UNTIL_CLOSED)
+
+
+def _is_plain_get(data: bytes) -> bool:
+    """Whether these bytes are exactly one short GET without a body, after which the connection stays open."""
+    if not data.startswith(b"GET ") or len(data) > _UNREAD_BYTES or not data.endswith(b"\r\n\r\n"):
+        return False
+    return _NOT_PLAIN.search(data.lower(), 0, len(data) - 2) is None
 
 
 def _announced_body(head: bytes, *, default: int) -> int:

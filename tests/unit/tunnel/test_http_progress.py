@@ -1,5 +1,8 @@
 """Whether a request is running on the connection of a proxy."""
 
+import pickle
+from itertools import product
+
 import pytest
 
 from majula.tunnel.http_progress import HttpProgress, Phase
@@ -74,3 +77,33 @@ def test_connection_without_a_certain_end_is_not_idle(sent, received, phase):
     progress.sent(sent)
     progress.received(received)
     assert progress.phase is phase
+
+
+EXCHANGES = [
+    *((GET, response) for response in (OK, STATUS + CHUNKS + b"\r\n", b"HTTP/1.1 101 Switching Protocols\r\n\r\n", b"")),
+    (GET, STATUS + b"Content-Length: 9000\r\n\r\n" + bytes(9_000)),
+    *((request, OK) for request in (POST, GET + GET, GET[:-2] + b"\n" + GET, GET[:-2] + b"Connection: close\r\n\r\n")),
+    # The next request is only the body of these.
+    *((GET[:-2] + framing + b"\r\n\r\n", OK) for framing in (b"Content-Length: 99", b"Transfer-Encoding: chunked")),
+]
+
+
+@pytest.mark.parametrize("size", [5, 20, 10_000])
+def test_phase_does_not_depend_on_how_often_it_was_asked_for(size):
+    for exchanges in product(EXCHANGES, repeat=2):
+        asked, unasked = HttpProgress(), HttpProgress()
+        for request, response in exchanges:
+            seen = phases(asked, asked.sent, request, len(request)) + phases(asked, asked.received, response, size)
+            unasked.sent(request)
+            for at in range(0, len(response), size):
+                unasked.received(memoryview(response)[at : at + size])
+        assert unasked.phase is seen[-1], exchanges
+
+
+def test_long_response_is_not_kept():
+    progress = HttpProgress()
+    progress.sent(GET)
+    progress.received(STATUS + b"\r\n")
+    for _ in range(100):
+        progress.received(bytes(1_000))
+    assert len(pickle.dumps(progress)) < 10_000
