@@ -8,11 +8,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from queue import SimpleQueue
-from threading import Lock, Thread
+from threading import Lock
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
+from majula.actors.io.disk_thread import DiskThread
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import freeze
 from majula.errors import ConfigError
@@ -40,12 +40,11 @@ class RaftDisk:
     """
 
     def __init__(self, actor: MajulaActor, settings: RaftGroupSettings, entry: Entry | None = None) -> None:
-        self._actor, self._settings = actor, settings
+        self._settings = settings
         self._path = Path(settings.path)
         self._entry = entry
         self._voters: tuple[str, ...] = ()
-        # A ThreadPoolExecutor would cost a quarter of a write: each of its futures has a lock and a condition.
-        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._thread = DiskThread(actor.role)
         self._store: Store | None = None
         self._path_lock = _in_use.setdefault(self._path, Lock())
         self._lock: Lock | None = None
@@ -55,7 +54,6 @@ class RaftDisk:
         self.is_unlinked = False
         """The open file was deleted or replaced, so the next start will not find what is written to it."""
         self._inode = 0
-        Thread(target=self._work, name=actor.role, daemon=True).start()
 
     async def open(self, *, is_sole: bool = False) -> tuple[Store, State]:
         """Open the file and read everything.
@@ -68,7 +66,7 @@ class RaftDisk:
         Raises:
             ConfigError, DiskFull: see `Store`; or the file has vanished. The message names the repair.
         """
-        return await self._result(partial(self._open, is_sole=is_sole))
+        return await self._thread.submit(partial(self._open, is_sole=is_sole))
 
     def note_voters(self, voters: tuple[str, ...]) -> None:
         """Keep the group in the node's inventory while no other voter has a copy.
@@ -78,59 +76,33 @@ class RaftDisk:
         """
         if voters and voters != self._voters:
             self._voters = voters
-            self._jobs.put(partial(self._set_inventoried, voters == (self._settings.node_id,)))
+            self._thread.post(partial(self._set_inventoried, voters == (self._settings.node_id,)))
 
     def run(self, job: Callable[[Store], T], done: Callable[[T | Exception], None]) -> None:
         """Do a job in the thread, after all others. `done` gets its result or error in the loop."""
         assert self._store is not None
-        self._jobs.put(partial(self._do, partial(job, self._store), done))
+        self._thread.run(partial(job, self._store), done)
 
     def measure(self) -> None:
         """Update `file_bytes` and `is_unlinked`, unless other jobs wait. On a disk that hangs, stat() would block the loop."""
-        if self._jobs.empty():
-            self._jobs.put(self._measure)
+        if not self._thread.has_waiting:
+            self._thread.post(self._measure)
 
     async def changed(self) -> None:
         """Wait until the file, which could not be opened, is gone or another one."""
-        before = now = await self._result(self._stamp)
+        before = now = await self._thread.submit(self._stamp)
         while now == before:
             await asyncio.sleep(_LOOK_S)
-            now = await self._result(self._stamp)
+            now = await self._thread.submit(self._stamp)
 
     def close(self) -> None:
         """Close the file after the last job, and end the thread."""
-        self._jobs.put(None)
-
-    async def _result(self, job: Callable[[], T]) -> T:
-        """What a job returns or raises."""
-        result: asyncio.Future[T] = self._actor.loop.create_future()
-
-        def finish(outcome: T | Exception) -> None:
-            if result.cancelled():
-                return
-            if isinstance(outcome, Exception):
-                result.set_exception(outcome)
-            else:
-                result.set_result(outcome)
-
-        self._jobs.put(partial(self._do, job, finish))
-        return await result
+        self._thread.post(self._close)
+        # `_frozen_state` has frozen the actor too, which would keep its state as long as the process lives.
+        self._thread.post(gc.unfreeze)
+        self._thread.close()
 
     # --- in the thread
-
-    def _work(self) -> None:
-        while (job := self._jobs.get()) is not None:
-            job()
-        self._close()
-        gc.unfreeze()  # `_frozen_state` has frozen the actor too, which would keep its state as long as the process lives
-
-    def _do(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
-        outcome: T | Exception
-        try:
-            outcome = job()
-        except Exception as error:
-            outcome = error
-        self._actor.loop.call_soon_threadsafe(done, outcome)
 
     def _open(self, *, is_sole: bool) -> tuple[Store, State]:
         settings = self._settings

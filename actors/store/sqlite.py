@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
-from majula.actors.store.thread import DiskThread
+from majula.actors.io.disk_thread import DiskThread
 from majula.errors import MajulaError, Overloaded, Unavailable
 from majula.inventory import Entry
 from majula.store.database import Database, Request

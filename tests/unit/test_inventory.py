@@ -167,5 +167,5 @@ async def test_group_is_in_the_inventory_only_while_no_other_voter_has_a_copy(tm
     with closing(RaftDisk(actor, settings, entry)) as disk:
         for voters in (("a",), ("a", "b")):
             disk.note_voters(voters)
-            await disk._result(lambda: None)  # its jobs run in order
+            await disk._thread.submit(lambda: None)  # its jobs run in order
             assert entry.exists() == (voters == ("a",))

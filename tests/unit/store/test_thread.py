@@ -8,8 +8,8 @@ from contextlib import closing
 
 import pytest
 
+from majula.actors.io.disk_thread import DiskThread
 from majula.actors.store.sqlite import SqliteEngine
-from majula.actors.store.thread import DiskThread
 from majula.store.engine import Record
 from majula.store.settings import StoreSettings
 from majula.store.tables import Tables

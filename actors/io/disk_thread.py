@@ -1,4 +1,4 @@
-"""The thread in which a store uses its file."""
+"""The thread in which a store or a member of a Raft group uses its file."""
 
 from __future__ import annotations
 
@@ -20,6 +20,15 @@ class DiskThread:
         self._loop = asyncio.get_running_loop()
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         Thread(target=self._work, name=name, daemon=True).start()
+
+    @property
+    def has_waiting(self) -> bool:
+        """Whether a job has not begun yet."""
+        return not self._jobs.empty()
+
+    def post(self, job: Callable[[], None]) -> None:
+        """Do a job after all others. It must not raise, and the loop does not learn of its end."""
+        self._jobs.put(job)
 
     def run(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
         """Do a job after all others. `done` gets its result or error in the loop."""
