@@ -127,7 +127,7 @@ def answer_of(deliveries: Sequence[Delivery], message_bytes: int, attempts: int 
     Engines keep to their `limit_bytes`, except with the first message. But JSON of other NATS clients may grow as msgpack.
     """
     messages = [fetched(delivery, attempts) for delivery in deliveries]
-    has_json = any(delivery.record.encoding == JSON for delivery in deliveries)
+    has_json = JSON in [delivery.record.encoding for delivery in deliveries]
     unchecked = messages if has_json else messages[:1]
     left_bytes = message_bytes + STORE_ENVELOPE_BYTES - 32
     for count, message in enumerate(unchecked):

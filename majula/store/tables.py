@@ -75,8 +75,8 @@ class Tables:
         self._extended: set[str] = set()  # saved with the next change, so that a disk that refuses writes can be read
         self._served_at: float | None = None
         self._new_ids = 0
-        self._mark = _random()
-        """The mark of the messages of one commit."""
+        self._mark = 0
+        """The mark of the messages of one commit; 0 before its first append."""
         rows = {name: checked_row(name, 0, data, crc) for name, data, crc in self._run("SELECT name, data, crc FROM about")}
         self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
@@ -111,11 +111,12 @@ class Tables:
             self._changed.add(TOTALS)
         self._now = now
         self._offset_s = offset_s
-        self._mark = _random()
+        self._mark = 0
 
     # --- appends
 
     def append(self, records: Sequence[Record]) -> list[int]:
+        self._mark = self._mark or _random()
         totals, now, mark = self.totals, self._now, self._mark
         sequences: list[int] = []
         rows: list[tuple[int, float, bytes, int, int | None]] = []
@@ -537,8 +538,11 @@ class Tables:
             value = self.totals if name == TOTALS else self._consumers.get(name)
             if value is None:
                 self._run("DELETE FROM about WHERE name = ?", (name,))
-            else:
-                self._run("REPLACE INTO about VALUES (?, ?, ?)", about_row(name, value))
+                continue
+            _, data, crc = row = about_row(name, value)
+            # REPLACE would also write the page of the index.
+            if not self._run("UPDATE about SET data = ?, crc = ? WHERE name = ?", (data, crc, name)).rowcount:
+                self._run("INSERT INTO about VALUES (?, ?, ?)", row)
         self._changed.clear()
         self._extended.clear()
         return True
