@@ -147,6 +147,7 @@ class GatewayActor(MajulaActor):
         self._bad_batches = 0
         self._stray_batches = 0
         self._refusals = EventThrottle()
+        self.switch.egress.request_now = self._request_now
         await self._measure_container()
         self._sockets = await take_sockets(self.run_dir, self._socket_names(), obstacles=await self._obstacles())
         self._waiting_for_sockets: asyncio.Task[None] | None = None
@@ -575,6 +576,11 @@ class GatewayActor(MajulaActor):
                 self.switch.local_requests.hold(request, now)
         self.arm_at(self.switch.next_deadline())
         self.switch.chores_done()
+
+    def _request_now(self, role: Role, request: operations.OperationRequest) -> bool:
+        is_taken = self.send_role(role, request)
+        self.flush()
+        return is_taken
 
     def _flush_peer(self, peer: Peer, now: float) -> None:
         address = self.roles().get(peer.role)

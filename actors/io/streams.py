@@ -48,8 +48,6 @@ class LinkedStreams:
 
     unrepeated_bytes = 2 << 20
     """The size beyond which the outbox to a link is left to streams, which would have to repeat what finds no room."""
-    drops_bulk_when_congested = True
-    """Whether `send` refuses frames of the bulk lane while the link is congested."""
 
     def __init__(
         self,
@@ -125,11 +123,23 @@ class LinkedStreams:
         address = None if hop is None else self._actor.roles().get(hop.link)
         if hop is None or address is None or self._actor.outbox_bytes(address) > self.unrepeated_bytes:
             return False
-        if lane == BULK and self.drops_bulk_when_congested and hop.peer in self._congested.get(hop.link, ()):
+        if lane == BULK and hop.peer in self._congested.get(hop.link, ()):
             return False
         self._unrepeated.add(node, lane, b"", (frame,), len(frame))
         self.wake()
         return True
+
+    def send_now(self, node: str, lane: int, frame: bytes) -> None:
+        """`send` at once and in a FORWARD of its own, also while the link is congested."""
+        hop = self._hops.get(node)
+        address = None if hop is None else self._actor.roles().get(hop.link)
+        if address is None or self._actor.outbox_bytes(address) > self.unrepeated_bytes:
+            return
+        start = forward_start(
+            flags=lane, sequence=next(self._numbers), rest=self._heads.get(node) or self._head(node), size=len(frame)
+        )
+        if not self._actor.send_frames(address, start + frame):
+            self._counts["refused_batches_total"] += 1
 
     # --- from the actor
 

@@ -118,7 +118,9 @@ class RaftMember:
         Raises:
             NotLeader: nothing was done.
         """
-        self.core.read(on_read, self._transport.wake())
+        self.core.read(on_read, self._transport.now)
+        self._send_messages(self.core.take_messages())
+        self._transport.wake()
 
     def write(self, command: Command, on_write: OnWrite) -> int:
         """Propose a checked command. Returns the index of its entry.
@@ -231,7 +233,10 @@ class RaftMember:
             if type(message) is messages.AppendAnswer:
                 self._lanes.answered(node, message)
             self.core.receive(node, message, now)
-            if node == self.core.leader and type(message) is messages.Append:
+            if type(message) is messages.AppendAnswer:
+                self._answer_reads(self.core.take_readable())
+            elif node == self.core.leader and type(message) is messages.Append:
+                self._send_messages(self.core.take_messages())
                 self._actor.notice_wake()
                 if now >= self._stale_until:
                     self.freshness.committed(message.commit, clock.now())
@@ -391,8 +396,7 @@ class RaftMember:
                 self._write = ready.write
             if ready.committed:
                 self._apply(ready.committed)
-            for on_read in ready.readable:
-                on_read(None)  # type: ignore[operator]
+            self._answer_reads(ready.readable)
             if ready.lost or ready.superseded:
                 self._refuse(ready.lost, ready.superseded)
             for node in ready.snapshot_for:
@@ -438,6 +442,11 @@ class RaftMember:
             if on_write is not None:
                 on_write(outcome)
         self._unsaved += len(committed)
+
+    def _answer_reads(self, readable: Iterable[object]) -> None:
+        for on_read in readable:
+            on_read(None)  # type: ignore[operator]
+        self._actor.flush()  # also the answers to writes
 
     def _note_freshness(self) -> None:
         if self._is_current:  # a follower learns what is committed from its leader: see `receive`
@@ -518,4 +527,5 @@ class RaftMember:
                 self._save_at = min(self._save_at, now + _SAVE_S)
             if write is not None:
                 self.core.written(write.number, now)
+                self._send_messages(self.core.take_messages())
         self._transport.turn_or_crash()

@@ -41,7 +41,6 @@ class RaftTransport(LinkedStreams):
     """
 
     unrepeated_bytes = 8 << 20  # the core bounds what is under way, and repeats what is lost only after a while
-    drops_bulk_when_congested = False  # likewise
 
     def __init__(
         self,
@@ -73,11 +72,11 @@ class RaftTransport(LinkedStreams):
         self._incoming: dict[Stream, tuple[int, bytearray]] = {}
 
     def send_message(self, node: str, message: bytes, kind: int = RAFT_TYPE, *, is_bulk: bool = False) -> None:
-        """Send a message at the end of this turn. It may be lost. kind: the type of its frame."""
+        """Send a message. It may be lost. kind: the type of its frame."""
         if not self._may_have_copy(node):
             return  # the leader forgets a learner only after a long silence
         if len(message) <= _FRAME_BYTES:
-            self.send(node, BULK if is_bulk else INTERACTIVE, pack_frame(_HEADS[kind], message))
+            self.send_now(node, BULK if is_bulk else INTERACTIVE, pack_frame(_HEADS[kind], message))
         elif sum(one.node == node for one in self._outgoing) < _LARGE_MESSAGES and self.core.count < self.core.limits.streams:
             stream = self.core.open(node, _HEADS[kind], self.now)
             self._outgoing.add(stream)

@@ -35,6 +35,7 @@ from majula.api.sdk.subscription import Subscription
 from majula.api.sdk.transport import CONNECT_S, TRYING_S, Connection, attempt_error, dial, load, missing, reason_of
 from majula.api.sdk.trust import Secret, Trust
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolError
+from majula.raft.operations import WRITES
 from majula.system import clock
 from majula.wire import headers as wire
 from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, split_run, unpack_length
@@ -284,7 +285,9 @@ class Session:
                 case events.Send(header, body):
                     if type(header) is wire.Ping:
                         self._pinged = (header.number, time.perf_counter())  # uvloop updates its time once a turn
-                    self._send(encode_frame(header, body))
+                    # A write waits for the end of the turn: the first of many would take a sync of its own.
+                    is_lone = type(header) is wire.Request and self._core.open_requests == 1 and header.operation not in WRITES
+                    self._send(encode_frame(header, body), at_once=is_lone)
                 case events.Settle(ticket):
                     self._settle(ticket, effect)
                 case events.Dial(attempt):
@@ -317,12 +320,12 @@ class Session:
                     assert_never(effect)
         self._set_timer()
 
-    def _send(self, frame: bytes) -> None:
+    def _send(self, frame: bytes, *, at_once: bool = False) -> None:
         connection = self._connection
         if connection is None:
             return
         if self._is_open:
-            if not self._outbox.put(frame, reserve=True):
+            if not self._outbox.put(frame, reserve=True, at_once=at_once):
                 self._break("this program sends faster than the gateway reads")
         else:
             self._sent_bytes += len(frame)
@@ -335,7 +338,8 @@ class Session:
             return True  # the session ends in a moment
         if connection.paused:
             return False
-        if self._is_open and len(frame) < RUN_BYTES and self._outbox.put(frame):
+        is_last = not (self._is_reading or self._provider.running)  # no other result will join it
+        if self._is_open and len(frame) < RUN_BYTES and self._outbox.put(frame, at_once=is_last):
             return True
         self._flush()
         self._sent_bytes += len(frame)
@@ -537,6 +541,9 @@ class Session:
             self._answers.receive(header, chunk[body:end])
         elif type(header) is wire.Publish:
             self._deliver(self._interests.route(head, header), chunk, body, end)
+        elif type(header) is wire.Reply:
+            for settle in self._core.replied(header, chunk[body:end]):
+                self._settle(settle.ticket, settle)
         elif type(header) is wire.Send:
             self._flows.arrive(header, chunk, body, end, self._running_loop().time())
         elif type(header) is wire.Receipt:

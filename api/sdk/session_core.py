@@ -199,6 +199,10 @@ class SessionCore:
 
     def handle(self, event: Event, now: float) -> list[Effect]:
         match event:
+            case SendRequest():
+                return self._send_request(event, now)
+            case Received():
+                return self._received(event.header, event.body, now)
             case Start():
                 return self._dial(now) if self.phase is Phase.IDLE else []
             case TokenFetched():
@@ -212,16 +216,12 @@ class SessionCore:
                 if isinstance(error, CallerError | Unreachable) and not self._waits_for_token(error, now):
                     return self._give_up(error, now)
                 return self._lost(self._with_last_error(event.reason), now)
-            case Received():
-                return self._received(event.header, event.body, now)
             case AddDesired():
                 return self._add_desired(event, now)
             case RemoveDesired():
                 return self._remove_desired(event, now)
             case Forbidden():
                 return self._withdraw(event.key, event.error)
-            case SendRequest():
-                return self._send_request(event, now)
             case Forget():
                 self._forget(event.ticket)
                 return []
@@ -361,8 +361,7 @@ class SessionCore:
                 ticket = self._take_ticket(header.request)
                 return [] if ticket is None else [Settle(ticket, guarantee=header.guarantee)]
             case headers.Reply():
-                ticket = self._take_ticket(header.request)
-                return [] if ticket is None else [Settle(ticket, encoding=header.encoding, body=body)]
+                return [*self.replied(header, body)]
             case headers.Ping():
                 return [Send(headers.Pong(header.number))]
             case headers.Pong():
@@ -378,6 +377,11 @@ class SessionCore:
                 return []
             case _:
                 return self._violated(f"a {type(header).__name__.upper()} that only a client may send", now)
+
+    def replied(self, header: headers.Reply, body: bytes) -> list[Settle]:
+        """Handle a REPLY. It changes no deadline, and after the end of its connection nobody waits for it."""
+        ticket = self._take_ticket(header.request)
+        return [] if ticket is None else [Settle(ticket, encoding=header.encoding, body=body)]
 
     def _violated(self, what: str, now: float) -> list[Effect]:
         return [Disconnect(), *self._lost(f"the gateway sent {what}", now)]
@@ -484,6 +488,10 @@ class SessionCore:
             case Register() as wanted:
                 header = headers.Unregister(request, wanted.function)
         return [*effects, Send(header)]
+
+    @property
+    def open_requests(self) -> int:
+        return len(self._requests)
 
     @property
     def can_request(self) -> bool:

@@ -213,6 +213,10 @@ class MajulaActor(Actor):
         target = mailbox.role_addresses.get(role)
         return target is not None and mailbox.endpoint.hand_over(target, mailbox.local_id, frames)
 
+    def flush(self) -> None:
+        """Write what is queued for other processes now, so that they need not wait for the rest of this turn."""
+        self._mailbox.endpoint.flush()
+
     def gather(self, step: Callable[[], None]) -> None:
         """Run `step`, and write everything that it sends as soon as it returns, instead of in a later turn of the loop."""
         self._mailbox.endpoint.gather(step, self._mailbox.local_id)

@@ -77,6 +77,9 @@ class LocalEndpoint:
         finally:
             self._end_gathering(running)
 
+    def flush(self) -> None:
+        """Write what is queued for other processes."""
+
     def pending_bytes(self, target: Address) -> int:
         """Queued bytes for the process of `target`."""
         return 0

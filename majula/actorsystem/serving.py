@@ -74,6 +74,7 @@ class Handler(NamedTuple):
     bound: Bound
     method: Callable[..., Any]
     ends_caller: EndsCaller
+    is_coroutine: bool
 
 
 def serves(
@@ -82,7 +83,7 @@ def serves(
     """Mark the method that answers `operation`. Its arguments are the typed request and the Caller."""
 
     def mark(method: Method) -> Method:
-        setattr(method, _MARK, Handler(operation, bound, method, ends_caller))
+        setattr(method, _MARK, Handler(operation, bound, method, ends_caller, inspect.iscoroutinefunction(method)))
         return method
 
     return mark
@@ -124,7 +125,7 @@ class OperationServer:
             if self._running[handler.bound] >= handler.bound.limit:
                 raise Overloaded(handler.bound.refusal, retry_after_s=1.0)
             request = request_of(message, handler.operation)
-            if inspect.iscoroutinefunction(handler.method):
+            if handler.is_coroutine:
                 self._running[handler.bound] += 1
                 self._mailbox.spawn(self._run(handler, request, message, sender), message.operation)
                 return

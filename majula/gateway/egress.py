@@ -11,6 +11,8 @@ from majula.gateway.overflow_budget import Overflows
 from majula.gateway.rpc.failed_calls import FailedCalls
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
+from majula.messages.base import Role
+from majula.messages.operations import OperationRequest
 from majula.wire.calls import AWAY
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Error, Fault, Result
@@ -40,6 +42,8 @@ class Egress:
         """Clients to disconnect at the end of the turn."""
         self.slow: list[Endpoint] = []
         """Endpoints that have lost their first message."""
+        self.request_now: Callable[[Role, OperationRequest], bool] | None = None
+        """Sends a request to an actor, and says whether it was taken. The gateway's actor sets it."""
         self.is_turn_new = True
         """Whether no frame was written past its outbox since the last flush."""
         self.dropped_messages = 0
@@ -80,6 +84,13 @@ class Egress:
         self.is_turn_new = False
         outbox.taken += 1
         outbox.given += 1
+        return True
+
+    def try_request_now(self, role: Role, request: OperationRequest) -> bool:
+        """Send a request to an actor at once, if nothing else has left in this turn. False: nothing was sent."""
+        if not self.is_turn_new or self.request_now is None or not self.request_now(role, request):
+            return False
+        self.is_turn_new = False
         return True
 
     def call(self, end: Endpoint, frame: bytes, now: float) -> bool:

@@ -522,6 +522,18 @@ class RaftCore:
 
     # --- what is to be done
 
+    def take_messages(self) -> list[tuple[str, AnyMessage]]:
+        """The messages of the next `take`, for an actor that sends them before it does the rest."""
+        member = self._member
+        if self._leader is not None:
+            self._leader.send()
+        messages, member.outbox = member.outbox, []
+        return messages
+
+    def take_readable(self) -> list[object]:
+        """The reads of the next `take` that wait for no entry to be applied, for an actor that answers them before the rest."""
+        return self._leader.reads.take() if self._leader is not None else []
+
     def take(self) -> Ready | None:
         """What the actor has to do now. None: nothing, until the next event."""
         if not self._has_news:

@@ -77,7 +77,7 @@ class Member:
     @property
     def is_founded(self) -> bool:
         """Whether the group may have committed something. The founder adds nothing to its entry until all members have it."""
-        return self.is_bound or 0 < self.roster.first < self.log.last_index
+        return 0 < self.roster.first < self.log.last_index or self.is_bound
 
     @property
     def is_bound(self) -> bool:

@@ -16,10 +16,10 @@ from typing import Final
 from majula.raft.member import Member
 from majula.raft.progress import Progress
 
-HOLD_S: Final = 0.01
-"""How long entries wait for a spare, and so one write if a needed member fails. News of a commit may wait twice as long."""
+HOLD_S: Final = 0.02
+"""How long entries wait for a spare, and so one write if a needed member fails. News of a commit may wait as long."""
 # With slower commits the saving is small, and one more member would hide the delays of the others.
-_QUICK_S: Final = HOLD_S / 2
+_QUICK_S: Final = 0.005
 
 
 class Spares:

@@ -48,9 +48,10 @@ FILE: Final = "raft.sqlite3"
 RETURNING: Final = "returning"
 """An empty file beside it, from `majula restore`: the member's former group had keys, so it founds no empty one."""
 
-# After so many pages (8 MiB), SQLite's own log (`raft.sqlite3-wal`) is copied into the file, and then written again from its
-# start: to write a part that exists takes less time than to make the file longer.
+# After so many pages (8 MiB) or commits, SQLite's own log (`raft.sqlite3-wal`) is copied into the file, and then written again
+# from its start. It is empty after each start, and a sync that makes it longer takes three times as long as one within it.
 _CHECKPOINT_PAGES: Final = 2_000
+_CHECKPOINT_COMMITS: Final = 200
 _WAL_BYTES: Final = 16 << 20
 # Applied entries take no more than the state, or than this. For a member that lacks more, a snapshot is the shorter way.
 _LOG_BYTES: Final = 4 << 20
@@ -116,7 +117,7 @@ class Store:
 
     def __init__(self, directory: Path, *, group: str = "") -> None:
         self.path = directory / FILE
-        self._pages = 0  # written since the last checkpoint
+        self._pages = self._commits = 0  # written since the last checkpoint
         self._logged_bytes = 0  # since the state was saved
         self.has_old_rows = False
         """Most stored rows are outdated. Save the state again soon, with a longer sweep, even if it has not changed."""
@@ -339,9 +340,10 @@ class Store:
 
         Call it before a write, never after: it can fill the disk, and `DiskFull` promises that nothing was written.
         """
-        if self._pages > _CHECKPOINT_PAGES:
+        self._commits += 1
+        if self._pages > _CHECKPOINT_PAGES or self._commits > _CHECKPOINT_COMMITS:
             self._run("PRAGMA wal_checkpoint(PASSIVE)").fetchone()
-            self._pages = 0
+            self._pages = self._commits = 0
 
     # --- snapshots
 

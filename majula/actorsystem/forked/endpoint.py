@@ -153,7 +153,8 @@ class Endpoint(LocalEndpoint):
 
     def pending_bytes(self, target: Address) -> int:
         """Queued bytes for the process of `target`."""
-        connection = self._peers.get(split(target)[0])
+        route = self._routes.get(target)
+        connection = route[0] if route else self._peers.get(split(target)[0])
         return connection.outbox.pending_bytes if connection is not None else 0
 
     def is_gone(self, target: Address) -> bool:
@@ -226,6 +227,10 @@ class Endpoint(LocalEndpoint):
         if not self._flush_scheduled and not self._is_gathering:
             self._flush_scheduled = True
             self.loop.call_soon(self._flush)
+
+    def flush(self) -> None:
+        if self._dirty:
+            self._flush()
 
     def _end_gathering(self, running: int | None = None) -> None:
         try:

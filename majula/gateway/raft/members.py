@@ -13,6 +13,7 @@ from majula import roles
 from majula.auth.grants import Grants
 from majula.errors import InvalidRequest
 from majula.gateway.chores import Chores
+from majula.gateway.egress import Egress
 from majula.messages.base import DECODE_ERRORS, Role
 from majula.messages.operations import OperationRequest
 from majula.operations import Operation
@@ -63,7 +64,8 @@ def require_rights(grants: Grants, operation: Operation, group: str) -> None:
 class LocalMembers:
     """The actors of groups that run at this node, and the requests that wait to be sent to them."""
 
-    def __init__(self, chores: Chores) -> None:
+    def __init__(self, chores: Chores, egress: Egress) -> None:
+        self._egress = egress
         self._chores = chores
         self.running: set[str] = set()
         """The names of their groups."""
@@ -71,7 +73,10 @@ class LocalMembers:
 
     def send(self, group: str, message: OperationRequest) -> None:
         self._chores.are_due = True
-        self._to_send.append((roles.RAFT_GROUPS + group, message))
+        role = roles.RAFT_GROUPS + group
+        # Writes wait for the end of the turn: the first of many would take a sync of its own.
+        if self._to_send or message.operation in raft.WRITES or not self._egress.try_request_now(role, message):
+            self._to_send.append((role, message))
 
     def has_waiting(self) -> bool:
         """Whether `take` has something to return."""

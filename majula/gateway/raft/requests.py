@@ -152,7 +152,7 @@ class GroupRequests:
         self, *, node_id: str, egress: Egress, chores: Chores, mesh: MeshEgress, limits: GatewayLimits, random: Random, now: float
     ) -> None:
         self.groups = Groups(node_id)
-        self._members = LocalMembers(chores)
+        self._members = LocalMembers(chores, egress)
         self.incoming = IncomingGroupRequests(
             node_id=node_id, groups=self.groups, members=self._members, egress=egress, limits=limits
         )
@@ -567,11 +567,11 @@ class GroupRequests:
         except (MajulaError, AttributeError, TypeError, *DECODE_ERRORS):  # another node may send a value of any type
             self._refuse(pending, errors.malformed_answer(pending.target, node), now)
             return
+        if asked.number:
+            frame = encode_frame((Result if asked.is_call else Reply)(asked.number, asked.encoding), body)
+            if not self._egress.try_now(pending.origin, frame):
+                self._egress.answer(pending.origin, frame, now)
         self._end(pending)
-        if asked.is_call:
-            self._egress.answer(pending.origin, encode_frame(Result(asked.number, asked.encoding), body), now)
-        elif asked.number:
-            self._egress.answer(pending.origin, encode_frame(Reply(asked.number, asked.encoding), body), now)
 
     def _refuse(self, pending: _Pending, error: MajulaError, now: float) -> None:
         self._end(pending)

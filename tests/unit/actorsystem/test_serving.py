@@ -226,7 +226,7 @@ def test_every_operation_of_a_role_has_its_method_in_that_actor_and_no_other() -
 def test_every_method_takes_and_gives_what_its_operation_declares() -> None:
     handlers = [handler for classes in ACTORS.values() for actor in classes for handler in handlers_of(actor).values()]
     assert handlers
-    for operation, _, method, _ in handlers:
+    for operation, _, method, *_ in handlers:
         hints = get_type_hints(method)
         answer = operation.answer or type(None)
         assert hints.pop("return") in (answer, Later[answer], answer | Later[answer]), operation.name

@@ -530,3 +530,11 @@ def test_no_struct_is_analysed_in_the_thread_that_opens_a_file(tmp_path):
     """See `prepare_for_threads`."""
     ended = subprocess.run([sys.executable, "-c", OPEN_IN_A_NEW_PROCESS, str(tmp_path)], capture_output=True, check=True)
     assert ended.stdout == b""
+
+
+def test_small_writes_soon_stop_making_the_log_of_sqlite_longer(tmp_path: Path) -> None:
+    member = Member(tmp_path)
+    with closing(member.store):
+        for _ in range(800):
+            member.log(Put("k", b"v"))
+        assert (tmp_path / f"{FILE}-wal").stat().st_size < 400 * 4_096

@@ -39,6 +39,9 @@ class Machine:
     def wake(self):
         return self.now
 
+    def flush(self):
+        pass
+
     def notice_wake(self):
         pass
 
@@ -88,3 +91,20 @@ def test_vote_from_before_the_sleep_makes_no_copy_current(machines):
     assert a.member.age_s() > 0
     talk(a, b)
     assert a.member.age_s() == 0
+
+
+def test_read_is_answered_without_a_turn_but_only_by_a_round_that_began_after_it(machines):
+    a, b = machines
+    elect(a, b)
+    answered = []
+    a.member.read(lambda error: answered.append(("first", error)))
+    a.member.read(lambda error: answered.append(("second", error)))
+    assert not answered
+    for sender, receiver in ((a, b), (b, a)):
+        while sender.sent:
+            receiver.member.receive(sender.node_id, RAFT_TYPE, sender.sent.pop(0))
+    assert answered == [("first", None)]
+    a.member.turn()
+    b.take_from(a)
+    a.take_from(b)
+    assert answered == [("first", None), ("second", None)]

@@ -565,3 +565,20 @@ def test_requests_of_a_node_that_is_gone_are_forgotten() -> None:
     assert len(incoming) == 1
     cluster.lose("d")
     assert len(incoming) == 0
+
+
+@pytest.mark.parametrize(
+    ("operations", "is_taken", "at_once"),
+    [(["get", "get"], True, 1), (["get", "get"], False, 0), (["delete", "get"], True, 0)],
+)
+def test_only_a_read_that_is_first_in_its_turn_goes_to_the_member_at_once(operations, is_taken, at_once) -> None:
+    cluster = Cluster()
+    session, switch = cluster["a"].client().session, cluster["a"].switches[0]
+    sent = []
+    switch.egress.request_now = lambda role, request: is_taken and not sent.append(request)
+    for number, name in enumerate(operations, 1):
+        parameters = msgspec.msgpack.encode({"group": "orders", "key": str(number)})
+        switch.group_requests.request(session, Request(number, f"raft.{name}", MSGPACK), parameters, cluster["a"].now)
+    cluster.settle()
+    assert len(sent) == at_once
+    assert [msgspec.msgpack.decode(request.parameters)["key"] for request in sent + cluster.asked("a")] == ["1", "2"]
