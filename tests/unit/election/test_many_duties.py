@@ -1,11 +1,13 @@
 """The duties of one node share their writes and their heartbeats, but not their fate."""
 
 from math import inf
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
+from majula.actors.election_group import ElectionGroupActor
 from majula.election.core import Elections, ElectionSettings
 from majula.election.effects import Ask
 from majula.election.operations import ElectionEndRequest, ElectionJoinRequest, HeldDuty, HoldRequest
@@ -97,3 +99,30 @@ def test_only_the_connection_that_has_joined_can_hold_a_duty(joined_by, held_by)
     other = replace(CALLER, session=held_by)
     assert (node.hold(request, other, 1), node.describe_held(request, other, 1).valid_s) == (0.0, (0.0,))
     assert node.describe("g1", "x", None, 1).heartbeats == 0
+
+
+def test_first_writes_are_not_shared():
+    node, _ = holding()
+    for group in ("g1", "g2"):
+        node.join(ElectionJoinRequest(group, "x", backed_by="r"), CALLER, 1)
+    assert [ask.operation for ask in asks(node, 1)] == [PUT, PUT]
+
+
+def test_oldest_of_too_many_unanswered_writes_is_forgotten(monkeypatch):
+    monkeypatch.setattr("majula.election.renewals.MOST_GROUPS", 1)
+    node, _ = holding("r", "r", "s", "s")
+    oldest, newest = asks(node, 1)
+    for write in (oldest, newest):
+        node.answered(write.number, None, 1, code="conflict")
+    assert [ask.request.group for ask in asks(node, 1)] == 2 * [newest.request.group]
+
+
+async def test_actor_lets_a_heartbeat_wait_only_if_it_has_answered_for_each_duty(monkeypatch):
+    node, both = holding("r", "r")
+    first = replace(both, duties=both.duties[:1])
+    actor, wait = Mock(_recovered=AsyncMock(return_value=node), _holding={}), AsyncMock()
+    monkeypatch.setattr("majula.system.clock.now", lambda: 1.0)
+    monkeypatch.setattr("majula.actors.election_group.until_set", wait)
+    for request, waits in ((first, 0), (both, 0), (both, 1)):
+        await ElectionGroupActor.hold(actor, request, CALLER)
+        assert wait.await_count == waits

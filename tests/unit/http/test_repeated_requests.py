@@ -141,3 +141,10 @@ async def test_known_heads_are_bounded_in_size_and_number(kept, monkeypatch):
 @pytest.mark.parametrize(("kind", "status"), [("Application/JSON ; charset=utf-8", 200), ("a+json", 415), (";", 415)])
 async def test_content_type_is_read_for_each_request(kept, kind, status):
     assert await kept.status(post(f"Content-Type: {kind}")) == status
+
+
+async def test_sweep_forgets_the_heads_with_their_tokens(kept):
+    transport = kept.served.transport
+    transport._sweep_timer.cancel()
+    transport._sweep()
+    assert not transport.known_heads

@@ -17,6 +17,7 @@ class Node:
         self.holds = asyncio.Queue(16)
         self.singles = {}  # the open heartbeats, by group
         self.duties = {}
+        self.blocks = {}
 
     async def ask(self, operation, request, *, timeout_s):
         answer = asyncio.get_running_loop().create_future()
@@ -49,7 +50,8 @@ async def node(monkeypatch):
         for group in "abc":
             request = ElectionJoinRequest(group, "me", 100)
             candidate = Candidate(request, ask=found.ask, until_connected=lambda: asyncio.sleep(0), shared=shared)
-            found.duties[group] = await stack.enter_async_context(candidate.on_duty())
+            block = found.blocks[group] = await stack.enter_async_context(AsyncExitStack())
+            found.duties[group] = await block.enter_async_context(candidate.on_duty())
         await found.confirm_singles()
         await found.confirm_singles()
         assert not await found.open_singles()
@@ -92,3 +94,13 @@ async def test_after_an_error_each_duty_sends_its_own_heartbeat(node, error, tri
     await node.confirm_singles()
     assert (await node.open_singles(), node.holds.qsize()) == ("abc", tries)
     assert all(duty.is_valid for duty in node.duties.values())
+
+
+async def test_duty_whose_block_has_ended_is_not_kept_for_a_later_heartbeat(node):
+    (await node.holds.get())[1].set_exception(Unavailable())
+    await node.open_singles()
+    node.singles.pop("a").set_result(state("t", valid_s=10.0))
+    await node.open_singles()
+    await node.blocks["a"].aclose()
+    await node.confirm_singles()
+    assert (await node.holds.get())[0] == "bc"

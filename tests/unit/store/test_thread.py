@@ -13,6 +13,7 @@ from majula.actors.store.sqlite import SqliteEngine
 from majula.store.engine import Record
 from majula.store.settings import StoreSettings
 from majula.store.tables import Tables
+from tests.patience import PATIENCE_S
 
 JOB = Record("t", 0, b"job")
 
@@ -46,3 +47,11 @@ async def test_unexpected_error_of_a_commit_ends_the_engine(engine, monkeypatch)
     monkeypatch.setattr(Tables, "expire", lambda _: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         await engine.run()
+
+
+async def test_request_that_comes_during_a_commit_gets_the_next_without_a_timer(engine):
+    async def one_turn_later():
+        return await asyncio.create_task(engine.append([JOB]))
+
+    async with asyncio.timeout(PATIENCE_S):
+        assert await asyncio.gather(engine.append([JOB]), one_turn_later()) == [[1], [2]]
