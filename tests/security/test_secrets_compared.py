@@ -27,6 +27,7 @@ ALLOWED = {
     ("majula/raft/comparison.py", "own[revision] == hash"),  # a checksum that `raft status` shows
     # Fencing tokens, which every list of candidates shows, and the digest of a block on the own disk.
     ("majula/election/core.py", "request.token == self._token(candidate)"),
+    ("majula/election/core.py", "self._token(candidate) == duty.token"),
     ("api/sdk/election.py", "found.token != duty.token"),
     ("actors/election_group.py", "found.token != request.token"),
     ("majula/transfer/partial.py", "_digest_at(self._data, self.good_bytes, self._resumed_bytes) != digest"),
