@@ -299,13 +299,14 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """
         self._running_loop()
         request = ElectionJoinRequest(check_name(group, what="group"), candidate or self.client_id, base_overtime_ms, backed_by)
-        shared = self._heartbeats.setdefault(base_overtime_ms, SharedHeartbeat(self.ask, base_overtime_ms))
+        heartbeat = SharedHeartbeat(self.ask, base_overtime_ms, is_backed=bool(backed_by))
+        shared = self._heartbeats.setdefault((base_overtime_ms, bool(backed_by)), heartbeat)
         async with Candidate(request, ask=self.ask, until_connected=self._until_connected, shared=shared).on_duty(wait_s) as duty:
             yield duty
 
     @cached_property
-    def _heartbeats(self) -> WeakValueDictionary[int, SharedHeartbeat]:
-        """The heartbeats of this client's duties, by their timeout."""
+    def _heartbeats(self) -> WeakValueDictionary[tuple[int, bool], SharedHeartbeat]:
+        """The heartbeats of this client's duties, by their timeout and by whether a Raft group backs them."""
         return WeakValueDictionary()
 
     async def set_proxy(

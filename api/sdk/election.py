@@ -22,7 +22,17 @@ from majula.election.operations import (
     HoldAnswer,
     HoldRequest,
 )
-from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NotFound, NotNow, Unavailable
+from majula.errors import (
+    Conflict,
+    ConnectionLost,
+    DeadlineExceeded,
+    InvalidRequest,
+    MajulaError,
+    NotFound,
+    NotNow,
+    TooLarge,
+    Unavailable,
+)
 from majula.operations import Operation
 from majula.raft import operations as raft
 from majula.system import clock
@@ -113,25 +123,27 @@ class Duty:
 
 
 class SharedHeartbeat:
-    """One heartbeat for the duties of a client that have the same timeout, while there are at least two.
+    """One heartbeat for the duties of a client that have the same timeout and mode, while there are at least two.
 
-    It only prolongs duties. If anything else happens to one, its candidate sends its own heartbeat again, and learns the reason.
+    If a duty is not prolonged, its candidate sends its own heartbeat again, and learns the reason.
     """
 
-    def __init__(self, ask: Ask, overtime_ms: int) -> None:
+    def __init__(self, ask: Ask, overtime_ms: int, *, is_backed: bool = False) -> None:
         self._ask = ask
         self._wait_s = _wait_s(overtime_ms)
+        # Nobody takes a backed duty before it has expired. A plain one passes on at once, so its holder must always listen.
+        self._pause_s = min(self._wait_s, _RESUME_S) / _IN_ONE_WAIT if is_backed else 0.0
         self._duties: dict[Duty, HeldDuty] = {}
         self._covered: dict[Duty, asyncio.Event] = {}  # those of the last request; the event ends their `cover`
         self._task: asyncio.Task[None] | None = None
-        self._is_refused = False  # the node is of a version without this operation
+        self._is_refused = False  # the node lacks this operation, or takes only shorter requests
 
     async def cover(self, duty: Duty, candidate: str) -> None:
         """Include a duty from the next request on. Return when it needs a heartbeat of its own: until that request, at once."""
         self._duties[duty] = HeldDuty(duty.group, candidate, duty.token)
         if duty in self._covered:
             await self._covered[duty].wait()
-        elif self._task is None and len(self._duties) > 1 and not self._is_refused:
+        elif (self._task is None or self._task.done()) and len(self._duties) > 1 and not self._is_refused:
             self._task = asyncio.create_task(self._run(), name="majula election")
 
     def drop(self, duty: Duty) -> None:
@@ -139,6 +151,8 @@ class SharedHeartbeat:
         self._duties.pop(duty, None)
         if covered := self._covered.pop(duty, None):
             covered.set()
+        if self._task is not None and not self._duties:
+            self._task.cancel()
 
     async def _run(self) -> None:
         try:
@@ -148,18 +162,21 @@ class SharedHeartbeat:
                 for duty, valid_s in zip(duties, await self._beat(), strict=True):
                     if not (valid_s and duty._try_prolong(sent_at + valid_s)):
                         self.drop(duty)
-                if len(self._duties) > 1:
-                    await asyncio.sleep(sent_at + min(self._wait_s, _RESUME_S) / _IN_ONE_WAIT - clock.now())
+                if self._pause_s and len(self._duties) > 1:
+                    await asyncio.sleep(sent_at + self._pause_s - clock.now())
+        except ConnectionLost as error:  # the next request would not say why
+            for duty in self._covered:
+                duty._end(error.message)
         except MajulaError as error:
-            self._is_refused = not isinstance(error, NotNow | ConnectionLost)
+            self._is_refused = isinstance(error, NotFound | TooLarge)
         finally:
-            self._task = None
             for duty in list(self._duties):
                 self.drop(duty)
 
     async def _beat(self) -> Sequence[float]:
         """How long each duty lasts. Those that end before the answer comes are dropped at that time."""
-        request = HoldRequest(tuple(self._duties.values()), self._wait_s)
+        duties = tuple(self._duties.values())
+        request = HoldRequest(duties[0].group, duties, self._wait_s)
         asking = _begin(self._ask, election.HOLD, request, self._wait_s + _ASK_S)
         while not asking.done():
             now = clock.now()

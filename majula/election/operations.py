@@ -69,10 +69,11 @@ class HeldDuty(msgspec.Struct, frozen=True):
 
 
 class HoldRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `elections.hold`. duties: those of candidates that have joined by this connection. wait_s: how
-    long to wait for a change of one; a third of the shortest `base_overtime_ms` at most is used."""
+    """A request for the operation `elections.hold`. group: the group of one of the duties. duties: those of candidates that have
+    joined by this connection. wait_s: how long to wait for a change of one; a third of the shortest timeout at most is used."""
 
-    duties: Annotated[tuple[HeldDuty, ...], msgspec.Meta(max_length=MOST_GROUPS)]
+    group: FunctionName
+    duties: Annotated[tuple[HeldDuty, ...], msgspec.Meta(max_length=MOST_GROUPS)] = ()
     wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
 
 
@@ -222,7 +223,8 @@ HOLD = Operation(
     summary="Send one heartbeat for many duties of this connection.",
     request=HoldRequest,
     answer=HoldAnswer,
-    scope="",  # joining has needed the scopes, and a candidate ends with them
+    scope="elect",
+    scope_field="group",  # joining has needed the scopes of the other groups, and a candidate ends with them
     path="",
     method="GET",
     role=roles.ELECTION_GROUP,

@@ -1,7 +1,7 @@
 """Follows the bytes between a proxy and a service, to tell whether a request is running. It changes and refuses nothing.
 
 Between two requests, a connection of the proxy can continue on another connection to the service. An error here could turn the
-rest of a body into a request, so every doubt makes the connection `OPAQUE` for good. The framing is that of RFC 9112, 6.3.
+rest of a body into a request, so a doubt about a request makes the connection `OPAQUE` for good. The framing is RFC 9112, 6.3.
 
 The phase is rarely asked for, so a plain GET and its short response are read only then. The proxy sends no request before the
 last response is complete, so both are dropped unread when the next request comes.

@@ -153,7 +153,7 @@ async def test_duties_of_one_client_share_a_heartbeat_and_end_one_by_one(mesh, b
 async def test_shared_heartbeat_waits_until_one_of_its_duties_ends(mesh):
     client = await mesh.client("a")
     async with client.election("waited", base_overtime_ms=HOUR_MS) as duty:
-        request = HoldRequest((HeldDuty("waited", client.client_id, duty.token),), wait_s=60)
+        request = HoldRequest("waited", (HeldDuty("waited", client.client_id, duty.token),), wait_s=60)
         assert (await client.ask(HOLD, request, timeout_s=50)).valid_s[0] > 3_000  # the first answer is news
         waiting = asyncio.create_task(client.ask(HOLD, request, timeout_s=50))
         for _ in range(2):

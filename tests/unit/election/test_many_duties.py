@@ -33,7 +33,7 @@ def holding(*raft_groups, caller=CALLER):
         node.join(ElectionJoinRequest(f"g{number}", "x", backed_by=raft_group), caller, now)
         confirm(node, *asks(node, now), now, number)
     assert not asks(node, 0.99)
-    return node, HoldRequest(tuple(HeldDuty(line.group, "x", line.token) for line in node.lines()), 5.0)
+    return node, HoldRequest("g1", tuple(HeldDuty(line.group, "x", line.token) for line in node.lines()), 5.0)
 
 
 def valid_s(node, request, now):

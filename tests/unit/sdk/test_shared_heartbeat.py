@@ -7,7 +7,7 @@ import pytest
 
 from majula.api.sdk.election import Candidate, SharedHeartbeat
 from majula.election.operations import HOLD, STATUS, ElectionJoinRequest, HoldAnswer
-from majula.errors import NotFound, Unavailable
+from majula.errors import ConnectionLost, NotFound, Unavailable
 from tests.unit.sdk.test_election import state
 
 
@@ -72,6 +72,25 @@ async def test_duty_that_is_not_confirmed_asks_for_the_reason_and_the_others_go_
     assert ((await node.holds.get())[0], await node.open_singles()) == ("ac", "b")
     node.singles["b"].set_result(state(holder="m/other"))
     assert await node.duties["b"].lost() == "m/other is on duty"
+
+
+async def test_plain_duties_are_never_without_an_open_heartbeat(node):
+    (await node.holds.get())[1].set_result(HoldAnswer((20.0, 20.0, 20.0)))
+    node.now = -1_000.0  # a pause would last so long
+    assert (await node.open_singles(), node.holds.qsize()) == ("", 1)
+
+
+async def test_duties_end_with_the_reason_of_a_lost_connection(node):
+    (await node.holds.get())[1].set_exception(ConnectionLost("the token was revoked"))
+    assert not await node.open_singles()
+    assert {await duty.lost() for duty in node.duties.values()} == {"the token was revoked"}
+
+
+async def test_heartbeat_ends_with_its_last_duty(node):
+    for block in node.blocks.values():
+        await block.aclose()
+    await node.open_singles()
+    assert "majula election" not in {task.get_name() for task in asyncio.all_tasks()}
 
 
 async def test_last_duty_sends_its_own_heartbeats_again(node):
