@@ -89,10 +89,15 @@ def take_turn(order: TurnOrder) -> Slices:
     """The part `held`: the CPU of three nodes and a program with 100 locks, less that of three idle nodes at the same time."""
     with Scope(grace_s=0.3) as scope, Scope(grace_s=0.3) as idle_scope:
         nodes, idle_nodes = raft.start_nodes(scope), raft.start_nodes(idle_scope)
-        pids = [os.getpid(), *(pid for one in nodes for pid in scope.tree(one.process.pid))]
-        idle_pids = [pid for one in idle_nodes for pid in idle_scope.tree(one.process.pid)]
-        held, idle = majula.run(asyncio.wait_for(_hold(nodes, [pids, idle_pids]), _PATIENCE_S))
+        groups = [[os.getpid(), *_pids(nodes)], _pids(idle_nodes)]
+        held, idle = majula.run(asyncio.wait_for(_hold(nodes, groups), _PATIENCE_S))
+    if held <= idle:
+        raise StartFailed(f"the locks cost less than the noise: {held:.1f} % of a core with them, {idle:.1f} % without")
     yield [Part("held", {"% of a core": held - idle, "% of the idle nodes": idle})]
+
+
+def _pids(nodes: list[node.Node]) -> list[int]:
+    return [pid for one in nodes for pid in (one.process.pid, *machine.descendants(one.process.pid))]
 
 
 def render(record: ElectionRun) -> str:
