@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import lru_cache
 from itertools import count, repeat
 from math import inf
-from typing import Generic, Literal, TypeVar
+from typing import Any, Generic, Literal, TypeVar
 
 import msgspec
 from pybase64 import b64decode, b64encode
@@ -46,93 +46,91 @@ _FIRST_PAYLOAD_BYTES = 384  # the first payload of a batch begins within these, 
 WRAPPED_NESTING = 4  # the batch, its list, a package and the wrapping
 BATCH_START = b'{"method":"BATCH","packages":['
 PLAIN_NAME = rb"([ !#-\[\]-~]{0,256})"  # a pattern for printable ASCII that needs no escape
-# {"method":"PUBLISH","topic":"TOPIC","args":{"msgpack":"PAYLOAD"}}: its quotes, and how many of them precede these two
-_FORM_QUOTES, _TOPIC_AT, _PAYLOAD_AT = 14, 7, 13
 
 PayloadOf = Callable[[bytes], tuple[Encoding, bytes]]
 TextOf = Callable[[Encoding, bytes], bytes]
 PackagesOf = Callable[[Iterable[tuple[bytes, bytes]]], list[bytes]]
 _Method = TypeVar("_Method")
+_Args = TypeVar("_Args")
 
 _encode = msgspec.json.Encoder().encode
-_decode_topics = msgspec.json.Decoder(list[str]).decode
 
 
-class _Plain(msgspec.Struct, Generic[_Method], forbid_unknown_fields=True, gc=False):
+class _Plain(msgspec.Struct, Generic[_Method, _Args], forbid_unknown_fields=True, gc=False):
     """A publication without options."""
 
     method: _Method
     topic: str
-    args: msgspec.Raw
+    args: _Args
 
 
-class _Batch(msgspec.Struct, Generic[_Method], forbid_unknown_fields=True):
+class _Batch(msgspec.Struct, Generic[_Method, _Args], forbid_unknown_fields=True):
     method: Literal["BATCH"]
-    packages: list[_Plain[_Method]]
+    packages: list[_Plain[_Method, _Args]]
+
+
+class _WrappedBytes(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    data: bytes = msgspec.field(name="base64")
+
+
+class _WrappedMsgpack(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    data: bytes = msgspec.field(name="msgpack")
 
 
 class _BatchReader:
     """Reads a BATCH of publications without options that have this method; one of more than `max_packages` is something else."""
 
     def __init__(self, method: str, *, max_packages: float) -> None:
+        def decoder(args: type) -> Callable[[bytes], _Batch[str, Any]]:
+            return msgspec.json.Decoder(_Batch[Literal[method], args]).decode  # type: ignore[valid-type]
+
         self._max_packages = max_packages
-        self._decode: Callable[[bytes], _Batch[str]] = msgspec.json.Decoder(_Batch[Literal[method]]).decode  # type: ignore[valid-type]
+        self._decode = decoder(msgspec.Raw)
+        self._wrappings = ((MSGPACK, WRAPPED_MSGPACK, decoder(_WrappedMsgpack)), (RAW, BASE64, decoder(_WrappedBytes)))
         self._batch_bytes = len(_encode(_Batch("BATCH", []))) - 1  # each package counts a comma, but the last has none
         self._package_bytes = len(_encode(_Plain(method, "", msgspec.Raw(b","))))
-        start = b'{"method":"%b","topic":"' % method.encode()
-        self._starts = (start, BATCH_START + start)
-        self._match_lone = re.compile(re.escape(start) + PLAIN_NAME + rb'","args":\{"(?:(msgpack)|base64)":"').match
-        self._forms = [
-            (encoding, opening, b'%b","args":%b"}}' % (start, opening))
-            for encoding, opening in ((MSGPACK, WRAPPED_MSGPACK), (RAW, BASE64))
-        ]
+        start = rb'\{"method":"%b","topic":"%b","args":\{"(?:(msgpack)|base64)":"' % (method.encode(), PLAIN_NAME)
+        self._match_start = re.compile(start).match
 
-    def packages(self, text: bytes) -> list[_Plain[str]]:
-        """The packages, with their payloads as JSON text; empty: the text is something else."""
-        if not is_batch(text):
-            return []
-        try:
-            packages = self._decode(text).packages
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            return []
-        return packages if len(packages) <= self._max_packages else []
+    def lone_frames(self, text: bytes) -> list[bytes]:
+        """The frame of a single package with a wrapped payload, as large messages come; empty: the text is something else.
 
-    def wrapped_frames(self, text: bytes, run_bytes: int) -> list[bytes]:
-        """The frames of a package or a batch, if all payloads have the same wrapping of `to_exact_json`; else empty."""
-        if (lone := self._match_lone(text)) and text.endswith(b'"}}', lone.end()):
+        No JSON decoder sees the payload: it needs many times as long to skip base64 as `b64decode` to check and decode it.
+        """
+        if (start := self._match_start(text)) and text.endswith(b'"}}', start.end()):
             with suppress(binascii.Error):
-                message = b64decode(memoryview(text)[lone.end() : -3], validate=True)
-                return pack_runs([_head(lone[1].decode(), MSGPACK if lone[2] else RAW)], [0], [message])
-        elif text.startswith(self._starts):
-            for encoding, opening, form in self._forms:
-                if text.find(opening, 0, _FIRST_PAYLOAD_BYTES) >= 0:
-                    topics, messages = self._read_forms(text, form)
-                    if messages:
-                        return _frames(topics, repeat(encoding), messages, run_bytes)
+                message = b64decode(memoryview(text)[start.end() : -3], validate=True)
+                return pack_runs([_head(start[1].decode(), MSGPACK if start[2] else RAW)], [0], [message])
         return []
 
-    def _read_forms(self, text: bytes, form: bytes) -> tuple[list[str], list[bytes]]:
-        """The topics and payloads of packages that are exactly `form` without these two; empty: the text is something else.
+    def packages(self, text: bytes) -> list[_Plain[str, msgspec.Raw]]:
+        """The packages, with their payloads as JSON text; empty: the text is something else."""
+        return self._read(text, self._decode)
 
-        No JSON decoder sees the payloads: it needs twenty times as long to skip base64 as `b64decode` to check and decode it.
-        """
-        parts = jsontext.split_at_quotes(text)
-        packages, first = divmod(len(parts) - 1, _FORM_QUOTES)  # the start of a batch has fewer quotes than a package
-        if not 0 < packages <= self._max_packages:
-            return [], []
-        at_topics, at_payloads = slice(first + _TOPIC_AT, None, _FORM_QUOTES), slice(first + _PAYLOAD_AT, None, _FORM_QUOTES)
-        topics, payloads = b'["%b"]' % b'","'.join(parts[at_topics]), parts[at_payloads]
-        parts[at_topics] = parts[at_payloads] = [b""] * packages
-        if b'"'.join(parts) != join_packages([form] * packages) or b"\\" in topics:
-            return [], []
-        try:
-            return _decode_topics(topics), [b64decode(payload, validate=True) for payload in payloads]
-        except (msgspec.DecodeError, UnicodeDecodeError, binascii.Error):
-            return [], []
+    def wrapped_frames(self, text: bytes, run_bytes: int) -> list[bytes]:
+        """The frames, if all payloads have the same wrapping of `to_exact_json`; else empty. The decoder of the text undoes the
+        base64, so that it is the only pass over the payloads."""
+        for encoding, opening, decode in self._wrappings:
+            if text.find(opening, 0, _FIRST_PAYLOAD_BYTES) < 0:
+                continue
+            packages = self._read(text, decode)
+            topics = [one.topic for one in packages]
+            messages = [one.args.data for one in packages]
+            base64_bytes = 4 * sum([(len(message) + 2) // 3 for message in messages])
+            if self.is_shortest(text, topics, base64_bytes + len(messages) * len(opening + b'"}')):
+                return _frames(topics, repeat(encoding), messages, run_bytes)
+        return []
 
     def is_shortest(self, text: bytes, topics: list[str], payload_bytes: int) -> bool:
         """Whether no shorter text has these packages. Then it has no repeated key, space or escape around the payloads."""
         return len(text) == self._batch_bytes + len(topics) * self._package_bytes + len("".join(topics).encode()) + payload_bytes
+
+    def _read(self, text: bytes, decode: Callable[[bytes], _Batch[str, _Args]]) -> list[_Plain[str, _Args]]:
+        try:
+            packages = decode(text).packages
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return []
+        return packages if len(packages) <= self._max_packages else []
 
 
 _published = _BatchReader("PUBLISH", max_packages=MAX_BATCH)
@@ -141,7 +139,10 @@ _delivered = _BatchReader("SUB_RESULT", max_packages=inf)
 
 def read_published(text: bytes, payload_of: PayloadOf, *, nesting: int, run_bytes: int = RUN_BYTES) -> list[bytes]:
     """The frames for a client's PUBLISH packages without options; empty: the text is something else, or may be invalid."""
-    if payload_of is from_exact_json and nesting >= WRAPPED_NESTING and (frames := _published.wrapped_frames(text, run_bytes)):
+    may_unwrap = payload_of is from_exact_json and nesting >= WRAPPED_NESTING
+    if not is_batch(text):
+        return _published.lone_frames(text) if may_unwrap else []
+    if may_unwrap and (frames := _published.wrapped_frames(text, run_bytes)):
         return frames
     packages = _published.packages(text)
     if not packages:
@@ -162,6 +163,8 @@ def read_published(text: bytes, payload_of: PayloadOf, *, nesting: int, run_byte
 
 def read_delivered(text: bytes) -> list[bytes]:
     """The frames for a gateway's SUB_RESULT packages without options; empty: the text is something else."""
+    if not is_batch(text):
+        return _delivered.lone_frames(text)
     if frames := _delivered.wrapped_frames(text, RUN_BYTES):
         return frames
     packages = _delivered.packages(text)

@@ -46,7 +46,7 @@ def check(text: bytes, *, nesting: int = NESTING) -> None:
     """
     if b"\\" not in text:
         # Without escapes only quotes delimit strings. If all strings differ, there is no duplicate key.
-        parts = split_at_quotes(text)
+        parts = _split_at_quotes(text)
         strings = parts[1::2]
         are_short = len(text) < _SEARCH_BYTES * len(parts)  # hashing long values costs more than finding the keys
         if (are_short and len(set(strings)) == len(strings)) or _keys_differ(strings, parts[2::2]):
@@ -109,10 +109,10 @@ def _structure(text: bytes) -> bytes:
     """Valid JSON without its strings."""
     if b"\\" in text:
         text = text.replace(b"\\\\", b"").replace(b'\\"', b"")
-    return b"".join(split_at_quotes(text)[::2])
+    return b"".join(_split_at_quotes(text)[::2])
 
 
-def split_at_quotes(text: bytes) -> list[bytes]:
+def _split_at_quotes(text: bytes) -> list[bytes]:
     """Split a text at its quotes.
 
     `split` looks at each byte; `find` uses memchr, which is many times as fast where a long text has few strings.
