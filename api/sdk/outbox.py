@@ -24,7 +24,7 @@ BUFFER_BYTES = 8 << 20
 RUN_BYTES = 65_536
 """A batch, and so a run, is closed at this size. A longer one would only delay its first message."""
 
-FRAMES_AT_ONCE = 16
+FRAMES_AT_ONCE = 24
 """After this many calls or results the outbox is flushed before the end of the loop's turn. Otherwise a client with 64 calls in
 flight, its gateway and the provider each work on all 64 while the two others wait: 54 k calls/s instead of 96 k on two cores."""
 
