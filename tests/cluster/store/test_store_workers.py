@@ -10,6 +10,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 
+import msgspec
 import pytest
 
 import majula
@@ -459,7 +460,7 @@ async def test_job_whose_delivery_is_lost_comes_again_without_a_failure_and_befo
 
     async def losing(function, *arguments, **options):
         answer = await call(function, *arguments, **options)
-        if losses and getattr(answer, "messages", None):
+        if losses and function.endswith(".fetch") and msgspec.msgpack.decode(answer.data)["messages"]:
             raise losses.pop()
         return answer
 
