@@ -102,19 +102,6 @@ class _Package(msgspec.Struct):
     packages: list[_Package] | None = None
 
 
-class _Call(msgspec.Struct, tag_field="method", tag="RPC", omit_defaults=True, gc=False):
-    """A call to the gateway."""
-
-    fun: str
-    invokeid: int
-    timeout_ms: int
-    args: msgspec.Raw
-    node: str = ""
-    provider: str = ""
-    idempotent: bool = False
-    headers: dict[str, str] | None = None
-
-
 class _Private(msgspec.Struct):
     """The `args` of PRIVATE_MESSAGE. A package without `message` only reports `oldest`."""
 
@@ -514,18 +501,22 @@ def _call(header: headers.Call, body: bytes, text_of: TextOf) -> bytes:
     if header.encoding == MSGPACK and text_of is to_exact_json and not has_options:
         return calls.CALL.layout % (_encode(header.function), header.call, header.timeout_ms, b64encode(body))
     arguments = msgspec.Raw(text_of(header.encoding, body))
-    return _encode(
-        _Call(
-            header.function,
-            header.call,
-            header.timeout_ms,
-            arguments,
-            header.node,
-            header.provider,
-            header.idempotent,
-            header.headers or None,
-        )
-    )
+    package: dict[str, Any] = {
+        "method": "RPC",
+        "fun": header.function,
+        "invokeid": header.call,
+        "timeout_ms": header.timeout_ms,
+        "args": arguments,
+    }
+    if header.node:
+        package["node"] = header.node
+    if header.provider:
+        package["provider"] = header.provider
+    if header.idempotent:
+        package["idempotent"] = True
+    if header.headers:
+        package["headers"] = header.headers
+    return _encode(package)
 
 
 def _payload(text: msgspec.Raw) -> tuple[Encoding, bytes]:
