@@ -65,7 +65,7 @@ class SqliteEngine:
         """Set and replaced after each commit that has changed something."""
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._busy_since: float | None = None
-        """When the present commit was scheduled; None: there is none."""
+        """When the present commit was scheduled; None: no commit is under way."""
         self._salvages = 0
         self.purges = 0
         """Steps of purges so far. Whoever keeps fetched messages learns by it that they may be unwanted."""

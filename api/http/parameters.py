@@ -125,7 +125,7 @@ def as_text(parameters: dict[str, Any], name: str) -> str:
 
 
 def _media_type(request: web.BaseRequest) -> str:
-    """The Content-Type without its parameters; empty: there is none. A malformed one is plain text (RFC 2045, 5.2)."""
+    """The Content-Type without parameters; empty: the header is missing. A malformed one is plain text (RFC 2045, 5.2)."""
     given = request.headers.get(hdrs.CONTENT_TYPE, "")
     kind = given.partition(";")[0].strip().lower()
     return kind if not given or kind.count("/") == 1 else "text/plain"
