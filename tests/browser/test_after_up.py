@@ -69,7 +69,7 @@ async def test_page_of_the_guide_to_http_reads_an_event_stream_with_a_token(node
         return web.Response(text=replaced(html.text, ports), content_type="text/html")
 
     create_token = document(GUIDE)[0]
-    html, allow_origin = section(GUIDE, "In a browser")
+    html, allow_origin = section(GUIDE, "Use the API from a web page (CORS)")
     async with RawTestServer(serve_page) as site:
         ports = {"18080": str(node.ports[0]), ":8000": f":{site.port}"}
         environment = environment_of(put_commands(tmp_path / "bin"), MAJULA_ADDRESS=node.address())

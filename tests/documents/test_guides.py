@@ -28,6 +28,8 @@ GUIDES_AFTER_UP = (
     *("sdk", "sync", "topics", "rpc", "types", "streams", "messages", "middleware", "presence"),
     *("http", "websocket", "../coming-from"),
 )
+CONTINUED_IN = {"http": "docs/reference/http-details.md"}
+"""Reference pages whose examples use what their guide has set up."""
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the guides is curl")
 
@@ -75,7 +77,10 @@ def node_of_up(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeOfUp]:
 
 @pytest.mark.parametrize("guide", GUIDES_AFTER_UP)
 async def test_the_guide_is_true_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path, guide: str) -> None:
-    await node_of_up.walk(document(f"docs/guides/{guide}.md"), tmp_path)
+    blocks = document(f"docs/guides/{guide}.md")
+    if guide in CONTINUED_IN:
+        blocks += document(CONTINUED_IN[guide])
+    await node_of_up.walk(blocks, tmp_path)
 
 
 async def test_the_python_client_of_the_readme_works_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path) -> None:

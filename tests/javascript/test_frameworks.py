@@ -1,4 +1,4 @@
-"""The client in the real Vue and React, with the hooks of the guide."""
+"""The client in the real Vue and React, with the hooks of the manual."""
 
 import re
 
@@ -31,7 +31,7 @@ LOAD = """
 """
 VUE_HOOKS, REACT_HOOKS = (
     re.sub(r"import (.*) from (.*);", r"const \1 = modules[\2];", block.text).replace("export ", "")
-    for block in section("docs/guides/javascript.md", "Vue and React")
+    for block in section("docs/reference/javascript.md", "Vue and React")
 )
 
 

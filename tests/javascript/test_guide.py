@@ -1,4 +1,4 @@
-"""The guide to JavaScript, from its text: the programs in Node.js, the page in Chromium. `test_frameworks.py` runs its hooks."""
+"""The guide to JavaScript, from its text: the programs in Node.js, the page in Chromium."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
-LAMP, INSTALL_AND_RUN, PAGE, SERVING, _, _, WORKER, RUN_WORKER = (block.text for block in document("docs/guides/javascript.md"))
+LAMP, INSTALL_AND_RUN, PAGE, SERVING, WORKER, RUN_WORKER = (block.text for block in document("docs/guides/javascript.md"))
 INSTALL, _, RUN_LAMP = INSTALL_AND_RUN.partition("$ MAJULA_TOKEN")
 RUN_LAMP = f"$ MAJULA_TOKEN{RUN_LAMP}"
 
