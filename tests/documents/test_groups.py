@@ -79,6 +79,7 @@ async def test_the_guides_to_groups_are_true(machines: Mapping[str, Place]) -> N
     blocks = [
         *WRITE_HEADER,
         *document("docs/guides/raft.md"),
+        *document("docs/reference/raft.md"),
         *document("docs/guides/elections.md"),
         *AFTER_ELECTIONS,
         *document("docs/guides/raft-operations.md"),
