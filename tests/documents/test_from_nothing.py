@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import shutil
+import ssl
 import subprocess
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from textwrap import dedent
 
 import pytest
 
 import majula.sync
+from tests.cluster.rigs.acme_rig import Pebble, needs_pebble
 from tests.cluster.rigs.node_rig import free_ports
-from tests.documents.blocks import replaced
+from tests.documents.blocks import Block, replaced
 from tests.documents.machines import linked_machines
 from tests.documents.walking import Place, document, environment_of, put_commands, walk
 from tests.named import REPOSITORY
@@ -41,31 +44,69 @@ def free_instead_of(*ports: str) -> dict[str, str]:
     return dict(zip(ports, found, strict=True))
 
 
+def guide_and_reference(subject: str) -> list[Block]:
+    """The examples of a reference page go on where its guide ends."""
+    return document(f"docs/guides/{subject}.md") + document(f"docs/reference/{subject}.md")
+
+
 async def test_the_guide_to_files_is_true(machines: Mapping[str, Place]) -> None:
     await walk(document("docs/guides/files.md"), *machines["laptop"], {}, machines=machines)
 
 
 async def test_the_guide_to_tunnels_is_true(machines: Mapping[str, Place]) -> None:
     ports = free_instead_of("3000", "8000", "8001", "8002", "8003")
-    await walk(document("docs/guides/tunnels.md"), *machines["laptop"], ports, machines=machines)
+    await walk(guide_and_reference("tunnels"), *machines["laptop"], ports, machines=machines)
 
 
 @NEEDS_NGINX
-async def test_the_guide_to_proxies_is_true(machines: Mapping[str, Place]) -> None:
-    """nginx listens on loopback instead of the ports 80 and 443. curl finds names below `localhost` there without DNS."""
+@needs_pebble
+async def test_the_guide_to_proxies_is_true(machines: Mapping[str, Place], tmp_path: Path) -> None:
+    """nginx listens on loopback instead of the ports 80 and 443, and pebble stands in for Let's Encrypt.
+
+    curl finds names below `localhost` without DNS.
+    """
     http, https = free_ports(2)
-    replace = free_instead_of("3000") | {
-        "majula proxies enable": f"majula proxies enable --http 127.0.0.1:{http} --https 127.0.0.1:{https}",
-        "https://safe.example.org/": f"https://safe.localhost:{https}/",
-        "example.org/": f"localhost:{http}/",
-        "example.org": "localhost",
-    }
-    await walk(document("docs/guides/proxies.md"), *machines["vps"], replace, machines=machines)
+    async with Pebble().running(tmp_path, http) as pebble:
+        (root,) = pebble.trust.get_ca_certs(binary_form=True)
+        (tmp_path / "root.pem").write_text(ssl.DER_cert_to_PEM_cert(root))
+        listeners = f"--http 127.0.0.1:{http} --https 127.0.0.1:{https}"
+        authority = f"--acme-directory {pebble.settings['directory']} --acme-ca {pebble.settings['ca_file']}"
+        replace = free_instead_of("3000") | {
+            "majula proxies enable": f"majula proxies enable {listeners} {authority}",
+            "curl ": f"CURL_CA_BUNDLE={tmp_path}/root.pem curl ",
+            "[::]:80": f"127.0.0.1:{http}",
+            "[::]:443": f"127.0.0.1:{https}",
+            "you@example.org": pebble.settings["email"],
+            "https://photos.example.org/": f"https://photos.localhost:{https}/",
+            "https://safe.example.org/": f"https://safe.localhost:{https}/",
+            "…shop.example.org/": "…shop.localhost:…/",  # by HTTP or HTTPS, as its certificate is being ordered
+            "example.org/": f"localhost:{http}/",
+            "example.org": "localhost",
+        }
+        await walk(guide_and_reference("proxies"), *machines["vps"], replace, machines=machines)
+
+
+@NEEDS_NGINX
+async def test_a_site_without_acme_is_served_by_plain_http(machines: Mapping[str, Place]) -> None:
+    """The guide to proxies says so without an example."""
+    service, http, https = free_ports(3)
+    server = f"$ echo hello > index.html; python3 -u -m http.server {service} --bind 127.0.0.1\nServing HTTP …"
+    publish = dedent(f"""\
+        $ majula proxies enable --http 127.0.0.1:{http} --https 127.0.0.1:{https}
+        …
+        $ majula serve {service} --host plain.localhost
+        …
+        http://plain.localhost:{http}/
+        It has no certificate: …
+        $ curl -s http://plain.localhost:{http}/
+        hello
+    """)
+    await walk([Block("console", "server", server), Block("console", "", publish)], *machines["laptop"], {})
 
 
 async def test_the_guide_to_stores_is_true(machines: Mapping[str, Place]) -> None:
     laptop = machines["laptop"]
-    await walk(document("docs/guides/stores.md"), *laptop, {"18080": laptop.environment["PORT"]})
+    await walk(guide_and_reference("stores"), *laptop, {"18080": laptop.environment["PORT"]})
 
 
 def test_a_synchronous_handler_that_raises_runs_again_and_leaves_a_dead_letter(machines: Mapping[str, Place]) -> None:
