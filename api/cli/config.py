@@ -7,16 +7,18 @@ from pathlib import Path
 from typing import NoReturn
 
 import click
+from msgspec.structs import replace
 
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.logins import YES, confirm_change
 from majula.api.cli.node import given_or_found, run_runner
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import print_table, printable
-from majula.api.cli.requests import NodeOptions, node_options, show
+from majula.api.cli.requests import NodeOptions, ask, node_options, print_answer, show
 from majula.api.cli.values import read_change
 from majula.config import operations as config_operations
-from majula.errors import InvalidRequest, NotFound
+from majula.config.operations import TEXT_NAME, with_file_renamed
+from majula.errors import ConfigError, InvalidRequest, NotFound
 
 DRY_RUN = click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
 """Option of every command that changes the configuration."""
@@ -76,8 +78,7 @@ def diff(options: NodeOptions, file: Path | None) -> None:
     if file is None:
         show(options, config_operations.RELOAD, config_operations.ReloadRequest(dry_run=True), show_changes)
     else:
-        request = config_operations.ConfigChangeRequest(text=_text(file), dry_run=True)
-        show(options, config_operations.CHANGE, request, show_changes)
+        _apply_file(options, file, dry_run=True)
 
 
 @config.command()
@@ -93,14 +94,24 @@ def apply(options: NodeOptions, file: Path | None, keys: tuple[str, ...], revisi
     """Apply FILE or single keys as one change. Either all of it takes effect, or nothing."""
     if (file is None) == (not keys):
         raise InvalidRequest("give a FILE, or --set KEY=VALUE")
-    request = config_operations.ConfigChangeRequest(
-        text="" if file is None else _text(file),
-        change=read_change(keys) if keys else None,
-        revision=revision,
-        dry_run=dry_run,
-    )
+    if file is not None:
+        _apply_file(options, file, revision=revision, yes=yes, dry_run=dry_run)
+        return
+    request = config_operations.ConfigChangeRequest(change=read_change(keys), revision=revision, dry_run=dry_run)
     confirm_change(options, config_operations.CHANGE, request, yes=yes)
     show(options, config_operations.CHANGE, request, show_changes)
+
+
+def _apply_file(options: NodeOptions, file: Path, *, revision: int = 0, yes: bool = False, dry_run: bool) -> None:
+    """The node gets only the text, so this puts the file's name into its problems and warnings."""
+    request = config_operations.ConfigChangeRequest(text=_text(file), revision=revision, dry_run=dry_run)
+    try:
+        confirm_change(options, config_operations.CHANGE, request, yes=yes)
+        answer = ask(options, config_operations.CHANGE, request)
+    except ConfigError as error:
+        raise ConfigError(problems=with_file_renamed(error.message.splitlines(), TEXT_NAME, str(file))) from None
+    warnings = with_file_renamed(answer.warnings, TEXT_NAME, str(file))
+    print_answer(options, replace(answer, warnings=warnings), show_changes)
 
 
 @config.command("reload")
@@ -171,8 +182,12 @@ def _text(file: Path) -> str:
     try:
         with file.open(encoding="utf-8") as opened:
             text = opened.read(_MOST_BYTES + 1)
-    except (OSError, UnicodeDecodeError) as error:
-        raise NotFound(f"{file} cannot be read: {getattr(error, 'strerror', None) or error}") from None
+    except OSError as error:
+        raise NotFound(f"{file} cannot be read: {error.strerror or error}") from None
+    except UnicodeDecodeError:
+        raise ConfigError(f"{file} is not UTF-8: save it in that encoding") from None
+    if not text:
+        raise InvalidRequest(f"{file} is empty")
     if len(text) > _MOST_BYTES:
         raise InvalidRequest(f"{file} is larger than 1 MiB, the limit for a configuration")
     return text

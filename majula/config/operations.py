@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -18,6 +18,15 @@ Weight = Annotated[float, msgspec.Meta(ge=0.01, le=1_000)]
 
 Connections = Annotated[int, msgspec.Meta(ge=1, le=16)]
 """Number of connections to one peer."""
+
+
+TEXT_NAME = "<text>"
+"""The file name in problems and warnings about the `text` of a `ConfigChangeRequest`."""
+
+
+def with_file_renamed(lines: Iterable[str], old: str, new: str) -> tuple[str, ...]:
+    """Replace the file name `old` in those lines that have the form ``old:line:column: message``."""
+    return tuple(new + line.removeprefix(old) if line.startswith(f"{old}:") else line for line in lines)
 
 
 class AcceptFileLossRequest(msgspec.Struct, frozen=True):

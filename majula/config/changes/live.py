@@ -49,6 +49,7 @@ from majula.config.files import file_signature, has_members, replace_file
 from majula.config.load import LoadedConfig, read_node_config, read_regular_file
 from majula.config.moving import strands_members
 from majula.config.operations import (
+    TEXT_NAME,
     AllowRequest,
     ChannelsAnswer,
     ConfigChangeRequest,
@@ -58,6 +59,7 @@ from majula.config.operations import (
     Revision,
     RevisionsAnswer,
     ShareRequest,
+    with_file_renamed,
 )
 from majula.config.plain import given_values, with_defaults, without_secrets
 from majula.config.role_settings import gateway_role, listening_of
@@ -242,7 +244,7 @@ class LiveConfiguration:
                 revision=self.revision,
             )
         if request.change is None:
-            return self._apply(request.text.encode(), source="api", who=who, at=at, is_dry=request.dry_run)
+            return self._apply_named(request.text.encode(), TEXT_NAME, source="api", who=who, at=at, is_dry=request.dry_run)
         text = edited(self._newest.text, request.change)
         try:
             return self._apply(text, source="api", who=who, at=at, is_dry=request.dry_run)
@@ -358,7 +360,7 @@ class LiveConfiguration:
         found = self._store.read(wanted)
         if found is None:
             raise NotFound(f"there is no revision {wanted}" if wanted else "there is no earlier revision")
-        return self._apply(found[1], source="rollback", who=who, at=at, is_dry=is_dry)
+        return self._apply_named(found[1], f"<revision {wanted}>", source="rollback", who=who, at=at, is_dry=is_dry)
 
     def reload(self, *, who: str, at: float, is_dry: bool = False) -> Outcome:
         """Read the operator's file again, and make gateways read their certificates again. `condition` reports problems of the
@@ -468,6 +470,15 @@ class LiveConfiguration:
         )
 
     # --- inside
+
+    def _apply_named(self, text: bytes, name: str, *, source: Source, who: str, at: float, is_dry: bool) -> Outcome:
+        """`_apply` for a text that is not in the node's file. Its problems and warnings begin with `name`."""
+        try:
+            outcome = self._apply(text, source=source, who=who, at=at, is_dry=is_dry)
+        except ConfigError as error:
+            raise ConfigError(problems=with_file_renamed(error.problems, self._started.source, name)) from None
+        warnings = with_file_renamed(outcome.answer.warnings, self._started.source, name)
+        return replace(outcome, answer=replace(outcome.answer, warnings=warnings))
 
     def _apply(self, text: bytes, *, source: Source, who: str, at: float, is_dry: bool) -> Outcome:
         """The transaction that the module describes; with `is_dry` only its checks."""

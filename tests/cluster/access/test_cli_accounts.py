@@ -131,6 +131,42 @@ def test_change_of_the_configuration_is_tried_then_made_then_taken_back(shell: T
     assert "drain_s: 3" not in shell.run("config", "show", "--given")[1]
 
 
+@pytest.mark.parametrize("command", ["apply", "diff"])
+def test_each_error_in_a_given_file_names_that_file(shell, tmp_path, command):
+    file = tmp_path / "my: draft.yaml"
+    file.write_text("drain: 3\nlog: {level: loud}\n")
+    code, _, error = shell.run("config", command, str(file))
+    assert code != 0
+    assert f"{file}:1:1: unknown key 'drain'" in error
+    assert f"{file}:2:14: " in error
+
+
+def test_warning_about_a_given_file_names_that_file(shell, tmp_path):
+    file = tmp_path / "draft.yaml"
+    file.write_text("token: changeme\n" + shell.run("config", "show", "--given")[1])
+    assert f"warning: {file}:1:8: " in shell.run("config", "diff", str(file))[2]
+
+
+@pytest.mark.parametrize(("content", "cause"), [(b"", "is empty"), ("drain_s: 3".encode("utf-16"), "is not UTF-8")])
+def test_file_without_usable_text_is_named_with_the_cause(shell, tmp_path, content, cause):
+    file = tmp_path / "draft.yaml"
+    file.write_bytes(content)
+    assert f"{file} {cause}" in shell.run("config", "apply", str(file))[2]
+
+
+def test_given_file_is_compared_and_then_applied_to_its_revision(shell, tmp_path):
+    file = tmp_path / "draft.yaml"
+    before = shell.run("config", "show", "--given")[1]
+    file.write_text(before + "drain_s: 4\n")
+    assert "would be applied" in shell.run("config", "diff", str(file))[1]
+    assert "would be applied" in shell.run("config", "apply", str(file), "--dry-run")[1]
+    assert shell.run("config", "apply", str(file), "--revision", "77")[0] == 6
+    assert shell.run("config", "show", "--given")[1] == before
+    assert shell.run("config", "apply", str(file))[0] == 0
+    assert "drain_s: 4" in shell.run("config", "show", "--given")[1]
+    assert shell.run("config", "rollback")[0] == 0
+
+
 def test_change_for_another_revision_is_a_conflict(shell: Terminal) -> None:
     code, _, error = shell.run("config", "apply", "--set", "drain_s=3", "--revision", "77")
     assert code == 6

@@ -131,7 +131,7 @@ def test_what_is_wrong_with_a_change_is_told_by_its_key_not_by_a_line_that_nobod
 
 
 def test_what_is_wrong_with_a_whole_text_is_told_by_its_lines(live: LiveConfiguration) -> None:
-    with pytest.raises(ConfigError, match=r"^node\.yaml:1:10: "):
+    with pytest.raises(ConfigError, match=r"^<text>:1:10: "):
         live.change(ConfigChangeRequest(text="drain_s: never"), who="uid:7", at=2.0)
 
 

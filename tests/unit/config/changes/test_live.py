@@ -348,6 +348,17 @@ def test_rollback_goes_to_any_revision_that_is_kept(place: Place) -> None:
     assert place.live.config.drain_s == 1.0
 
 
+def test_error_in_an_earlier_revision_names_that_revision(place, tmp_path):
+    secret = tmp_path / "secret"
+    secret.touch(0o600)
+    secret.write_text("a secret that will be gone")
+    place.change({"token": f"file:{secret}"})
+    place.change(text=TEXT)
+    secret.unlink()
+    with pytest.raises(ConfigError, match=r"^<revision 2>:3:8: "):
+        place.live.rollback(2, who="", at=3.0, is_dry=False)
+
+
 def test_rollback_to_what_is_not_kept_is_not_found(place: Place) -> None:
     with pytest.raises(NotFound, match="there is no earlier revision"):
         place.live.rollback(0, who="", at=3.0, is_dry=False)
