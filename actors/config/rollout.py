@@ -151,15 +151,15 @@ class SettingsRollout:
         them, for the case that it restarts the whole tree.
         """
         condition = self._live.condition()
-        running = set()
+        confirming = set()
         for role, encoded in settings.items():
             message = Settings(role, encoded, condition.revision)
             for supervisor in [name for name in self._actor.roles() if name.startswith(roles.SUPERVISORS)]:
                 self._actor.send_role(supervisor, message)
-            if role in self._actor.roles() and not role.startswith(roles.SUPERVISORS):
+            if role != roles.RUNNER and not role.startswith(roles.SUPERVISORS):
                 self._actor.send_role(role, message)
-                running.add(role)  # also if it has just died: its supervisor may have started it again with the old settings
+                confirming.add(role)  # also if it is down: it may be back in time, or stay in quarantine
             self._runner.send(message)
         self._runner.send(condition)
         self._actor.findings_changed()
-        return running
+        return confirming

@@ -38,6 +38,17 @@ async def test_traffic_goes_on_by_the_last_table_while_control_actors_are_in_qua
         assert set(load.outcomes) == {"answer"}
 
 
+async def test_change_is_pending_only_if_it_concerns_the_role_in_quarantine(tmp_path):
+    async with running_node(tmp_path / "node") as clients:
+        node, (absent, running) = clients.node, clients.node.ports
+        client = await clients.connect(1)
+        await spend_budget(node, f"gateway:{absent}")
+        await node.until_said("child.quarantined", f"gateway:{absent}")
+        for port, effect in ((absent, "pending"), (running, "applied")):
+            answer = await client.change_config({"majula_servers": {str(port): {"hosts": ["a.example"]}}})
+            assert [item.effect for item in answer.items] == [effect]
+
+
 async def test_node_serves_by_its_other_gateway_and_ends_with_its_reason_when_the_last_cannot_be_kept(tmp_path: Path) -> None:
     async with running_node(tmp_path / "node") as clients:
         node, (first, last) = clients.node, [f"gateway:{port}" for port in clients.node.ports]
