@@ -18,7 +18,6 @@ from tests.netns.needs import missing
 from tests.patience import PATIENCE_S
 
 SSHD = Path("/usr/sbin/sshd")
-SITE = "Publish a web site"
 TOLD_S = 15  # less than `tunnel.no_path_s`, after which a connection ends anyway
 
 
@@ -54,8 +53,12 @@ class Reader:
 
     def follow(self, heading: str) -> list[str]:
         """Run a section, compare the output, and return its commands."""
+        return self.run(self.unread.pop(heading))
+
+    def run(self, blocks: list[Block]) -> list[str]:
+        """Run each block on its machine, compare the output, and return the commands."""
         commands = []
-        for block in self.unread.pop(heading):
+        for block in blocks:
             for step in re.split(r"^\$ ", block.text, flags=re.MULTILINE)[1:]:
                 command, *expected = step.splitlines()
                 more = "".join(text for start, text in self._options.items() if command.startswith(start))
@@ -136,7 +139,7 @@ def test_three_machines_link_in_five_commands_and_a_stolen_one_is_removed_in_one
     reader.follow("Stop and start")
     Reader(machines, guide="systems").follow_all()
     assert "laptop is not linked" in laptop.run("majula up")
-    assert list(reader.unread) == [SITE]  # test_serve.py follows it
+    assert not reader.unread
 
     until_listed(laptop, "links", lambda link: "removed" in link["reason"])
     laptop.run("majula ssh home hostname", succeeds=False)

@@ -1,4 +1,4 @@
-"""The web site of docs/guides/machines.md, with pebble on the server as its authority."""
+"""A web site with automatic HTTPS, as in docs/guides/proxies.md, with pebble on the server as its authority."""
 
 from __future__ import annotations
 
@@ -12,14 +12,33 @@ from shlex import quote
 import pytest
 import trustme
 
+from tests.documents.blocks import blocks_of
+from tests.named import REPOSITORY
 from tests.netns.machines import SYSCTL_FOLDER, Machine
-from tests.netns.test_machines import SITE, Reader, machines
+from tests.netns.test_machines import Reader, machines
 
 __all__ = ["machines"]
 
 HOST = "photos.example.org"
 LIFETIME_S = 36  # of a certificate; it is renewed after two thirds
 AT_PEBBLE = " --acme-directory https://127.0.0.1:14000/dir --acme-ca pebble-ca.pem"
+
+PUBLISH_SITE = blocks_of("""
+```console terminal=vps
+$ majula proxies enable --acme you@example.org
+the proxy listens on [::]:80 for HTTP and on [::]:443 for HTTPS
+certificates are automatic
+…
+$ majula allow home serve:photos.example.org
+…
+```
+
+```console terminal=home
+$ majula serve 3000 --at vps --host photos.example.org
+…
+https://photos.example.org/
+```
+""")
 
 
 def python(code: str) -> str:
@@ -59,8 +78,8 @@ def test_site_is_published_in_three_commands_renewed_under_load_and_ends_with_it
     (granting,) = re.findall("`(echo .*sysctl.*)`", refusal)
     assert vps.start(f"PATH=$PATH:/usr/sbin:/sbin; {granting.replace('sudo ', '')}", as_root=True).wait() == 0
 
-    reader.follow(SITE)
-    visits = json.loads(laptop.run(f"python {Path(__file__).with_name('visitors.py')} {HOST} root.pem"))
+    reader.run(PUBLISH_SITE)
+    visits = json.loads(laptop.run(f"PYTHONPATH={REPOSITORY} python -m tests.netns.visitors {HOST} root.pem"))
     print(visits)
     assert (len(visits["served"]), visits["failures"]) == (2, [])
 
