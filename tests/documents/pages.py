@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping
 from importlib import import_module
 from pathlib import Path
@@ -22,17 +21,9 @@ def _page(module: str, function: str = "render") -> Callable[[], str]:
     return render
 
 
-def _configuration_guide() -> str:
-    """The guide is written by hand, except for its table of effects."""
-    table = import_module("majula.config.reference").effects_table(import_module("majula.config.schema.node").NodeConfig)
-    text = (REPOSITORY / "docs/guides/configuration.md").read_text(encoding="utf-8")
-    return re.sub(r"\| effect \| keys \|\n(?:\|.*\n)+", table, text)
-
-
 PAGES: Mapping[str, Callable[[], str]] = {
     "cluster_configs/templates/node.yaml": _page("majula.config.template", "node_template"),
     "cluster_configs/templates/signaling-server.yaml": _page("majula.config.template", "signaling_template"),
-    "docs/guides/configuration.md": _configuration_guide,
     "docs/operations/faults.md": _page("tests.faults_table", "with_present_rows"),
     "docs/reference/cli.md": _page("majula.api.cli.reference"),
     "docs/reference/configuration.md": _page("majula.config.reference"),
