@@ -27,6 +27,7 @@ nav:
   - README.md
   - Start:
       - docs/tutorial/README.md
+      - docs/concepts/README.md
       - docs/guides/install.md
       - docs/guides/machines.md
       - docs/guides/cli.md
@@ -80,6 +81,16 @@ nav:
       - docs/guides/insight.md
       - docs/guides/backups.md
       - docs/guides/systems.md
+  - Features in detail:
+      - docs/reference/machines.md
+      - docs/reference/topics.md
+      - docs/reference/rpc.md
+      - docs/reference/stores.md
+      - docs/reference/http-details.md
+      - docs/reference/javascript.md
+      - docs/reference/tunnels.md
+      - docs/reference/proxies.md
+      - docs/reference/raft.md
   - Reference:
       - docs/reference/cli.md
       - docs/reference/configuration.md

@@ -12,7 +12,7 @@ from shlex import quote
 import pytest
 import trustme
 
-from tests.documents.blocks import blocks_of
+from tests.documents.walking import section
 from tests.named import REPOSITORY
 from tests.netns.machines import SYSCTL_FOLDER, Machine
 from tests.netns.test_machines import Reader, machines
@@ -23,22 +23,7 @@ HOST = "photos.example.org"
 LIFETIME_S = 36  # of a certificate; it is renewed after two thirds
 AT_PEBBLE = " --acme-directory https://127.0.0.1:14000/dir --acme-ca pebble-ca.pem"
 
-PUBLISH_SITE = blocks_of("""
-```console terminal=vps
-$ majula proxies enable --acme you@example.org
-the proxy listens on [::]:80 for HTTP and on [::]:443 for HTTPS
-certificates are automatic
-…
-$ majula allow home serve:photos.example.org
-…
-```
-
-```console terminal=home
-$ majula serve 3000 --at vps --host photos.example.org
-…
-https://photos.example.org/
-```
-""")
+ENABLE, _, SERVE = section("docs/guides/proxies.md", "Publish a web site")  # the test has its own service
 
 
 def python(code: str) -> str:
@@ -78,7 +63,7 @@ def test_site_is_published_in_three_commands_renewed_under_load_and_ends_with_it
     (granting,) = re.findall("`(echo .*sysctl.*)`", refusal)
     assert vps.start(f"PATH=$PATH:/usr/sbin:/sbin; {granting.replace('sudo ', '')}", as_root=True).wait() == 0
 
-    reader.run(PUBLISH_SITE)
+    reader.run([ENABLE, SERVE])
     visits = json.loads(laptop.run(f"PYTHONPATH={REPOSITORY} python -m tests.netns.visitors {HOST} root.pem"))
     print(visits)
     assert (len(visits["served"]), visits["failures"]) == (2, [])
