@@ -87,12 +87,17 @@ class SettingsRollout:
         """The children that depend on the configuration, by supervisor."""
         return {supervisor: self._live.settings(supervisor) for supervisor in VARYING}
 
-    async def apply(self, settings: Mapping[Role, bytes], before: Mapping[Role, bytes | None]) -> set[Role]:
+    async def apply(
+        self, settings: Mapping[Role, bytes], before: Mapping[Role, bytes | None], *, awaits_absent: bool = True
+    ) -> set[Role]:
         """Send roles their new settings, and return those that have not confirmed them in time.
 
-        before: `varying_children` before the change.
+        before: `varying_children` before the change. awaits_absent: also wait for roles that are down or in quarantine.
         """
-        awaited: dict[Role, Awaited] = dict.fromkeys(self.send_settings(settings), "applied")
+        confirming = self.send_settings(settings)
+        if not awaits_absent:
+            confirming.intersection_update(self._actor.roles())
+        awaited: dict[Role, Awaited] = dict.fromkeys(confirming, "applied")
         for supervisor, encoded in before.items():
             awaited |= child_changes(encoded, self._live.settings(supervisor))
         silent = await self._wait_until_applied(awaited)
@@ -158,7 +163,7 @@ class SettingsRollout:
                 self._actor.send_role(supervisor, message)
             if role != roles.RUNNER and not role.startswith(roles.SUPERVISORS):
                 self._actor.send_role(role, message)
-                confirming.add(role)  # also if it is down: it may be back in time, or stay in quarantine
+                confirming.add(role)  # also if it has just died: its supervisor may have started it again with the old settings
             self._runner.send(message)
         self._runner.send(condition)
         self._actor.findings_changed()

@@ -139,7 +139,7 @@ class TemporaryPorts:
         children = self.rollout.varying_children()
         settings = await asyncio.to_thread(self.live.set_temporary, tunnels)
         await asyncio.gather(self.disk.changed(), self.tokens.write_audit(*audit_notes(before, tunnels, who, **detail)))
-        silent = await self.rollout.apply(settings, children)
+        silent = await self.rollout.apply(settings, children, awaits_absent=False)  # or a quarantine would delay each login
         self.report_since(before)
         return silent
 

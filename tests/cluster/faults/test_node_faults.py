@@ -10,6 +10,7 @@ from pathlib import Path
 
 from majula.errors import MajulaError
 from majula.testing import Node
+from majula.tunnel import operations as tunnel
 from tests.cluster.rigs.node_clients import Load, running_node
 from tests.cluster.rigs.node_rig import NodeRig
 
@@ -47,6 +48,17 @@ async def test_change_is_pending_only_if_it_concerns_the_role_in_quarantine(tmp_
         for port, effect in ((absent, "pending"), (running, "applied")):
             answer = await client.change_config({"majula_servers": {str(port): {"hosts": ["a.example"]}}})
             assert [item.effect for item in answer.items] == [effect]
+
+
+async def test_temporary_tunnels_do_not_wait_for_a_role_in_quarantine(tmp_path):
+    async with running_node(tmp_path / "node") as clients:
+        client = await clients.connect(0)
+        await client.ask(tunnel.OPEN, tunnel.TunnelOpenRequest(client.node_id, "22", name="first"))  # starts the two roles
+        await spend_budget(clients.node, "proxy_manager")
+        await clients.node.until_said("child.quarantined", "proxy_manager")
+        await client.ask(tunnel.OPEN, tunnel.TunnelOpenRequest(client.node_id, "22", name="login"))
+        answer = await client.ask(tunnel.REMOVE, tunnel.TunnelRemoveRequest("login"))
+        assert [item.effect for item in answer.items] == ["applied"]
 
 
 async def test_node_serves_by_its_other_gateway_and_ends_with_its_reason_when_the_last_cannot_be_kept(tmp_path: Path) -> None:
