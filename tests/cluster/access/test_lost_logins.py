@@ -89,6 +89,14 @@ def test_command_that_would_cut_its_login_asks_once_and_no_changes_nothing(owner
     assert (owner.home.pid, owner.revision()) == before
 
 
+def test_file_that_lacks_the_port_of_the_login_is_applied_only_after_a_question(owner):
+    owner.home.run("majula config show --given --revision 1 > first.yaml")
+    before = owner.revision()
+    said = owner.types(f"majula config apply {owner.home.folder}/first.yaml")
+    assert "vps loses access" in said and "Aborted" in said
+    assert owner.revision() == before
+
+
 def test_changes_that_leave_the_login_ask_nothing(owner: Owner) -> None:
     before = owner.revision()
     lines = (

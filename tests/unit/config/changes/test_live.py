@@ -359,6 +359,11 @@ def test_error_in_an_earlier_revision_names_that_revision(place, tmp_path):
         place.live.rollback(2, who="", at=3.0, is_dry=False)
 
 
+def test_warning_without_a_place_gets_no_file_name(place):
+    answer = place.change(text=TEXT.replace("connections: 100", "header_s: 9")).answer
+    assert answer.warnings[-1].startswith("majula_servers[0].limits.header_s, ")
+
+
 def test_rollback_to_what_is_not_kept_is_not_found(place: Place) -> None:
     with pytest.raises(NotFound, match="there is no earlier revision"):
         place.live.rollback(0, who="", at=3.0, is_dry=False)
