@@ -306,7 +306,7 @@ NGINX_AS_ROOT: Final = _declare(
     "nginx_as_root",
     "warning",
     "The node runs as root, and so do the workers of nginx, which read the requests of strangers.",
-    'Run the node as another user: see "Without root" in the guide to proxies.',
+    'Run the node as another user: see "Without root" in docs/reference/proxies.md.',
 )
 PROXY_DOWN: Final = _declare(
     "proxy_down",

@@ -26,7 +26,7 @@ class Topics(Session):
         Args:
             topic: dotted levels, at most 256 bytes.
             payload: bytes, sent as they are, or any value that msgpack can encode.
-            retain: keep the message as the topic's last value; an empty payload removes that value.
+            retain: keep the message as the topic's last value; the payload `b""` removes that value.
             ack: return only when the gateway has accepted the message.
             headers: strings for the application.
         Raises:

@@ -175,7 +175,7 @@ class LocalRequests:
             self.answer(session, header.request, encoding, self._here[operation.name](session, request), now)
             return
         if role.startswith(roles.STORES) and (store := role.removeprefix(roles.STORES)) not in self.stores:
-            raise NotFound(f"this node has no store {store}; ask the node that offers it", store=store)
+            raise NotFound(f"this node has no store {store}; ask the node that offers it (--node)", store=store)
         if role in self.unused_roles:
             if operation.idle is None:
                 raise NotFound(f"this node has no {role}{_hint(role)}", role=role)

@@ -53,7 +53,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Home]:
 
 
 async def follow(home: Home, blocks: Sequence[Block]) -> None:
-    await walk(blocks, home.folder, home.variables, {"18080": str(home.port)})
+    await walk(blocks, home.folder, home.variables, {"18080": str(home.port), "~/.config": "$XDG_CONFIG_HOME"})
 
 
 @pytest.mark.parametrize("guide", ["operations", "insight"])

@@ -1,4 +1,4 @@
-// MessagePack, as far as JavaScript has values for it. The guide has the table of both directions.
+// MessagePack, as far as JavaScript has values for it. docs/reference/javascript.md has the table of both directions.
 import { InvalidRequest } from "./errors.js";
 
 const SLAB_BYTES = 8192;

@@ -259,4 +259,5 @@ def _position(entries: list[Any], key: str, name: str) -> int:
     is_position = name.isdecimal() and len(name) < 6 and int(name) < len(entries)
     if is_position and (named_by is None or named_by not in entries[int(name)]):
         return int(name)
-    raise InvalidRequest(f"{key} has no entry {quote(name)}: name it by its {named_by or 'position, from 0'}")
+    advice = f"name it by its {named_by or 'position, from 0'}; `majula config show` lists the entries"
+    raise InvalidRequest(f"{key} has no entry {quote(name)}: {advice}")

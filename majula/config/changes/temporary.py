@@ -169,8 +169,8 @@ class TemporaryTunnels(Struct, frozen=True):
         if not ranges or not (wants_free or _is_allowed(tunnel, host, port)):
             places = ", ".join(f"{entry.address} (ports {', '.join(entry.ports)})" for entry in tunnel.listen) or "nothing"
             raise InvalidRequest(
-                f"a temporary tunnel may not listen at {listen}: `tunnel.listen` of this node allows {places};"
-                " add the address there, or open the port by `majula tunnels add`"
+                f"a temporary or reverse tunnel may not listen at {listen}: `tunnel.listen` of this node allows {places};"
+                " add the address there, or run `majula tunnels add` at this node, without --at"
             )
         if not wants_free:
             return (join_address(host, port),)

@@ -58,7 +58,8 @@ def _add(request: TunnelAddRequest, there: list[dict[str, Any]]) -> dict[str, An
     name = request.new_name
     for rule in there:
         if rule.get("name") == name:
-            raise Conflict(f"there is already a tunnel {name}, at {rule.get('listen')}: choose another name", name=name)
+            advice = "choose another name (--name), or remove that tunnel"
+            raise Conflict(f"there is already a tunnel {name}, at {rule.get('listen')}: {advice}", name=name)
     entry: dict[str, Any] = {
         "name": name,
         "listen": listen_address(request.listen),
