@@ -24,7 +24,8 @@ import os, signal, sys, time
 for number in (signal.SIGINT, signal.SIGTERM):
     signal.signal(number, lambda *_: sys.exit(print("tidy")))
 print(os.getpid(), flush=True)
-time.sleep(600)
+for _ in range(6_000):  # Python handles a signal that comes just before a sleep only after that sleep
+    time.sleep(0.1)
 """
 
 
