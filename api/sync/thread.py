@@ -111,7 +111,16 @@ class LoopThread:
     ) -> concurrent.futures.Future[R]:
         """Call a function that returns an asyncio future; return one for threads. Cancelling it cancels the other."""
         inner = self.call(function, *arguments, **keywords)
-        return self._submit(_await(inner))
+        outer = self._submit(_await(inner))
+
+        def pass_on_cancellation(done: concurrent.futures.Future[R]) -> None:
+            # The awaiting task does that too, but not if it is cancelled before its first step.
+            if done.cancelled():
+                with contextlib.suppress(RuntimeError):  # the loop is closed
+                    self._loop.call_soon_threadsafe(inner.cancel)
+
+        outer.add_done_callback(pass_on_cancellation)
+        return outer
 
     def in_thread(self, callback: Callable[..., Any]) -> Callable[..., Any]:
         """An async function that runs a plain callback in one of the callback threads, a generator in a thread of its own.

@@ -18,6 +18,7 @@ from majula.api.sync.session import Wrapper
 from majula.api.sync.thread import LoopThread
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, NoProvider, RemoteError
 from majula.wire.headers import Bye, Cancel, Publish, Subscribe
+from tests.patience import PATIENCE_S
 from tests.unit.sdk.gateway import FakeGateway
 
 REPOSITORY = Path(__file__).parents[3]
@@ -329,6 +330,24 @@ async def test_a_call_that_was_begun_can_be_cancelled(gateway: FakeGateway) -> N
     await gateway.until(lambda: bool(gateway.of(Cancel)))
     over.set()
     await running
+
+
+def test_cancellation_reaches_a_call_that_the_loop_has_not_begun_to_await():
+    thread = LoopThread("test", threads=1)
+    resume, ended = threading.Event(), threading.Event()
+
+    def begin():
+        asyncio.current_task().add_done_callback(lambda _: resume.wait(PATIENCE_S))  # holds the loop once it has answered
+        call = asyncio.get_running_loop().create_future()
+        call.add_done_callback(lambda _: ended.set())
+        return call
+
+    try:
+        assert thread.future(begin).cancel()
+        resume.set()
+        assert ended.wait(PATIENCE_S)
+    finally:
+        thread.stop()
 
 
 async def test_states_are_told_in_order_and_the_callback_may_use_the_client(gateway: FakeGateway) -> None:
