@@ -221,7 +221,7 @@ def test_released_node_outlasts_an_update_by_pip_and_comes_back_by_restart(layou
 
         install(wheel, environment)
         assert not moved.exists()
-        if layout != "single" or majula.__version__ == "0.3.0":  # a single process refuses to go on as another version
+        if layout != "single":  # a single process refuses to go on as another version
             os.kill(killed := gateway_pid(), signal.SIGKILL)  # its successor must not need a module that has gone
             until(lambda: gateway_pid() not in (None, killed))
         assert home.pid == former

@@ -16,7 +16,7 @@ from benchmarks.scope import ROOT, StartFailed
 from tests.surface import dump
 from tests.surface.compare import compare
 
-RELEASES = ("0eb713a", "d0238aa", "04baf4e1", "be5c357e")
+RELEASES = ("0eb713a", "d0238aa", "04baf4e1", "be5c357e", "3f7f57fb")
 
 
 def main() -> int:
