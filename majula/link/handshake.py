@@ -39,7 +39,8 @@ LOWEST_VERSION: Final = 1
 PIECES: Final = "pieces.1"
 IDLE: Final = "idle.1"
 PROBE: Final = "probe.1"
-CAPABILITIES: Final = ("forward.1", "trace.1", "return.1", PIECES, IDLE, PROBE)
+STALL: Final = "stall.1"
+CAPABILITIES: Final = ("forward.1", "trace.1", "return.1", PIECES, IDLE, PROBE, STALL)
 HANDSHAKE_S: Final = 5.0
 """Seconds from the first byte to READY: enough for TLS and three frames each way on a busy machine."""
 HELLO_BYTES: Final = 4_096
