@@ -121,7 +121,7 @@ def test_dropped_node_is_retracted_although_nothing_else_is_due() -> None:
     wires.settle()
     session = wires.sides["b"].flooding.session("a")
     assert session is not None and ("x", LINKS) in session.peer_has
-    wires.sides["a"].origins.forget("x")
+    wires.sides["a"].origins.expire("x")
     wires.sides["a"].flooding.dropped("x", wires.now)
     wires.settle()
     assert ("x", LINKS) not in session.peer_has
