@@ -14,7 +14,8 @@ change takes at most two messages on a link. Acknowledgements are delayed by up 
 update without an acknowledgement is sent again after a while, unless a newer one has replaced it.
 
 A side that drops a node *retracts* its streams: it offers them at the position NOWHERE. The other side then forgets its
-positions, so a session keeps nothing of nodes that have gone. A retraction is sent once.
+positions, so a session keeps nothing of nodes that have gone. A retraction is sent once. The other side answers with its own
+position, so that the first one knows where to request the node if it returns.
 
 Messages are msgpack structs. A malformed message, or one of another session, is dropped and counted.
 """
@@ -192,15 +193,10 @@ class Session:
         """There is a new announcement in this stream. Send it if the neighbour lacks it. neighbours: how many this node has."""
         if not self.is_begun:
             return
-        theirs = self.peer_has.get(key, NOWHERE)
-        held = self._origins.position(key)
-        if theirs < held:
+        if self.peer_has.get(key, NOWHERE) < self._origins.position(key):
             self._push(key)
-        elif theirs[0] > held[0]:
-            # The higher epoch may be that of a former machine with this id, which the neighbour has dropped too.
-            self.offering[key] = None
         else:
-            return
+            self.offering[key] = None  # the neighbour may have dropped it, and its retraction may be late or lost
         self.is_urgent |= is_urgent
         gap_s = min((neighbours - FEW_NEIGHBOURS) * GAP_PER_NEIGHBOUR_S, MOST_GAP_S)
         if is_urgent:
@@ -211,8 +207,8 @@ class Session:
             due_at = max(now + COALESCE_S, self._pushed_at + gap_s)
         self._push_at = min(self._push_at, due_at)
 
-    def retract(self, key: Key, now: float) -> None:
-        """This node does not hold the stream any more."""
+    def offer(self, key: Key, now: float) -> None:
+        """Tell the neighbour this node's position. If this node does not hold the stream, that is a retraction."""
         if self.is_begun:
             self.offering[key] = None
             self._push_at = min(self._push_at, now + COALESCE_LOAD_S)
@@ -304,8 +300,8 @@ class Session:
 
     def retracted(self, key: Key, now: float) -> None:
         """The neighbour does not hold the stream any more."""
-        if self.peer_has.pop(key, None) is not None and self._origins.position(key) == NOWHERE:
-            self.retract(key, now)  # if this node has refused the stream, the neighbour still counts it as delivered
+        if self.peer_has.pop(key, None) is not None:
+            self.offer(key, now)  # if this node has refused the stream, the neighbour still counts it as delivered
 
     def lacks(self, key: Key, position: Position, now: float) -> None:
         """The neighbour holds the stream only up to this position, and wants the rest."""

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from math import inf
 from typing import Final
 
-from majula.routing.announcements import NOWHERE, STATE, STREAMS, Key, Position
+from majula.routing.announcements import LINKS, LOAD, NOWHERE, STATE, STREAMS, Key, Position
 from majula.routing.anti_entropy import HAS_MAX, Batch, Greet, Session, decode
 from majula.routing.origins import Origins
 
@@ -73,6 +73,10 @@ class Flooding:
                 self._givers.setdefault(key[0], {})[of] = now
             else:
                 self._givers.pop(key[0], None)
+        elif key[1] == LINKS:
+            for other in ((key[0], LOAD), (key[0], STATE)):
+                if self._origins.position(other) == NOWHERE:
+                    self.request_missing(other, now)  # it may have been offered while the node was expired
         asked = self._asked.get(key)
         if asked is not None:
             session = self._sessions.get(asked[0])
@@ -90,8 +94,15 @@ class Flooding:
         """The announcements of a node are no longer in the database."""
         for session in self._sessions.values():
             for stream in range(STREAMS):
-                session.retract((node, stream), now)
+                session.offer((node, stream), now)
             self._note_deadline(session)
+
+    def revive(self, nodes: Iterable[str], now: float) -> None:
+        """A reachable node has links to these nodes. Request those that have expired here."""
+        for node in nodes:
+            if self._origins.try_revive(node):
+                self.request_missing((node, LINKS), now)
+                self.note_gap((node, LINKS))  # it may have been refused in the present batch, whose positions are not noted yet
 
     def received(self, peer: str, body: bytes, now: float) -> Batch | None:
         """Read a neighbour's message. If it returns a batch, process its `blobs`, then call `batch_processed`."""
@@ -136,11 +147,7 @@ class Flooding:
         """There may be more of this stream. Request it from a neighbour that has it."""
         if key in self._asked or key[0] == self._origins.node_id:
             return
-        position = self._origins.position(key)
-        for peer, session in self._sessions.items():
-            if session.is_begun and session.may_have(key, position):
-                self._ask(peer, session, key, now)
-                return
+        self._ask_first(self._sessions, key, now)
 
     def request_done(self, key: Key) -> None:
         """The requested announcement has arrived, but is not to be stored."""
@@ -179,13 +186,8 @@ class Flooding:
         self._check_at = now + CHECK_S
         for key in [key for key, (_, until) in self._asked.items() if now >= until]:
             before, _ = self._asked.pop(key)
-            position = self._origins.position(key)
-            # Prefer another neighbour.
-            for peer in sorted(self._sessions, key=lambda peer: peer == before):
-                session = self._sessions[peer]
-                if session.is_begun and session.may_have(key, position):
-                    self._ask(peer, session, key, now)
-                    break
+            # Each neighbour gets its turn: several may seem to hold what they have dropped or refused.
+            self._ask_first(sorted(self._sessions, key=lambda peer: (peer <= before, peer)), key, now)
 
     def take_messages(self, now: float) -> list[tuple[str, bytes]]:
         """The messages that are due, by neighbour."""
@@ -225,11 +227,26 @@ class Flooding:
             return
         session.knows(key, position)
         held = self._origins.position(key)
-        if position <= held or key in self._asked or not session.may_have(key, held):
-            return  # the last condition: it offers more than is remembered of one neighbour
+        if position <= held or key in self._asked or not self._can_give(session, key, held):
+            return
         if key[0] == self._origins.node_id and position[0] < self._origins.own_epoch:
             return  # of an earlier start of this router. A later epoch is requested, to see whether another node has our id.
         self._ask(peer, session, key, now)
+
+    def _can_give(self, session: Session, key: Key, held: Position) -> bool:
+        """Whether the neighbour is known to hold more of a stream, and this node would accept it."""
+        if not session.is_begun or not session.may_have(key, held):
+            return False
+        return not self._origins.has_expired(key[0], session.peer_has.get((key[0], LINKS), NOWHERE))
+
+    def _ask_first(self, peers: Iterable[str], key: Key, now: float) -> None:
+        """Request a stream from the first of these neighbours that can give it."""
+        held = self._origins.position(key)
+        for peer in peers:
+            session = self._sessions[peer]
+            if self._can_give(session, key, held):
+                self._ask(peer, session, key, now)
+                return
 
     def _ask(self, peer: str, session: Session, key: Key, now: float) -> None:
         if key[1] == STATE and not self._origins.has_room_for(key[0]):

@@ -8,6 +8,10 @@ and of all, and in how often a node may change its links.
 If the logs of all nodes exceed the limit, the longest one is evicted as a whole, because half a table would be wrong. An
 attacker who invents nodes to fill the memory must therefore keep their logs shorter than the honest ones. An evicted log is
 accepted again when there is room for all of it.
+
+A node that has been unreachable for long *expires*. Its last LINKS are refused from then on, or routers would hand a dead node
+to each other for ever. But a node that was only cut off may have nothing new to announce. So it is *revived* when a reachable
+node announces a link to it.
 """
 
 from __future__ import annotations
@@ -38,6 +42,11 @@ NO_STARTS: Final[Mapping[str, int]] = {}
 
 # No clock leads to a higher epoch. A predecessor that claims one must not push this node to the end of the range.
 _PLAUSIBLE_EPOCHS: Final = 1 << 62
+
+
+def never_revives(version: str) -> bool:
+    """Whether a node of this version accepts an expired node only by new LINKS."""
+    return version.startswith(("0.1.", "0.2.", "0.3."))
 
 
 class Accepted(Struct, frozen=True):
@@ -303,6 +312,16 @@ class Origins:
         while len(self._expired) > EXPIRED:
             self._expired.popitem(last=False)
 
+    def has_expired(self, node: str, position: Position) -> bool:
+        """Whether the LINKS at this position are refused, because their node has expired since."""
+        last = self._expired.get(node)
+        # A lower epoch is accepted: the node may be restored, and nobody holds an announcement any more that it could overtake.
+        return last is not None and position[0] == last[0] and position <= last
+
+    def try_revive(self, node: str) -> bool:
+        """Accept the last announcements of this node again. False: it had not expired."""
+        return self._expired.pop(node, None) is not None
+
     def forget(self, node: str) -> None:
         """An operator has removed the key of this node, so another node may use its id."""
         self._drop(node)
@@ -334,9 +353,7 @@ class Origins:
         state = decode_links(announcement.payload)
         if state is None:
             return self._refuse("unsound", announcement)
-        # A lower epoch is accepted: the node may be restored, and nobody holds an announcement any more that it could overtake.
-        last_epoch, last_sequence = self._expired.get(announcement.origin, NOWHERE)
-        if announcement.epoch == last_epoch and announcement.sequence <= last_sequence:
+        if self.has_expired(announcement.origin, announcement.position):
             return NotAccepted("old", announcement)
         # These come before the signature, which takes 130 us to check: repeating a refused announcement costs the sender nothing.
         if origin is None and len(self._origins) >= self.max_nodes:

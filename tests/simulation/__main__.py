@@ -3,6 +3,8 @@
 Many nodes: `python -m tests.simulation routing --nodes 10 100 1000 --mesh 1 --runs 100 --changes 3 --storms 0` makes each mesh
 once and lets every seed go on from there; it can be split by `--seed`.
 
+Quiet meshes, cut for a second to an hour: `python -m tests.simulation absences --runs 150`.
+
 Groups: `python -m tests.simulation raft --runs 100`. `--bug 'pre-vote is missing'` breaks the core in one place, `--bugs` in
 each known place, one after the other, and tells which seed finds it.
 """
@@ -14,7 +16,7 @@ import sys
 import time
 from dataclasses import replace
 
-from tests.simulation import claims, election, flow, kcp, raft, raft_bugs, retained, routing, streams, tables
+from tests.simulation import absences, claims, election, flow, kcp, raft, raft_bugs, retained, routing, streams, tables
 from tests.simulation.mesh import RoutingPlan
 from tests.simulation.network import SimulationFailure
 from tests.simulation.node import Plan
@@ -32,7 +34,7 @@ SCENARIOS = {
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
-    parser.add_argument("what", choices=sorted([*SCENARIOS, "raft", "routing"]))
+    parser.add_argument("what", choices=sorted([*SCENARIOS, "absences", "raft", "routing"]))
     parser.add_argument("--seed", type=lambda text: int(text, 0), default=1)
     parser.add_argument("--runs", type=int, default=1, help="so many seeds, from --seed on")
     parser.add_argument("--gateways", type=int, default=3)
@@ -51,6 +53,8 @@ def main() -> int:
     arguments = parser.parse_args()
     if arguments.what == "routing":
         return _route(arguments)
+    if arguments.what == "absences":
+        return _run_absences(arguments)
     if arguments.what == "raft":
         return _run_groups(arguments)
     began, steps = time.monotonic(), 0
@@ -88,6 +92,18 @@ def _route(arguments: argparse.Namespace) -> int:
         rows.append(routing.row(outcomes))
     print("| nodes | seeds | changes | settled: median | worst | messages a link and change: mean | worst |", *rows, sep="\n")
     print(f"{failed} of {len(seeds) * len(arguments.nodes)} runs failed")
+    return min(failed, 1)
+
+
+def _run_absences(arguments: argparse.Namespace) -> int:
+    failed = 0
+    for seed in range(arguments.seed, arguments.seed + arguments.runs):
+        try:
+            absences.run(seed, trace=arguments.trace)
+        except SimulationFailure as failure:
+            print(failure, flush=True)
+            failed += 1
+    print(f"{failed} of {arguments.runs} runs failed")
     return min(failed, 1)
 
 

@@ -98,6 +98,7 @@ class Node:
         self.wants: dict[str, bytes] = {}
         self.tables: dict[str, dict[str, bytes]] = {}
         self.armed = inf
+        self.release = "1"
         self.version = 0
         self.waiting: dict[int, float] = {}
         self.numbers: dict[str, int] = {}
@@ -118,7 +119,7 @@ class Node:
             else:
                 self.gateway.router_restarted()
         self.core = RouterCore(
-            RouterSettings(node_id=self.name, boot_epoch=self.boot_epoch, version="1"),
+            RouterSettings(node_id=self.name, boot_epoch=self.boot_epoch, version=self.release),
             epoch=life(self.boot_epoch, self.incarnation),
             introduction=_introduce(self.name, self.boot_epoch),
             key=_key(self.name),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.simulation import absences
 from tests.simulation.correspondence import Stream
 from tests.simulation.mesh import RoutingPlan, World
 from tests.simulation.network import SimulationFailure
@@ -25,6 +26,12 @@ def test_network_that_loses_a_third_of_all_messages_is_survived(seed: int) -> No
 def test_nodes_settle_within_five_seconds_of_each_change(nodes: int) -> None:
     outcome = run(RoutingPlan(seed=0x31, nodes=nodes, changes=5, storms=0))
     assert max(outcome.settled_s) < SETTLE_S
+
+
+@pytest.mark.parametrize("seeds", [range(1, 9), pytest.param(range(9, 151), marks=pytest.mark.long)], ids=["some", "many"])
+def test_quiet_mesh_is_whole_after_every_absence_and_forgets_the_dead(seeds: range) -> None:
+    for seed in seeds:
+        absences.run(seed)
 
 
 def test_same_seed_is_the_same_run() -> None:

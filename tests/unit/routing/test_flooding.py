@@ -14,7 +14,7 @@ from majula.routing.anti_entropy import HAS_MAX, ROWS_MAX, Batch, Greet, Row, de
 from majula.routing.flooding import HOLE_S, WANT_S, Flooding
 from majula.routing.origins import Accepted, NotAccepted, Origins, Recognise
 
-from .nodes import STRANGER, links, origins, part, recognise, recognise_all
+from .nodes import STRANGER, links, load, origins, part, recognise, recognise_all
 
 
 class Side:
@@ -125,6 +125,67 @@ def test_dropped_node_is_retracted_although_nothing_else_is_due() -> None:
     wires.sides["a"].flooding.dropped("x", wires.now)
     wires.settle()
     assert ("x", LINKS) not in session.peer_has
+
+
+def expire(wires: Wires, names: str) -> None:
+    for name in names:
+        wires.sides[name].origins.expire("x")
+        wires.sides[name].flooding.dropped("x", wires.now)
+
+
+def test_expired_node_is_requested_only_when_it_is_revived() -> None:
+    wires = Wires("ab")
+    giver, taker = wires.sides.values()
+    for blob in (links("x", 1), load("x", 1, 0.5), part("x", 1)):
+        giver.hold(blob, wires.now)
+    wires.settle()
+    expire(wires, "b")
+    wires.link("a", "b")
+    wires.settle()
+    assert (positions(taker), taker.flooding.statistics()["wanted"]) == ({}, 0)
+    taker.flooding.revive(["x"], wires.now)
+    wires.settle()
+    assert positions(taker) == positions(giver)
+
+
+def test_revived_node_reaches_a_neighbour_whose_retraction_was_lost() -> None:
+    wires = Wires("ab")
+    giver, taker = wires.sides.values()
+    giver.hold(links("x", 1), wires.now)
+    wires.settle()
+    expire(wires, "ab")
+    wires.dropped.extend([False, True])
+    wires.settle()
+    for side in (giver, taker):
+        assert side.origins.try_revive("x")
+    giver.hold(links("x", 1), wires.now)
+    wires.settle()
+    assert positions(taker) == positions(giver)
+
+
+def test_revived_node_is_requested_from_a_neighbour_that_had_no_reason_to_send_it() -> None:
+    wires = Wires("ab")
+    giver, taker = wires.sides.values()
+    wires.settle()
+    assert isinstance(giver.origins.take(links("x", 1), wires.now), Accepted)
+    assert isinstance(taker.origins.take(links("x", 1), wires.now), Accepted)
+    session = giver.flooding.session("b")
+    assert session is not None
+    session.knows(("x", LINKS), taker.origins.position(("x", LINKS)))  # by an offer that came before the push was due
+    expire(wires, "b")
+    wires.settle()
+    taker.flooding.revive(["x"], wires.now)
+    wires.settle()
+    assert positions(taker) == positions(giver)
+
+
+def test_request_reaches_the_last_of_three_neighbours_if_two_do_not_answer() -> None:
+    wires = Wires("az", "bz", "cz")
+    for name in "abc":
+        wires.sides[name].hold(links("x", 1), wires.now)
+        wires.sides[name].gives = name == "c"
+    wires.settle(5 * WANT_S)
+    assert positions(wires.sides["z"]) == positions(wires.sides["c"])
 
 
 def test_gateways_of_a_node_are_sent_before_its_tables_that_name_them() -> None:
