@@ -17,19 +17,21 @@ or has no room. In the meantime every node still has the record; only nodes that
 restarts without gateways gets everything back from the nodes that have adopted it. It then announces its own records again, so
 that its rules decide who reads them, and not those of the adopter.
 
-*A removal is a record, too.* Its key is the topic behind a line feed, and it is kept for 24 hours. A node that comes back
-within a day with an older value drops it. A node that was cut off for longer brings its old value back. A removal is also
+*A removal is a record, too.* Its key is the topic behind a line feed, and it is kept for 90 days. A node that comes back
+within that time with an older value drops it. A node that was cut off for longer brings its old value back. A removal is also
 recorded if the topic has no value here, because a node that has just started or is cut off may not know the value.
-Any wall clock may be wrong. So a node keeps a removal until it is a day old by its sequence and
-has been here for a day. It takes one that looks older only if that removes something, so that forgotten ones do not return.
+Any wall clock may be wrong. So a node keeps a removal until it is 90 days old by its sequence and has been here for
+90 days, by a clock that may stand still while the machine sleeps. It takes one that looks older only if that removes something,
+so that forgotten ones do not return.
 
 All values together have a limit of 64 MiB. A publisher beyond it is refused. Values of other nodes beyond it are not stored
 here (`retained_without_room` counts them). An older value of the same topic is dropped then, because it is no longer the
 last one. When there is room again, they are stored.
 
-All removals together have the same limit, but at least 64 MiB, which is enough for 200,000. So all values can be removed on
-one day. Beyond the limit the oldest removals are forgotten (`retained_removals_forgotten` counts them), and a node that comes
-back may bring these values back.
+All removals together have the same limit, but at least 64 MiB, which is enough for 200,000. They take no room from values here.
+But one node may have to announce all records, and other nodes refuse the rest of a log that is too long. So removals also give
+way while all records together take more than 28 MiB of a log, until 4 MiB of them are left. Beyond either limit the oldest are
+forgotten (`retained_removals_forgotten` counts them), and a node that comes back may bring these values back.
 
 A record counts only if both the node where it was published and the one that announces it may publish to its topic here. A value
 that this node may not read comes `Unopened`: like one beyond the limit, it only removes the older value.
@@ -65,9 +67,15 @@ MESH_RETAINED = "mesh.retained"
 HERE = "\n"
 """Key in every node's `node.retained`. It shows the others that the node is reachable."""
 
-REMOVAL_S = 86_400.0
+REMOVAL_S = 90 * 86_400.0
 # A node with a lower limit for values still remembers what the others have removed.
 REMOVAL_BYTES = RETAINED_BYTES
+# Shares of that limit, as bytes in a log. Other nodes hold 64 MiB of a log, which grows to twice its entries and has other tables
+# too. Removals keep the second share however many values there are.
+_LOG_SHARE = 7 / 16
+_LEAST_LOG_SHARE = 1 / 16
+# What an entry takes in a log, in addition to its value and topic.
+_LOG_ENTRY_BYTES = 16
 ADOPT_S = 1.0
 # Memory of an entry in addition to its frame and topic. Without it, a million empty values would count as nothing.
 ENTRY_BYTES = 256
@@ -467,11 +475,20 @@ class RetainedOrder:
             self._here[key] = value
             if is_removal:
                 heappush(self._oldest, (order, topic))
-                self._forget_oldest()
+            self._forget_oldest()
+
+    def _has_too_many_removals(self) -> bool:
+        limit_bytes = max(self.limit_bytes, REMOVAL_BYTES)
+        if self._removal_bytes > limit_bytes:
+            return True
+        removal_bytes = _log_bytes(self._removal_bytes, self._removals)
+        if removal_bytes <= _LEAST_LOG_SHARE * limit_bytes:
+            return False
+        return removal_bytes + _log_bytes(self._bytes, len(self)) > _LOG_SHARE * limit_bytes
 
     def _forget_oldest(self) -> None:
         """Drop the oldest removals by their place, so that all nodes drop the same ones."""
-        while self._removal_bytes > max(self.limit_bytes, REMOVAL_BYTES):
+        while self._has_too_many_removals():
             topic = self._pop_oldest()
             if topic is not None:
                 self._drop(topic)
@@ -516,8 +533,13 @@ def _cost(topic: str, order: _Order) -> int:
     return ENTRY_BYTES + len(topic) + len(order[3])
 
 
+def _log_bytes(cost: int, records: int) -> int:
+    """What so many records of this total cost take in a log."""
+    return cost - records * (ENTRY_BYTES - _LOG_ENTRY_BYTES)
+
+
 def _is_old(order: _Order, wall_us: int) -> bool:
-    """Whether this is a removal that is over a day old by the wall clocks."""
+    """Whether this is a removal that is older than `REMOVAL_S` by the wall clocks."""
     return order[2] and order[0] + REMOVAL_S * 1e6 < wall_us
 
 

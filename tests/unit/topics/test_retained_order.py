@@ -10,6 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from majula.routing.replicas import StateLog
+from majula.routing.settings import RouterSettings
 from majula.tables.mesh import mesh_key
 from majula.topics import retained_order
 from majula.topics.retained import REMOVAL, RetainedValue
@@ -18,6 +20,7 @@ from majula.wire.frames import encode_frame, encode_run
 from majula.wire.headers import RETAINED, Publish
 
 WALL = 1_700_000_000_000_000
+DAY_S = 86_400
 
 
 def frame(topic: str, text: bytes = b"x", *, flags: int = RETAINED, queue: str = "") -> bytes:
@@ -218,7 +221,61 @@ def test_older_value_that_comes_back_meets_the_removal() -> None:
     assert set(keeper.told) == {HERE, f"{REMOVAL}a"}
 
 
-def test_removal_is_forgotten_after_a_day() -> None:
+@pytest.mark.parametrize("days", [3, 89])
+def test_laptop_that_slept_for_days_brings_no_removed_value_back(days: int) -> None:
+    server, laptop = Keeper("n1"), Keeper("n2")
+    server.put("alarm")
+    laptop.put("stays")
+    settle([server, laptop])
+    server.sees([])
+    server.remove("alarm")
+    later = WALL + days * DAY_S * 1_000_000
+    server.waits(days * DAY_S, later)
+    settle([laptop], wall_us=later)  # its monotonic clock has stood still, and it adopts the value before it has a link
+    settle([server, laptop], wall_us=later)
+    assert set(server.values()) == set(laptop.values()) == {"stays"}
+
+
+def test_removal_is_adopted_when_a_node_of_an_earlier_release_forgets_it_after_a_day() -> None:
+    keeper, later = Keeper(), WALL + 2 * DAY_S * 1_000_000
+    keeper.hears(far("n2", "a", removal(WALL, "n2"), is_removal=True))
+    keeper.waits(2 * DAY_S, later)
+    keeper.hears({}, (mesh_key("n2", f"{REMOVAL}a"),), later)
+    keeper.waits(ADOPT_S, later)
+    assert set(keeper.told) == {HERE, f"{REMOVAL}a"}
+
+
+def test_oldest_removals_give_way_to_values_and_the_newest_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retained_order, "REMOVAL_BYTES", 1 << 16)
+    keeper = Keeper(limit_bytes=1 << 16)
+    for number in range(200):
+        keeper.remove(f"t{number}")
+    assert len(keeper.here) == 200
+    assert keeper.put("large", b"x" * 65_000)
+    forgotten = keeper.order.statistics()["retained_removals_forgotten"]
+    assert 0 < forgotten < 100
+    assert set(keeper.here) == {"large", *(f"{REMOVAL}t{number}" for number in range(forgotten, 200))}
+
+
+@pytest.mark.slow
+def test_removals_do_not_make_a_log_longer_than_other_nodes_hold(monkeypatch: pytest.MonkeyPatch) -> None:
+    scale = 16
+    monkeypatch.setattr(retained_order, "REMOVAL_BYTES", retained_order.REMOVAL_BYTES // scale)
+    held_bytes = RouterSettings(node_id="n1", boot_epoch=1, version="1").origin_bytes // scale
+    keeper, log = Keeper(), StateLog()
+    keeper.hears({mesh_key("n2", HERE): b""})
+    log.is_complete = True
+    log.put("interest", "stays", b"")
+    sizes: list[int] = []
+    for number in range(15_000):
+        for key, value in keeper.order.remove(f"{'long' * 100}.{number}", 0.0, WALL).node.items():
+            log.put("retained", key, value)
+        if number % 100 == 0:
+            sizes += [len(part.payload) for part in log.take_parts(is_forced=False)]
+            assert sum(sizes[log.floor - 1 :]) < held_bytes
+
+
+def test_removal_is_forgotten_after_90_days() -> None:
     keeper = Keeper()
     keeper.put("a")
     keeper.remove("a")
@@ -287,14 +344,14 @@ def test_a_node_that_stores_no_values_can_remove_those_of_others() -> None:
     assert set(keeper.told) == {HERE, f"{REMOVAL}a"}
 
 
-def test_thousands_of_removals_are_forgotten_after_a_day_in_portions() -> None:
+def test_thousands_of_removals_are_forgotten_in_portions() -> None:
     keeper = Keeper()
     for number in range(2_500):
         keeper.put(f"t{number}")
         keeper.remove(f"t{number}")
-    tomorrow = WALL + int(REMOVAL_S * 1e6) + 10_000
+    later = WALL + int(REMOVAL_S * 1e6) + 10_000
     while keeper.order.next_deadline() < inf:
-        keeper.waits(keeper.order.next_deadline() - keeper.now, tomorrow)
+        keeper.waits(keeper.order.next_deadline() - keeper.now, later)
     assert keeper.here == {}
 
 
