@@ -318,7 +318,7 @@ class RouterActor(MajulaActor):
             **self._tables.statistics(),
             **self._core.statistics(),
             "nodes_absent": len(absent),
-            "unreachable_names": " ".join([*reversed(self._core.reach.away), *absent][:NAMED]),
+            "unreachable_names": " ".join([*sorted(self._core.reach.stalled), *reversed(self._core.reach.away), *absent][:NAMED]),
             "clients": len(self._directory),
             "stray_frames": self._strays,
         }

@@ -260,7 +260,7 @@ DUPLICATE_KEY: Final = _declare(
 NO_LINK: Final = _declare(
     "no_link",
     "problem",
-    "The node dials others by a client channel or by `mesh.peers`, and has had no link at all for 5 s.",
+    "The node dials others by a client channel or by `mesh.peers`, and has had no link that works for 5 s.",
     "Start the other node and open its port, or repair DNS; `majula links` says why each attempt fails.",
 )
 SIGNALING_UNREACHABLE: Final = _declare(

@@ -162,3 +162,28 @@ def next_tick(now: float, interval_s: float = 1.0) -> float:
     caches.
     """
     return round(now / interval_s + 1) * interval_s
+
+
+class RecentMinimum:
+    """The least of the samples of the last `window_s`, or of up to an eighth less. It falls at once, and rises late."""
+
+    __slots__ = ("_parts", "_window_s")
+
+    def __init__(self, window_s: float) -> None:
+        self._window_s = window_s
+        self._parts: list[tuple[float, float]] = []  # when each eighth began, and its least sample
+
+    @property
+    def value(self) -> float | None:
+        """The minimum at the time of the last sample; None: there was no sample."""
+        return min((least for _, least in self._parts), default=None)
+
+    def add(self, sample: float, now: float) -> None:
+        parts = self._parts
+        if parts and now < parts[-1][0] + self._window_s / 8:
+            began_at, least = parts[-1]
+            parts[-1] = (began_at, min(least, sample))
+        else:
+            parts.append((now, sample))
+        while parts[0][0] + self._window_s <= now:
+            del parts[0]

@@ -2,6 +2,8 @@
 
 The actor passes on what it gets from other actors, and calls `wake` after each use of a stream. At the end of that turn of the
 loop the events of all streams are handled, and their frames are sent.
+
+A stalled node counts as one without a path: streams repeat their frames anyway, and Raft and visitors must go on without it.
 """
 
 from __future__ import annotations
@@ -75,6 +77,8 @@ class LinkedStreams:
         self.tables.hold(FORWARDING_LINKS, of=roles.ROUTER)
         self.tables.role_changed(actor.role, actor.address, actor.incarnation, now)
         self._hops: dict[str, Hop] = {}
+        self.stalled: set[str] = set()
+        """The nodes that have no path only because of a stall."""
         self._links: dict[Address, Role] = {}
         self._congested: dict[Role, set[str]] = {}
         self._heads: dict[str, bytes] = {}
@@ -278,15 +282,25 @@ class LinkedStreams:
             if not isinstance(change, Changed):
                 continue
             for node, value in change.entries.items():
-                hop = self._hops[node] = decode_hop(value)
-                incarnation = hop.incarnation(self._actor.role)
-                there = life(hop.boot_epoch, incarnation) if incarnation else 0
-                self.core.path_changed(node, hop.peer, hop.losses, there, now)
-                self._on_path(node, there, hop.losses)
+                self._path_changed(node, decode_hop(value), now)
             for node in change.removed:
-                self._hops.pop(node, None)
-                self.core.path_changed(node, None, 0, 0, now)
-                self._on_path(node, 0, 0)
+                self._path_changed(node, None, now)
+
+    def _path_changed(self, node: str, hop: Hop | None, now: float) -> None:
+        self.stalled.discard(node)
+        if hop is not None and hop.is_stalled:
+            self.stalled.add(node)
+        if hop is None or hop.is_stalled:
+            self._hops.pop(node, None)
+            self.core.path_changed(node, None, 0, 0, now)
+            self._on_path(node, 0, 0)
+            return
+        self._hops[node] = hop
+        incarnation = hop.incarnation(self._actor.role)
+        there = life(hop.boot_epoch, incarnation) if incarnation else 0
+        losses = hop.losses + hop.moves  # the former path may have stalled for good
+        self.core.path_changed(node, hop.peer, losses, there, now)
+        self._on_path(node, there, losses)
 
     def _head(self, node: str) -> bytes:
         """The repeating part of the header of a FORWARD to a node."""

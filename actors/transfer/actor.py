@@ -207,7 +207,7 @@ class TransferActor(MajulaActor):
     def _check_peer(self, peer: str) -> None:
         if peer == self.node_id:
             raise InvalidRequest(f"{peer} is this node: name the other node of the transfer")
-        if not self._streams.has_path(peer):
+        if not self._streams.has_path(peer) and peer not in self._streams.stalled:
             raise NoSuchNode(self._unreachable(peer), node=peer)
 
     @serves(FILES)

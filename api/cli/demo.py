@@ -166,7 +166,6 @@ def _configurations(home: int, laptop: int, link: int) -> dict[str, dict[str, An
     both = {
         "token": secrets.token_hex(32),
         "log": {"level": "warning", "format": "console"},
-        "mesh": {"dead_after_s": _PATIENCE_S},
         "raft": [{"group": _GROUP, "peers": ["home", "laptop"]}],
     }
     server = {"type": "server", "listen_addr": f"127.0.0.1:{link}"}

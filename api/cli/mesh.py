@@ -150,7 +150,7 @@ LINK_COLUMNS = (
 
 def link_row(line: routing.LinkLine) -> tuple[object, ...]:
     """The row of a link in `links` and `top`."""
-    is_up = line.state == "up"
+    is_up = line.state in ("up", "stalled")
     return (
         line.channel,
         line.peer,
@@ -173,7 +173,7 @@ def link_row(line: routing.LinkLine) -> tuple[object, ...]:
 
 
 def _link_state(line: routing.LinkLine) -> str:
-    if line.is_slow:
+    if line.is_slow and line.state == "up":
         return "slow"
     return line.state if line.next_try_s < 0 else f"{line.state}, again in {line.next_try_s:.1f} s"
 

@@ -189,10 +189,11 @@ majula_servers:
 ##     Time between heartbeats. If the two ends of a link differ in it, or in `dead_after_s`, the longer time
 ##     applies. Duration, 0.01 to 60. Default: `mesh.heartbeat_s`.
 #    heartbeat_s: 0.33s
-##     Silence after which a peer is lost: at least two heartbeats. A shorter `inactive_seconds` overrides it. A
-##     `limits.message_bytes` over 1 MiB adds to it: 2 s at 64 MiB, or 8 s if links share a gateway's process.
-##     Duration, 0.02 to 600. Default: `mesh.dead_after_s`.
-#    dead_after_s: 1s
+##     Silence after which a peer is lost: at least two heartbeats. A shorter `inactive_seconds` overrides it. If
+##     neither end sets either, a silent link is avoided after 1 s and ends after 20 s. A `limits.message_bytes`
+##     over 1 MiB adds to it: 2 s at 64 MiB, or 8 s if links share a gateway's process. Duration, 0 to 600.
+##     Default: `mesh.dead_after_s`.
+#    dead_after_s: 0
 ##     Settings of `protocol: tcp`.
 #    tcp:
 ##       First pieces of long frames. Size, 256 to 1 MiB.
@@ -275,8 +276,8 @@ majula_servers:
 #      deny: []
 ##   Default of `heartbeat_s` of channels. Duration, 0.01 to 60.
 #  heartbeat_s: 0.33s
-##   Default of `dead_after_s` of channels. Duration, 0.02 to 600.
-#  dead_after_s: 1s
+##   Default of `dead_after_s` of channels; 0: not set. Duration, 0 to 600.
+#  dead_after_s: 0
 ##   `tunnel`: all links share one process with the tunnels. A crash of one restarts all, and one that keeps
 ##   failing gets its own process. `process`: each has its own from the start, and tunnels are slower. `gateway`:
 ##   they all run in the process of the first gateway, which makes calls between nodes faster. But then a crash

@@ -18,5 +18,3 @@ channels:
     name: to-east
     weight: 4.0  # a path over the distance costs more than one within a site
     connections: 2  # bulk has one of its own
-    heartbeat_s: 1s  # a long way: patience, which counts at the other end too
-    dead_after_s: 4s

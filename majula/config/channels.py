@@ -119,6 +119,6 @@ def _line(channel: Channel, config: NodeConfig) -> ChannelLine:
         weight=channel.weight,
         connections=channel.connections,
         heartbeat_s=channel.heartbeat_s or config.mesh.heartbeat_s,
-        dead_after_s=channel.dead_after_s or config.mesh.dead_after_s,
+        dead_after_s=channel.silence_s(config.mesh),
         tls="made" if tls is None else "off" if tls == "off" else "own",
     )

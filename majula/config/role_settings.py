@@ -27,7 +27,7 @@ from majula.config.values import split_address, split_ports
 from majula.election.core import ElectionSettings
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.identity.settings import IdentityRoleSettings, IdentitySettings
-from majula.link.settings import SIGNALING, KnownServer, LinkSettings, SignalingClientSettings
+from majula.link.settings import DEAD_AFTER_S, SIGNALING, KnownServer, LinkSettings, SignalingClientSettings
 from majula.messages.base import Role
 from majula.messages.config import Listening
 from majula.proxy.settings import AcmeSettings, ProxySettings
@@ -50,6 +50,7 @@ _LIVE = {
     "connections": 1,
     "heartbeat_s": 1.0,
     "dead_after_s": 1.0,
+    "is_strict": False,
     "inactive_seconds": 1.0,
     "frame_size": 1,
     "send_queue_size": 1,
@@ -371,7 +372,7 @@ def busy_s(config: NodeConfig) -> float:
 def _dead_after_s(configured_s: float, config: NodeConfig) -> float:
     """A link sends no heartbeat while its process works on a message. Without a gateway, that only copies and encrypts."""
     has_gateway = config.processes != "separate" or config.mesh.links_in == "gateway"
-    return configured_s + busy_s(config) / (1 if has_gateway else 4)
+    return (configured_s or DEAD_AFTER_S) + busy_s(config) / (1 if has_gateway else 4)
 
 
 def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
@@ -390,6 +391,7 @@ def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot
         connections=channel.connections,
         heartbeat_s=channel.heartbeat_s,
         dead_after_s=_dead_after_s(channel.dead_after_s, config),
+        is_strict=bool(channel.dead_after_s or options.inactive_seconds),
         inactive_seconds=options.inactive_seconds,
         frame_size=options.frame_size,
         send_queue_size=options.send_queue_size,
@@ -415,6 +417,7 @@ def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> Li
         identity=identity,
         heartbeat_s=mesh.heartbeat_s,
         dead_after_s=_dead_after_s(mesh.dead_after_s, config),
+        is_strict=bool(mesh.dead_after_s),
         tls="off" if is_clear else "on",
         reports_traffic=mesh.auto_connect == "traffic",
         advertise=mesh.advertise,

@@ -69,7 +69,7 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
             "weight": 1.0,
             "connections": 1,
             "heartbeat_s": 0.33,
-            "dead_after_s": 1.0,
+            "dead_after_s": 0.0,
             "tcp": {},
         },
         {"type": "client", "protocol": "kcp", "remote_addr": "192.0.2.1:30090", "peer_id": "node2", "kcp": {}},

@@ -35,11 +35,15 @@ class Holder:
     def has_answered(self) -> bool:
         return self.protocol.ended is None and self.protocol.heartbeat.has_answered(self._patience.began_at)
 
+    @property
+    def _is_silent(self) -> bool:
+        return self.protocol.ended is not None or self.protocol.heartbeat.is_stalled
+
     def is_gone(self, now: float) -> bool:
-        return self.protocol.ended is not None or self._patience.is_over(now, self.protocol.heartbeat.statistics().heard_at)
+        return self._is_silent or self._patience.is_over(now, self.protocol.heartbeat.statistics().heard_at)
 
     def next_deadline(self) -> float:
-        if self.protocol.ended is not None:
+        if self._is_silent:
             return self._patience.began_at
         return self._patience.deadline(self.protocol.heartbeat.statistics().heard_at)
 

@@ -1,5 +1,9 @@
 """When to dial a peer, and how long to wait after a failure. Slot 0 is the first connection of the link; the further slots carry
-bulk and are dialed only while slot 0 is open."""
+bulk and are dialed only while slot 0 is open.
+
+While the first connection is stalled, the slot `SPARE` is dialed beside it. A stall looks the same as a peer that has restarted,
+or as a changed address, and only a new connection tells them apart. If the peer admits it, it becomes slot 0.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,8 @@ from random import Random
 from typing import Final, Literal
 
 from majula.identity.verdicts import DUPLICATE_KEY
+
+SPARE: Final = -1
 
 FIRST_S: Final = 0.1
 MOST_S: Final = 10.0
@@ -101,7 +107,8 @@ class Dialer:
         self._expected_until = -inf
         self._random = random
         self._connections = connections
-        self._slots = [_Slot(random) for _ in range(connections)]
+        self._slots = {number: _Slot(random) for number in range(SPARE, connections)}
+        self._is_stalled = False
         self._is_covered = False
         self._is_stopped = False
         self.reason = ""
@@ -111,8 +118,12 @@ class Dialer:
     def resize(self, connections: int) -> None:
         """Keep another number of connections. Surplus ones stay until they end."""
         self._connections = connections
-        while len(self._slots) < connections:
-            self._slots.append(_Slot(self._random))
+        for number in range(connections):
+            self._slots.setdefault(number, _Slot(self._random))
+
+    def stall(self, is_stalled: bool) -> None:
+        """The first connection is stalled, or no longer."""
+        self._is_stalled = is_stalled
 
     def cover(self, is_covered: bool) -> None:
         """Pause dialing while another link of this node is connected to the peer."""
@@ -122,7 +133,7 @@ class Dialer:
 
     def hurry(self) -> None:
         """End the pause: the peer may be there now."""
-        self._slots[0].try_at = 0.0
+        self._slots[0].try_at = self._slots[SPARE].try_at = 0.0
 
     def woke(self) -> None:
         """The machine has slept; see `Backoff.woke`."""
@@ -141,7 +152,7 @@ class Dialer:
 
     def due(self, now: float) -> list[int]:
         """The slots to dial now. Report the result of each by `opened` or `failed`."""
-        found = [number for number, slot in enumerate(self._slots) if now >= self._try_at(number, slot)]
+        found = [number for number, slot in self._slots.items() if now >= self._try_at(number, slot)]
         for number in found:
             self._slots[number].is_busy = True
             self._slots[number].began_at = now
@@ -149,7 +160,12 @@ class Dialer:
 
     def next_deadline(self) -> float:
         """When `due` returns slots again; inf: never."""
-        return min(self._try_at(number, slot) for number, slot in enumerate(self._slots))
+        return min(self._try_at(number, slot) for number, slot in self._slots.items())
+
+    def promote_spare(self) -> None:
+        """The first connection has ended, and the spare's attempt goes on as that of slot 0."""
+        self._slots[SPARE].is_busy = False
+        self._slots[0].is_busy = True
 
     def opened(self, number: int, now: float) -> None:
         """The connection of this slot has opened."""
@@ -160,6 +176,10 @@ class Dialer:
     def failed(self, number: int, code: str, reason: str, now: float, *, was_refused: bool = False) -> float:
         """The attempt has failed, or the connection has ended. Returns the seconds until the next attempt."""
         slot = self._slots[number]
+        if number == SPARE:
+            pause_s = QUICK_S * self._random.uniform(0.5, 1.0)
+            slot.is_busy, slot.try_at = False, now + pause_s
+            return pause_s
         open_s = now - slot.opened_at if slot.opened_at >= 0 else 0.0
         if open_s >= STABLE_S:
             self._expected_until = now + REBOOT_S
@@ -173,6 +193,7 @@ class Dialer:
         slot.is_busy, slot.opened_at, slot.try_at = False, -1.0, now + pause_s
         if number == 0:
             self.reason, self._was_refused = reason, was_refused
+            self._is_stalled = False
         return pause_s
 
     @property
@@ -187,7 +208,7 @@ class Dialer:
             return "connected"
         if self._is_covered:
             return "covered"
-        if first.is_busy:
+        if first.is_busy or self._slots[SPARE].is_busy:
             return "dialing"
         return "refused" if self._was_refused else "waiting"
 
@@ -199,6 +220,9 @@ class Dialer:
     def _try_at(self, number: int, slot: _Slot) -> float:
         if slot.is_busy or self._is_stopped or number >= self._connections:
             return inf
+        if number == SPARE:
+            return slot.try_at if self._is_stalled else inf
         if number == 0:
-            return inf if self._is_covered else slot.try_at
+            # The peer would take two attempts at once for two machines with one key.
+            return inf if self._is_covered or self._slots[SPARE].is_busy else slot.try_at
         return slot.try_at if self._slots[0].opened_at >= 0 else inf

@@ -15,6 +15,9 @@ AUTO = "auto"
 SIGNALING = "signaling"
 """Name of the channel through the signaling server."""
 
+DEAD_AFTER_S = 1.0
+"""The silence after which a peer is overdue, unless the configuration gives one."""
+
 
 class KnownServer(msgspec.Struct, frozen=True):
     """What a node knows of its signaling server; empty: nothing. pins: the keys of `mesh.peers`, which may list the server."""
@@ -53,7 +56,8 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     peer_id: node that a client channel expects there; empty: any.
     weight: factor for the cost of a path over this channel.
     connections: number of connections to one peer; those beyond the first carry the bulk lane.
-    heartbeat_s: seconds between two heartbeats. dead_after_s: seconds of silence after which a peer is considered dead.
+    heartbeat_s: seconds between two heartbeats. dead_after_s: seconds of silence after which a peer is overdue.
+    is_strict: the configuration gives that time, so the link ends then instead of stalling.
     inactive_seconds: an upper limit of `dead_after_s`; 0: no limit.
     frame_size: the pieces into which long frames are cut on a slow path. A fast path gets longer ones.
     send_queue_size: frames that may wait for one peer before it counts as congested.
@@ -79,7 +83,8 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     weight: float = 1.0
     connections: int = 1
     heartbeat_s: float = 0.33
-    dead_after_s: float = 1.0
+    dead_after_s: float = DEAD_AFTER_S
+    is_strict: bool = False
     inactive_seconds: float = 0.0
     frame_size: int = 4096
     send_queue_size: int = 1_000
@@ -95,5 +100,5 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def silence_s(self) -> float:
-        """Seconds of silence after which a peer is considered dead."""
+        """Seconds of silence after which a peer is overdue."""
         return min(self.dead_after_s, self.inactive_seconds or inf)

@@ -1,6 +1,6 @@
 """What this node announces, and when: its links, its load, and its tables `node.X`.
 
-    links come and go      -> LINKS at once; at most twice a second for a link that flaps
+    links come, stall, go  -> LINKS at once; at most twice a second for a link that flaps
     costs of links change  -> LINKS, if a cost has changed by a fifth
     load changes           -> LOAD; seldom if nothing changes. Both wait for `report_pause_s`
     tables change          -> STATE; acknowledged when every reachable node has acknowledged it
@@ -290,12 +290,15 @@ class Announcer:
         self._links_told_at = now
         self._neighbours.costs_announced()
         settings = self._settings
+        adjacencies = self._neighbours.adjacencies()
+        stalled = {peer: adjacencies.pop(peer) for peer in self._neighbours.stalled()}
         state = LinkState(
             self._introduction,
-            self._neighbours.adjacencies(),
+            adjacencies,
             dict(sorted(self.gateways.items())),
             settings.advertise,
             settings.version,
+            stalled=stalled,
         ).with_streams(self._streams)
         self._announce_next(LINKS, encode_links(state), now)
         return True

@@ -5,7 +5,8 @@ backup, may be higher or lower. Only the machine that has the place can tell the
 *claimant* waits while the *holder* is probed:
 
     the holder answers                        the claimant is refused
-    it is gone, or silent for `PATIENCE_S`    the claimant is admitted
+    it is gone, or its path is stalled        the claimant is admitted
+    it is silent for `PATIENCE_S`             the claimant is admitted
     bytes come from it, but no answer         the wait goes on: the answer is queued, or these are the last bytes of a dead node
 
 A link probes a holder that it is connected to (`majula.link.connections`), and the signaling server one that is registered. The
@@ -104,7 +105,7 @@ class Claimants:
         for number, one in list(self._open.items()):
             peer = one.claimant.claim.peer
             hop = self._hop_of(peer)
-            if hop is None or hop.boot_epoch == one.claimant.claim.boot_epoch:
+            if hop is None or hop.is_stalled or hop.boot_epoch == one.claimant.claim.boot_epoch:
                 admitted.append(self._open.pop(number).claimant)
                 continue
             # The cost of a path is its round trip, or more: relays, weights and losses raise it.

@@ -28,6 +28,9 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
         load: the node's load, 0 (idle) to 1 and more.
         streams: its running roles with streams, and which start of each.
         expires_at: end of its certificate, seconds since 1970; 0: it has none.
+        is_stalled: every path to the node has a stalled link. Frames for it wait there.
+        moves: grows each time that the path takes other links. Frames on the former path may come late, or never.
+        resends: the node's gateways repair that together with ours (`majula.gateway.mesh.resending`).
     """
 
     peer: str
@@ -42,6 +45,9 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
     load: float = 0.0
     streams: dict[Role, int] = {}
     expires_at: float = 0.0
+    is_stalled: bool = False
+    moves: int = 0
+    resends: bool = False
 
     def incarnation(self, role: Role) -> int:
         """Which start of a role with streams; 0: it does not run."""

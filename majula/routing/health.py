@@ -27,6 +27,8 @@ def health_of(core: RouterCore, node: str, now: float, *, has_missed_ping: bool 
     origin = core.origins.get(node)
     if origin is None or node not in core.reach.rows:
         return "unreachable", "no path leads to it"
+    if node in core.reach.stalled:
+        return "silent", "a link on each path to it is stalled"
     if origin.position(LOAD)[0] != origin.position(LINKS)[0]:  # the report is of an earlier start
         waited_s = now - max(origin.load_at, core.reach.since[node])
         if has_missed_ping and waited_s > silence_s:  # as when its router ends again after each start
@@ -43,7 +45,7 @@ def health_of(core: RouterCore, node: str, now: float, *, has_missed_ping: bool 
 def worth_a_ping(core: RouterCore, now: float) -> list[str]:
     """The nodes behind others, whose round trip is not known, and the neighbours whose report is old."""
     reported_since = now - _silence_s(core)
-    origins = ((node, hop, core.origins.get(node)) for node, hop in core.reach.rows.items())
+    origins = ((node, hop, core.origins.get(node)) for node, hop in core.reach.rows.items() if not hop.is_stalled)
     return [node for node, hop, origin in origins if hop.hops > 1 or (origin is not None and origin.load_at < reported_since)]
 
 

@@ -190,7 +190,7 @@ def _link(connection: Connection, when: When) -> LinkLine:
     return LinkLine(
         channel=channel_of(connection.role),
         peer=up.peer,
-        state="up",
+        state="stalled" if connection.is_stalled else "up",
         address=up.address,
         is_dialed=up.is_dialed,
         protocol=up.protocol,

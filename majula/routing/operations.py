@@ -141,14 +141,15 @@ class LinksRequest(msgspec.Struct, frozen=True):
 class LinkLine(msgspec.Struct, frozen=True):
     """One link, or one channel without any.
 
-    channel: the configured entry. peer: node at the other end; empty where nobody is connected. state: `up`, or of a channel:
+    channel: the configured entry. peer: node at the other end; empty where nobody is connected. state: `up`, `stalled`
+    (nothing arrives at the moment), or of a channel:
     `listening`, `dialing`, `waiting`, `covered` (another channel has a link to that node), `refused`. address: the address of the
     other end, or the one listened on. is_dialed: this side has dialed. is_encrypted: TLS is spoken. since: RFC 3339. rtt_ms,
     loss, clock_offset_ms: measured by heartbeats, loss 0 to 1. cost: what a path over it costs. queue_bytes, queue_frames:
     waiting for the peer. is_slow: the queue is at its mark: publications wait, calls are refused. sent_bytes, received_bytes,
     sent_frames, received_frames, dropped_frames: counted since it is up. reason: the cause of the last failure, or of the last
     end. next_try_s: seconds until the channel dials again; negative: it does not. heartbeat_s, dead_after_s: seconds between two
-    heartbeats, and of silence after which the other end is gone: what both ends go by; 0: not known yet. protocol: `tcp` or
+    heartbeats, and of silence after which the link stalls or ends: what both ends go by; 0: not known yet. protocol: `tcp` or
     `kcp`. way: `direct`, or `relayed` by the signaling server; then `reason` says why.
     """
 

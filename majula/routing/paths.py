@@ -7,6 +7,10 @@ whose last node before the target has the smaller id.
 
 A path has at most 16 links, the hop limit of FORWARD. Nodes beyond that are unreachable, and `mesh.why` says so.
 
+*Stalls.* A link is avoided in the direction of a node that announces it as stalled. That announcement has come by another path,
+so it proves that this path works. A node whose only line stalls cannot tell anybody, and paths to it stay as they are, however
+many links it has. Paths around a dead node move, because the node behind it tells.
+
 *Incremental computation.* Most changes leave the tree of shortest paths as it is. A link outside the tree matters only if
 it becomes cheaper, or appears, and then makes a path that is at least as short as the present one. If the tree changes,
 only its affected branches are computed again: paths over a changed link, and paths that become shorter.
@@ -29,13 +33,16 @@ from typing import Final
 
 from msgspec import Struct
 
-from majula.routing.link_state import Adjacency
+from majula.routing.link_state import COST_MAX, Adjacency
 from majula.wire.mesh import HOPS
 
 # Twice the default silence after which a link counts as lost.
 LEFT_S: Final = 2.0
 # Links that paths have left and that are remembered.
 LEFT_MAX: Final = 4_096
+
+AVOIDED: Final = (HOPS + 1) * COST_MAX
+"""Added to the cost of an avoided link. It exceeds the cost of any path, so `cost % AVOIDED` is the measured one."""
 
 NO_EDGES: Final[Mapping[str, int]] = {}
 
@@ -58,6 +65,7 @@ class Topology:
     def __init__(self, node_id: str) -> None:
         self.node_id = node_id
         self._said: dict[str, Mapping[str, Adjacency]] = {}
+        self._stalled: dict[str, frozenset[str]] = {}
         self._edges: dict[str, dict[str, int]] = {}
         self._numbers: dict[tuple[str, str], tuple[int, int]] = {}
         self._paths: dict[str, Path] = {node_id: Path(0, 0, "", "")}
@@ -70,17 +78,46 @@ class Topology:
         self._left: OrderedDict[tuple[str, str], tuple[float, set[str]]] = OrderedDict()
         """Links that paths have left -> until when a loss counts for these paths, and to which nodes they lead."""
         self._is_stale = False
+        self.moved: dict[str, bool] = {}
+        """The nodes whose path the last `compute` has changed -> whether it has left a stalled link."""
 
-    def set_adjacencies(self, node: str, adjacencies: Mapping[str, Adjacency]) -> None:
-        """The links that a node announces now. Empty: the node is gone."""
+    def set_adjacencies(self, node: str, adjacencies: Mapping[str, Adjacency], stalled: Iterable[str] = ()) -> None:
+        """The links that a node announces now, and which of them are stalled. Empty: the node is gone."""
+        stalled = frozenset(stalled)
+        toggled = stalled ^ self._stalled.pop(node, frozenset())
+        if stalled:
+            self._stalled[node] = stalled
         before = self._said.get(node, {})
         if adjacencies:
             self._said[node] = adjacencies
         else:
             self._said.pop(node, None)
         for peer in {*before, *adjacencies}:
-            if before.get(peer) != adjacencies.get(peer):
+            if before.get(peer) != adjacencies.get(peer) or peer in toggled:
                 self._update(node, peer)
+        if toggled or (self._stalled and before.keys() != adjacencies.keys()):
+            self._is_stale = True  # any link can change `behind_stalls`
+
+    def stalled(self, node: str) -> frozenset[str]:
+        """The neighbours that a node does not hear."""
+        return self._stalled.get(node, frozenset())
+
+    def is_stalled(self, node: str, peer: str) -> bool:
+        """Whether either end announces this link as stalled."""
+        return peer in self._stalled.get(node, ()) or node in self._stalled.get(peer, ())
+
+    def behind_stalls(self) -> set[str]:
+        """The nodes to which every path has a stalled link."""
+        if not self._stalled:
+            return set()
+        behind = self._paths.keys() - {self.node_id}
+        todo = [self.node_id]
+        while todo:
+            node = todo.pop()
+            heard = [peer for peer in self.edges(node) if peer in behind and not self.is_stalled(node, peer)]
+            behind.difference_update(heard)
+            todo += heard
+        return behind
 
     def is_stale(self) -> bool:
         """Whether a change may affect a path, so that `compute` is needed."""
@@ -100,6 +137,7 @@ class Topology:
                 self._half_lost.setdefault(_pair(far, near), set()).add(node)
         late, self._late = self._late | left, set()
         self._is_stale = False
+        self.moved = {}
         before = self._paths
         if self._changed:
             self._leave(before, self._renew(), now)
@@ -157,13 +195,19 @@ class Topology:
             self._lost.add(pair)
             self._is_stale = True
         self._numbers[pair] = numbers
+        for near, far in ((node, peer), (peer, node)):
+            self._set_cost(near, far, cost + AVOIDED if near in self._stalled.get(far, ()) else cost)
+
+    def _set_cost(self, node: str, peer: str, cost: int) -> None:
+        """Set the cost of a link in one direction."""
+        edges = self._edges.setdefault(node, {})
+        old = edges.get(peer)
         if old == cost:
             return
-        self._edges.setdefault(node, {})[peer] = cost
-        self._edges.setdefault(peer, {})[node] = cost
+        edges[peer] = cost
         is_cheaper = old is None or cost < old
         if self._is_in_tree(node, peer) or (is_cheaper and self._is_useful(node, peer, cost)):
-            self._changed.add(pair)
+            self._changed.add(_pair(node, peer))
             self._is_stale = True
 
     def _lose_late(self, pair: tuple[str, str]) -> None:
@@ -183,12 +227,13 @@ class Topology:
         return found
 
     def _leave(self, before: Mapping[str, Path], renewed: Iterable[str], now: float) -> None:
-        """Remember which existing links the paths have left."""
+        """Remember which paths have moved, and which existing links they have left."""
         paths = self._paths
         both = (node for node in renewed if node in before and node in paths)
         moved = set(self._branch(node for node in both if before[node].before != paths[node].before))
         for node in moved:
             way, ways = set(_links(before, node)), set(_links(self._paths, node))
+            self.moved[node] = any(self.is_stalled(*pair) for pair in way - ways)
             for pair in way - ways - self._lost:
                 _, nodes = self._left.pop(pair, (0.0, set()))
                 self._left[pair] = (now + LEFT_S, nodes | {node})

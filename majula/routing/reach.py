@@ -1,11 +1,13 @@
 """Which nodes are reachable and how: the rows of the forwarding table.
 
 Announced links change the topology. The paths are computed a moment later, once for several changes, and then the
-forwarding table is updated. A node that is known but has no path is *away*.
+forwarding table is updated. A node that is known but has no path is *away*. One whose paths all have a stalled link is still
+reachable, but *stalled*.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from math import inf
 from typing import Final
 
@@ -16,7 +18,7 @@ from majula.routing.forwarding import FORWARDING, FORWARDING_LINKS, Hop, encode_
 from majula.routing.link_state import LOAD_CHANGE
 from majula.routing.neighbours import Neighbours
 from majula.routing.origins import Origins
-from majula.routing.paths import Topology
+from majula.routing.paths import AVOIDED, Topology
 
 # The paths are computed once for all changes within 10 ms. Detecting a dead link takes a hundred times as long.
 COMPUTE_S: Final = 0.01
@@ -36,6 +38,8 @@ class PathChanges(Struct, frozen=True):
     """Changed rows of the forwarding table."""
     come: list[str]
     """Nodes that are reachable now, for `join`."""
+    toggled: list[str]
+    """Reachable nodes that are stalled now, or no longer."""
 
 
 class Reach:
@@ -56,7 +60,9 @@ class Reach:
         """Reachable nodes -> since when."""
         self.away: dict[str, float] = {}
         """Known but unreachable nodes -> since when."""
+        self.stalled: set[str] = set()
         self._losses: dict[str, int] = {}
+        self._moves: dict[str, int] = {}
         self._compute_at = inf
         self._computed_at = -inf
 
@@ -66,14 +72,14 @@ class Reach:
         """A node has announced its links. It is away until a path leads to it."""
         origin = self._origins.get(node)
         assert origin is not None and origin.links is not None
-        self.topology.set_adjacencies(node, origin.links.adjacencies)
+        self.topology.set_adjacencies(node, origin.links.all_adjacencies(), origin.links.stalled or ())
         self._compute_soon(now)
         if node not in self.rows:
             self.away.setdefault(node, now)
 
     def linked(self, now: float) -> None:
         """The links of this node, or their costs, have changed."""
-        self.topology.set_adjacencies(self._node_id, self._neighbours.adjacencies())
+        self.topology.set_adjacencies(self._node_id, self._neighbours.adjacencies(), self._neighbours.stalled())
         self._compute_soon(now)
 
     def moved(self, peer: str, now: float) -> None:
@@ -95,19 +101,35 @@ class Reach:
         self._computed_at = now
         before = self.topology.paths
         lost = self.topology.compute(now)
+        stalled = self.topology.behind_stalls()
+        toggled = stalled ^ self.stalled
+        self.stalled = stalled
+        # An older node takes a stall for the end of the link, and drops what it has for the nodes behind that.
+        lost.update(node for node in toggled if not all(map(self._knows_stalls, self.topology.route(node)[1:])))
+        for node, has_left_stall in self.topology.moved.items():
+            self._moves[node] = self._moves.get(node, 0) + 1
+            if has_left_stall and not self._knows_stalls(node):
+                lost.add(node)
         for node in lost:
             if self._origins.get(node) is not None:  # a node that was dropped while it was reachable loses its path only now
                 self._losses[node] = self._losses.get(node, 0) + 1
         reached = self.topology.paths
-        moved = PathChanges([node for node in self.rows if node not in reached], [], [])
+        moved = PathChanges([node for node in self.rows if node not in reached], [], [], [])
+        changed = lost.union(toggled, self.topology.moved)
         for node, path in reached.items():
-            if node == self._node_id or (before.get(node) == path and node not in lost and node in self.rows):
+            if node == self._node_id or (before.get(node) == path and node not in changed and node in self.rows):
                 continue
             is_new = node not in self.rows
             moved.rows.extend(self.row(node))
             if is_new and node in self.rows:
                 moved.come.append(node)
+            elif node in toggled and node in self.rows:
+                moved.toggled.append(node)
         return moved
+
+    def answering(self) -> Collection[str]:
+        """The reachable nodes that are not stalled."""
+        return self.rows.keys() - self.stalled if self.stalled else self.rows.keys()
 
     def row(self, node: str) -> list[Put]:
         """Update the forwarding table for one node. Empty: nothing has changed."""
@@ -120,7 +142,7 @@ class Reach:
         hop = Hop(
             peer=path.first,
             link=connection.role,
-            cost=path.cost / 1_000,
+            cost=path.cost % AVOIDED / 1_000,
             hops=path.hops,
             key=introduction.key,
             sealing_key=introduction.sealing_key,
@@ -130,6 +152,9 @@ class Reach:
             load=old.load if old is not None and abs(old.load - load) < LOAD_CHANGE else load,
             streams=origin.links.streams(),
             expires_at=introduction.expires_at,
+            is_stalled=node in self.stalled,
+            moves=self._moves.get(node, 0),
+            resends=self._knows_stalls(node),
         )
         if old == hop:
             return []
@@ -168,10 +193,15 @@ class Reach:
         """Forget an unreachable node."""
         self.away.pop(node, None)
         self._losses.pop(node, None)
+        self._moves.pop(node, None)
         self.topology.set_adjacencies(node, {})
         self._compute_soon(now)
 
     # --- inside
+
+    def _knows_stalls(self, node: str) -> bool:
+        origin = self._origins.get(node)
+        return origin is not None and origin.links is not None and origin.links.stalled is not None
 
     def _compute_soon(self, now: float) -> None:
         if self.topology.is_stale():

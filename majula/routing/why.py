@@ -11,6 +11,7 @@ from typing import Final
 from majula.routing.listing import channel_of, rtt_ms
 from majula.routing.node import RouterCore
 from majula.routing.operations import WhyAnswer
+from majula.routing.paths import AVOIDED
 from majula.wire.mesh import HOPS
 
 _NAMED: Final = 8
@@ -60,12 +61,14 @@ def _stranger(core: RouterCore, node: str, now: float) -> list[str]:
 def _path_words(core: RouterCore, path: tuple[str, ...]) -> list[str]:
     words = [f"{path[0]} reaches {path[-1]} over {len(path) - 1} {'link' if len(path) == 2 else 'links'}: {' - '.join(path)}."]
     for near, far in pairwise(path):
-        cost = core.reach.topology.edges(near).get(far, 0) / 1_000
+        cost = core.reach.topology.edges(near).get(far, 0) % AVOIDED / 1_000
         connection = core.neighbours.get(far) if near == core.node_id else None
         by = ""
         if connection is not None:
             by = f" by channel {channel_of(connection.role)} ({connection.up.protocol}), round trip {rtt_ms(connection):g} ms"
         words.append(f"{near} has a link to {far}{by}; it costs {cost:g}.")
+        if core.reach.topology.is_stalled(near, far):
+            words.append("That link is stalled: nothing arrives on it. What it carries waits until it resumes or ends.")
         if far == core.node_id:
             connection = core.neighbours.get(near)
         if connection is not None and connection.why_relayed:

@@ -219,6 +219,16 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "by": "this node's id, or `peer`",
         },
     ),
+    "link.resumed": EventType(
+        "info",
+        "A stalled link carries data again.",
+        {"peer": "the node", "channel": "the channel", "silent_s": "seconds for which nothing came"},
+    ),
+    "link.stalled": EventType(
+        "warning",
+        "Nothing arrives on a link. Traffic takes another path that answers, or waits.",
+        {"peer": "the node", "channel": "the channel"},
+    ),
     "link.turned_away": EventType(
         "warning",
         "A connection to a channel was refused before the handshake.",

@@ -35,6 +35,8 @@ ASK_TYPE = 41
 RAFT_TYPE = 52
 SNAPSHOT_TYPE = 53
 PIECE_TYPE = 55
+MOVED_TYPE = 59
+RECEIVED_TYPE = 60
 
 CONTROL, INTERACTIVE, BULK = 0, 1, 2
 """Lanes: bits 0 and 1 of `flags`."""
@@ -49,6 +51,8 @@ HOPS = 16
 """`hops_left` at the origin: no path is longer."""
 DESTINATIONS = 1_024
 """The most destinations of one FORWARD. For more its sender makes several."""
+SEQUENCE_WINDOW = 16_384
+"""A gateway takes a FORWARD without TOPIC once, unless so many of its sender have overtaken it."""
 LIFE_BITS = 20
 """Bits of a life that count the starts of a role within one start of its node."""
 
@@ -184,6 +188,36 @@ class Ask(Header, frozen=True, array_like=True, tag=ASK_TYPE):
     source: str = ""
 
 
+class Moved(Header, frozen=True, array_like=True, tag=MOVED_TYPE):
+    """In a FORWARD between gateways: the sender's path has moved, and it asks what has arrived. RECEIVED answers.
+
+    move: chosen by the sender. publication: the sequence of its last FORWARD with TOPIC to this node; 0: it keeps none.
+    """
+
+    move: int
+    publication: int
+
+
+class Received(Header, frozen=True, array_like=True, tag=RECEIVED_TYPE):
+    """The answer to MOVED: which FORWARDs of its sender have arrived.
+
+    move: the value of the MOVED. publication: the sequence of the last delivered one with TOPIC.
+    newest: the highest sequence of the others. seen: bit n, in little-endian order, says that `newest - n` has arrived.
+    """
+
+    move: int
+    publication: int
+    newest: int
+    seen: bytes
+
+    def lacks(self, sequence: int) -> bool:
+        """Whether the gateway would still take the FORWARD without TOPIC that has this sequence."""
+        age = self.newest - sequence
+        if 0 <= age < 8 * len(self.seen):
+            return not self.seen[age // 8] >> age % 8 & 1
+        return age < SEQUENCE_WINDOW
+
+
 class Raft(Header, frozen=True, array_like=True, tag=RAFT_TYPE):
     """A Raft message, in a FORWARD between two members of a Raft group. The body is a message of `majula.raft.messages`."""
 
@@ -204,7 +238,8 @@ class HelloLink(Header, frozen=True, array_like=True, tag=33):
     boot_epoch: which start of that node.
     nonce: 32 random bytes.
     connection: number within the link: 0 is the first, others carry bulk frames.
-    link: 16 random bytes that identify the link. Further connections repeat those of the first. A redial repeats the first 8.
+    link: 16 random bytes that identify the link. Further connections repeat those of the first. A redial repeats the first 8,
+        and all 16 while the first connection is only stalled.
     clock_ms: milliseconds since 1970.
     advertise: addresses `host:port` at which the sender accepts links.
     expects: the node id that the dialing side expects; empty: any.
@@ -255,7 +290,7 @@ class Beat(Header, frozen=True, array_like=True, tag=37):
     received BEAT, 0: none.
     held_us: its age. clock_ms: milliseconds since 1970. received: BEATs received on this link. interval_ms, dead_after_ms: the
     sender's settings; 0: unknown. is_idle: the sender has no traffic, and needs no frequent BEATs. is_probe: the receiver is to
-    send a BEAT at once."""
+    send a BEAT at once. is_strict: the sender ends the connection after `dead_after_ms`, in spite of the capability `stall.1`."""
 
     number: int
     sent_us: int
@@ -267,6 +302,7 @@ class Beat(Header, frozen=True, array_like=True, tag=37):
     dead_after_ms: int = 0
     is_idle: bool = False
     is_probe: bool = False
+    is_strict: bool = False
 
 
 class Routing(Header, frozen=True, array_like=True, tag=38):
@@ -326,6 +362,7 @@ _link_decoder: msgspec.msgpack.Decoder[AnyLinkHeader] = msgspec.msgpack.Decoder(
 _link_header = _link_decoder.decode
 _mark = msgspec.msgpack.Decoder(Mark).decode
 _ask = msgspec.msgpack.Decoder(Ask).decode
+_move: msgspec.msgpack.Decoder[Moved | Received] = msgspec.msgpack.Decoder(Moved | Received)
 _piece = msgspec.msgpack.Decoder(Piece).decode
 
 
@@ -363,6 +400,18 @@ def decode_ask(data: bytes) -> Ask:
         return _ask(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ProtocolError(f"this ASK is malformed: {error}") from None
+
+
+def decode_move(data: bytes) -> Moved | Received:
+    """Decode a MOVED or a RECEIVED.
+
+    Raises:
+        ProtocolError: it is malformed.
+    """
+    try:
+        return _move.decode(data)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ProtocolError(f"this MOVED or RECEIVED is malformed: {error}") from None
 
 
 def decode_piece(data: bytes | memoryview) -> Piece:

@@ -11,6 +11,7 @@ NEW_DEFAULTS = (
     'mesh.links_in had the default "process", has "tunnel"',
     "channels[].kcp.inactive_seconds had the default 10.0, has 0.0",
     "channels[].tcp.inactive_seconds had the default 10.0, has 0.0",
+    "mesh.dead_after_s had the default 1.0, has 0.0",
     "tunnel.no_path_s had the default 30.0, has 900.0",
 )
 """Defaults that were changed on purpose. The changelog names each; a user's own value means the same."""

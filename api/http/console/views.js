@@ -33,7 +33,7 @@ const mesh = [
     title: "Links", read: "links.list",
     columns: "peer state channel way rtt_ms loss to_peer_bytes_per_s from_peer_bytes_per_s queue_bytes reason",
     rows: (link) => ({
-      ...link, state: link.is_slow ? "slow" : link.state, isUp: link.state === "up",
+      ...link, state: link.is_slow && link.state === "up" ? "slow" : link.state, isUp: ["up", "stalled"].includes(link.state),
       to_peer_bytes_per_s: link.sent_bytes_per_s, from_peer_bytes_per_s: link.received_bytes_per_s,
     }),
     rowActions: [actions.endLink],

@@ -154,7 +154,7 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
             problems.add(mark, f"channels[{names[name]}] is named {quote(name)} too: set another 'name'")
         names.setdefault(name, at)
         heartbeat_s = channel.heartbeat_s or config.mesh.heartbeat_s
-        silence_s = min(channel.dead_after_s or config.mesh.dead_after_s, channel.options.inactive_seconds or math.inf)
+        silence_s = min(channel.silence_s(config.mesh), channel.options.inactive_seconds or math.inf)
         if silence_s < 2 * heartbeat_s:
             problems.add(
                 places.mark("channels", at, "dead_after_s"),
@@ -462,7 +462,7 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
                 f"the gateway on {gateway.bind}:{gateway.port} is insecure: tokens and messages are not encrypted",
             )
     for at, channel in enumerate(config.channels):
-        limit_s, dead_after_s = channel.options.inactive_seconds, channel.dead_after_s or config.mesh.dead_after_s
+        limit_s, dead_after_s = channel.options.inactive_seconds, channel.silence_s(config.mesh)
         if 0 < limit_s < dead_after_s:
             found.add(
                 places.mark("channels", at, channel.protocol, "inactive_seconds"),

@@ -20,6 +20,7 @@ from majula.config.schema.stores import Store
 from majula.config.schema.tunnel import Tunnel
 from majula.config.values import GIB, KIB, MIB, meta, split_address
 from majula.identity.settings import NODE_S
+from majula.link.settings import DEAD_AFTER_S
 from majula.system import CAN_FORK_ROLES
 from majula.wire.sizes import MAX_MESSAGE_BYTES
 
@@ -296,15 +297,20 @@ class Channel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         float,
         meta(
             "Silence after which a peer is lost: at least two heartbeats. A shorter `inactive_seconds` overrides it."
+            " If neither end sets either, a silent link is avoided after 1 s and ends after 20 s."
             " A `limits.message_bytes` over 1 MiB adds to it: 2 s at 64 MiB, or 8 s if links share a gateway's process.",
             "duration",
-            ge=0.02,
+            ge=0,
             le=600,
             shown="`mesh.dead_after_s`",
         ),
     ] = 0.0
     tcp: Annotated[TcpOptions, meta("Settings of `protocol: tcp`.")] = TcpOptions()
     kcp: Annotated[KcpOptions, meta("Settings of `protocol: kcp`.")] = KcpOptions()
+
+    def silence_s(self, mesh: MeshOptions) -> float:
+        """`dead_after_s` with its defaults."""
+        return self.dead_after_s or mesh.dead_after_s or DEAD_AFTER_S
 
     @property
     def options(self) -> KcpOptions:
@@ -387,7 +393,7 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
         ),
     ] = ()
     heartbeat_s: Annotated[float, meta("Default of `heartbeat_s` of channels.", "duration", ge=0.01, le=60)] = 0.33
-    dead_after_s: Annotated[float, meta("Default of `dead_after_s` of channels.", "duration", ge=0.02, le=600)] = 1.0
+    dead_after_s: Annotated[float, meta("Default of `dead_after_s` of channels; 0: not set.", "duration", ge=0, le=600)] = 0.0
     links_in: Annotated[
         Literal["tunnel", "process", "gateway"],
         meta(

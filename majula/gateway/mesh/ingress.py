@@ -6,10 +6,11 @@
     HOLD, PING, PONG      see `overflow_budget` and `window`
     SEND, RECEIPT         see `messages`
     ASK, and its answer   see `requests`
+    MOVED, RECEIVED       see `resending` and `reordering`
 
 A link proves the node's identity and nothing else. The content of its frames is checked here; an invalid frame is counted and
-never raises. Each sender numbers its FORWARDs, anew after each start. A late publication is dropped, because a newer one has
-overtaken it on another path. Any other frame is accepted once.
+never raises. Each sender numbers its FORWARDs, anew after each start. A publication is dropped if a newer one was
+delivered before it. Any other frame is accepted once.
 
 `mesh.remote_policy` of this node decides what the clients of other nodes may do here (`rights`).
 """
@@ -26,6 +27,7 @@ from majula.auth import Grants
 from majula.auth.remote_policy import Rights
 from majula.errors import MajulaError, PermissionDenied, ProtocolError, Unavailable
 from majula.gateway.mesh.peers import RemoteGateway
+from majula.gateway.mesh.reordering import Reordering
 from majula.gateway.mesh.returned import ReturnedForwards
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS, how_to_allow
 from majula.messages.base import Role
@@ -47,11 +49,18 @@ from majula.wire.headers import Ack, Call, Cancel, Error, Hold, Ping, Pong, Publ
 from majula.wire.mesh import (
     ASK_TYPE,
     MARK_TYPE,
+    MOVED_TYPE,
+    RECEIVED_TYPE,
+    SEQUENCE_WINDOW,
     TOPIC,
+    Forward,
     ForwardHeader,
+    Moved,
+    Received,
     decode_ask,
     decode_forward_header,
     decode_mark,
+    decode_move,
     read_forward,
 )
 from majula.wire.sizes import call_limit, too_large
@@ -66,11 +75,11 @@ _SENDERS = 16_384
 _KNOWN = 8_192
 _KNOWN_BYTES = 4 << 20
 _NAME_CHARACTERS = 128
-# Remembered numbers of FORWARDs. A large FORWARD uses another lane than a small one, and may be overtaken by this many.
-_WINDOW = 16_384
-_WINDOW_MASK = (1 << _WINDOW) - 1
-# No FORWARD is overtaken for so long. If numbers stay behind for longer, another node has forged a publication with a number far
-# ahead, which must not silence the sender for ever.
+_WINDOW_MASK = (1 << SEQUENCE_WINDOW) - 1
+# Publications of all senders that wait for older ones.
+_REORDERED_BYTES = 16 << 20
+# Only FORWARDs from before a MOVED are overtaken for so long. If other numbers stay behind for longer, another node has forged a
+# publication with a number far ahead, which must not silence the sender for ever.
 _OVERTAKEN_S = 10.0
 # A new node's first frames may arrive before its row of the forwarding table, and wait for it. A restarted router publishes the
 # table after 3 s at the latest (`routing.node`).
@@ -93,7 +102,9 @@ class _Sender:
     __slots__ = (
         "allowed",
         "back_to",
+        "hops_left",
         "life",
+        "moved_after",
         "newest",
         "node",
         "received",
@@ -127,6 +138,10 @@ class _Sender:
         """The number of its last FORWARD."""
         self.topics_at = 0.0
         """When the last FORWARD with publications came."""
+        self.hops_left = -1
+        """The `hops_left` of that FORWARD, which tells most paths apart; -1: not known."""
+        self.moved_after = 0
+        """The number that its newest MOVED has named."""
         self.received = -1
         """Messages since the first MARK; negative: no MARK has come."""
         self.allowed: set[bytes] = set()
@@ -136,10 +151,10 @@ class _Sender:
         """Record this number. True: it has come before, or is too old to tell."""
         ahead = sequence - self.newest
         if ahead > 0:
-            self.seen = ((self.seen << ahead) | 1) & _WINDOW_MASK if ahead < _WINDOW else 1
+            self.seen = ((self.seen << ahead) | 1) & _WINDOW_MASK if ahead < SEQUENCE_WINDOW else 1
             self.newest = sequence
             return False
-        bit = 1 << -ahead if -ahead < _WINDOW else 0
+        bit = 1 << -ahead if -ahead < SEQUENCE_WINDOW else 0
         if not bit or self.seen & bit:
             return True
         self.seen |= bit
@@ -182,6 +197,7 @@ class MeshIngress:
         self._known_bytes = 0
         self._early: deque[tuple[float, _KnownHeader, bytes]] = deque()
         self._early_bytes = 0
+        self._reorderings: dict[_Sender, Reordering] = {}
         self._dropped_calls: deque[tuple[_KnownHeader, int]] = deque(maxlen=_DROPPED_CALLS)
         self._unreported = self._unreported_bytes = 0
         self._report_at = 0.0
@@ -232,11 +248,15 @@ class MeshIngress:
 
     def next_deadline(self) -> float:
         """When `on_timer` has something to do; inf: never."""
-        report_at = self._report_at if self._unreported else inf
-        return min(self._early[0][0], report_at) if self._early else report_at
+        due_at = self._report_at if self._unreported else inf
+        for reordering in self._reorderings.values():
+            due_at = min(due_at, reordering.until)
+        return min(self._early[0][0], due_at) if self._early else due_at
 
     def on_timer(self, now: float) -> None:
-        """Send a notice of missing messages, and drop frames whose sender has stayed unknown."""
+        """Give up missing publications and send a notice of them, and drop frames whose sender has stayed unknown."""
+        for sender in [sender for sender, reordering in self._reorderings.items() if reordering.until <= now]:
+            self._stop_reordering(sender, now)
         if self._unreported:
             self._report_missing(0, 0, now)
         while self._early and self._early[0][0] <= now:
@@ -267,7 +287,7 @@ class MeshIngress:
         if known is None:
             header = decode_forward_header(forward.rest)
             if header.origin == self._node_id:
-                self._returned.receive(header, chunk, find_frames(chunk, body, end), now)
+                self._returned.receive(header, forward.sequence, chunk, find_frames(chunk, body, end), now)
                 return
             known = self._learn(forward.rest, header)
         sender = known.sender
@@ -276,12 +296,15 @@ class MeshIngress:
                 if known.life < sender.topic_life and self._row_of(known) is None:
                     self._old += 1
                     return
-                sender.begin_topics(known.life)
-            if forward.sequence <= sender.topics and now < sender.topics_at + _OVERTAKEN_S:
+                self._begin_topics(sender, known.life, now)
+            sequence = forward.sequence
+            if sequence <= sender.topics and (now < sender.topics_at + _OVERTAKEN_S or sequence <= sender.moved_after):
                 self._late += 1
-                return
-            sender.topics, sender.topics_at = forward.sequence, now
-            self._deliver_publications(sender, chunk, body, end, now)
+            elif forward.hops_left != sender.hops_left or sender in self._reorderings:
+                self._reorder(sender, forward, chunk[body:end], now)
+            else:
+                sender.topics, sender.topics_at = sequence, now
+                self._deliver_publications(sender, chunk, body, end, now)
             return
         if known.life != sender.life:
             if known.life < sender.life:
@@ -331,7 +354,66 @@ class MeshIngress:
         self._known.clear()
         self._known_bytes = 0
 
+    # --- paths that move
+
+    def _receive_move(self, sender: _Sender, peer: RemoteGateway, header: Moved | Received, now: float) -> None:
+        if isinstance(header, Received):
+            self._mesh.resend(peer, header)
+            return
+        if sender.topic_life != peer.life:
+            self._begin_topics(sender, peer.life, now)
+        sender.moved_after = max(sender.moved_after, header.publication)
+        if header.publication > sender.topics:
+            self._reordering_of(sender, now).moved(header.publication, now)
+        seen = sender.seen.to_bytes((sender.seen.bit_length() + 7) // 8, "little")
+        self._mesh.answer_urgently(peer, encode_frame(Received(header.move, sender.topics, sender.newest, seen)))
+
+    def _reorder(self, sender: _Sender, forward: Forward, body: bytes, now: float) -> None:
+        """Deliver publications that may have come by another path, or let them wait."""
+        reordering = self._reordering_of(sender, now)
+        if reordering.must_wait(forward.sequence, is_other_path=self._is_unannounced_path(sender, forward)):
+            reordering.put(forward.sequence, body)
+        else:
+            sender.topics = forward.sequence - 1  # lower than before only after a forged number
+            self._deliver_in_order(sender, [(forward.sequence, body)], now)
+            sender.hops_left = forward.hops_left
+            self._deliver_in_order(sender, reordering.take_ready(forward.sequence, now), now)
+        if reordering.is_done or sum(one.bytes for one in self._reorderings.values()) > _REORDERED_BYTES:
+            self._stop_reordering(sender, now)
+
+    def _is_unannounced_path(self, sender: _Sender, forward: Forward) -> bool:
+        if sender.hops_left in (forward.hops_left, -1) or forward.sequence <= sender.topics + 1:
+            return False
+        hop = self._mesh.hops.get(sender.node)
+        return hop is not None and hop.resends and sender.topics != sender.moved_after
+
+    def _reordering_of(self, sender: _Sender, now: float) -> Reordering:
+        self._chores.are_due = True
+        if sender not in self._reorderings:
+            self._reorderings[sender] = Reordering(now)
+        return self._reorderings[sender]
+
+    def _stop_reordering(self, sender: _Sender, now: float) -> None:
+        reordering = self._reorderings.pop(sender, None)
+        if reordering is not None:
+            self._deliver_in_order(sender, reordering.take_all(), now)
+
+    def _deliver_in_order(self, sender: _Sender, bodies: Iterable[tuple[int, bytes]], now: float) -> None:
+        for sequence, body in bodies:
+            if sequence <= sender.topics:
+                continue
+            sender.topics, sender.topics_at = sequence, now
+            sender.hops_left = -1
+            try:
+                self._deliver_publications(sender, body, 0, len(body), now)
+            except MajulaError:
+                self._invalid += 1
+
     # --- publications
+
+    def _begin_topics(self, sender: _Sender, life: int, now: float) -> None:
+        self._stop_reordering(sender, now)
+        sender.begin_topics(life)
 
     def _deliver_publications(self, sender: _Sender, chunk: bytes, at: int, end: int, now: float) -> None:
         routes = self._routes.by_node_header()
@@ -406,6 +488,8 @@ class MeshIngress:
                 if kind == ASK_TYPE:
                     ask = decode_ask(chunk[start + PREFIX_BYTES : body])
                     self._incoming_requests.ask(peer, known.sender.rights, ask, chunk[body:after], now)
+                elif kind in (MOVED_TYPE, RECEIVED_TYPE):
+                    self._receive_move(known.sender, peer, decode_move(chunk[start + PREFIX_BYTES : body]), now)
                 else:
                     self._frame(known, peer, chunk, span, now)
             except MajulaError:

@@ -118,7 +118,7 @@ class RemoteGateway(Peer):
         rest: the constant part of the header of FORWARDs to it.
     """
 
-    __slots__ = ("far_outbox", "gateway", "life", "rest")
+    __slots__ = ("far_outbox", "gateway", "last_resent", "life", "move", "publications_from", "rest")
 
     def __init__(
         self, node: str, gateway: Role, incarnation: int, *, life: int, rest: bytes, limits: GatewayLimits, now: float
@@ -130,6 +130,10 @@ class RemoteGateway(Peer):
         self.rest = rest
         self.outbox = self.far_outbox = RemoteOutbox(peer_limits(limits), now)
         """One queue; `far_outbox` has its exact type."""
+        self.move = self.last_resent = 0
+        """The numbers of the newest MOVED to it, and of the newest FORWARD that it was sent twice."""
+        self.publications_from = 0
+        """Publications up to this number went to another gateway of its node, so they are never sent again."""
 
 
 class LinkQueue:

@@ -45,7 +45,7 @@ class ReturnedForwards:
         self._overflows = switch.egress.overflows
         self._returns: dict[tuple[str, int, int], int] = {}  # by the role and life of the caller's gateway, and its call
 
-    def receive(self, forward: ForwardHeader, chunk: bytes, spans: Iterable[Span], now: float) -> None:
+    def receive(self, forward: ForwardHeader, sequence: int, chunk: bytes, spans: Iterable[Span], now: float) -> None:
         """The frames of a FORWARD that this gateway had sent.
 
         Raises:
@@ -54,6 +54,8 @@ class ReturnedForwards:
         if forward.sender != self._role or forward.life != self._mesh.life:
             return  # the gateway before this one had sent it, and its calls ended with it
         node = forward.destinations[0]
+        if not self._mesh.try_withdraw(node, forward.role, sequence):
+            return
         peer = self._peers.get(far_role(node, forward.role))
         congested = f"a link on the way to node {node!r} is congested"
         for start, body, end in spans:

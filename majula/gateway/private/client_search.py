@@ -96,7 +96,7 @@ class _Search:
         self.missing = 0
         """Answers that have not come."""
         self.is_over = False
-        """Whether the search has ended, so that later answers do not count."""
+        """Whether the search has ended. A later answer, as from a slow line, counts only if no node has the client."""
 
 
 class ClientSearch:
@@ -195,7 +195,7 @@ class ClientSearch:
     def _answered(self, search: _Search, node: str, header: Reply | Ack | Error, body: bytes, now: float) -> None:
         self._questions -= 1
         search.missing -= 1
-        if search.is_over or not isinstance(header, Reply):
+        if (search.is_over and search.nodes) or not isinstance(header, Reply):
             return  # an error: the node may not be asked by this one, or is of a version that cannot answer
         try:
             is_here = _decode(body).is_here
