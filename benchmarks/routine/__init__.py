@@ -6,7 +6,8 @@ Read in this order:
 - `features`  which machine uses each feature, and where its items must arrive.
 - `programs`  the load, which extends that of `tests.netns.long_run`.
 - `mesh`      three machines with their nodes and programs.
-- `line`      the same with a home line that stalls and queues, and `ssh -R` beside Majula.
+- `line`      the same with a home line that stalls and queues, and `ssh -R` and a leaf node of NATS beside Majula.
+- `routes`    notices when a route over that line changes.
 - `journal`   the errors and pauses that follow from the programs' records.
 - `command`   plays the events, and prints the tables.
 """

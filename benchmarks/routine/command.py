@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import shutil
 import time
-from collections import defaultdict
 from collections.abc import Container, Iterable
 from contextlib import closing
 from pathlib import Path
@@ -13,28 +12,40 @@ from pathlib import Path
 import msgspec
 
 from benchmarks import machine, report, targets
-from benchmarks.routine.events import EVENTS
-from benchmarks.routine.features import FEATURES, MACHINES, MAJULA
+from benchmarks.routine.events import EVENTS, MESHES
+from benchmarks.routine.features import FEATURES, MACHINES, MAJULA, NATS, SSH
 from benchmarks.routine.journal import NEVER_EXCUSED, Figures, Journal
 from benchmarks.routine.mesh import Mesh, comes_true
-from benchmarks.scope import Scope
+from benchmarks.scope import Scope, StartFailed
+from majula.errors import DeadlineExceeded, Unavailable
 from tests.netns.long_run.features import STORE
 from tests.netns.long_run.records import Broken
 
 _AFTER_S = 10.0
 _WAIT_S = 40.0  # longer than the lease of a job
+_RESUMES_S = 15.0
+_NOT_RESUMED = targets.Target(title=f"features that do not work everywhere within {_RESUMES_S:g} s", must=0, is_ceiling=True)
+_WITH_DEADLINE = ("retried", "calls", "streams", "jobs", "keys")
+_OF_A_CUT_OFF_VOTER = (("keys", Unavailable.code), ("lock", Unavailable.code), ("lock", "lock_lost"))
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """Of one event. lasted_s: from its first command until it was over. ssh: the same visits through `ssh -R`."""
+    """Of one event. lasted_s: from its first command until it was over.
+
+    ssh: the same visits through `ssh -R`. nats: the same publications through a leaf node.
+    links: those over the home line when the event began. route_changes: from then until the load stopped.
+    """
 
     lasted_s: float
     features: dict[str, Figures]
     ssh: dict[str, Figures] = {}
+    nats: dict[str, Figures] = {}
+    links: list[str] = []
+    route_changes: dict[str, int] = {}
 
 
 class RoutineRun(msgspec.Struct, kw_only=True):
-    """One run of `python -m benchmarks routine`. left_out: why this machine cannot run an event."""
+    """One run of `python -m benchmarks routine`. events: by `EVENT on MESH`. left_out: why this machine cannot have a mesh."""
 
     benchmark: str = "routine"
     machine: machine.Machine
@@ -45,26 +56,31 @@ class RoutineRun(msgspec.Struct, kw_only=True):
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--events", nargs="+", choices=EVENTS, default=list(EVENTS), help="only these (default: all)")
+    parser.add_argument("--meshes", nargs="+", choices=MESHES, default=list(MESHES), help="only on these (default: all)")
     parser.add_argument("--logs", type=Path, metavar="FOLDER", help="keep the logs of the nodes and programs there")
 
 
 def run(arguments: argparse.Namespace) -> None:
     record = RoutineRun(machine=machine.describe(), began=report.now())
     path = arguments.out or report.RESULTS / f"routine-{record.began}.json"
-    events_of: dict[type[Mesh], list[str]] = defaultdict(list)
-    for event in dict.fromkeys(arguments.events):
-        if reason := EVENTS[event].mesh.missing():
-            record.left_out[event] = reason
-        else:
-            events_of[EVENTS[event].mesh].append(event)
+    events_of: dict[type[Mesh], list[str]] = {}
+    for name in arguments.meshes:
+        if events := [event for event in dict.fromkeys(arguments.events) if MESHES[name] in EVENTS[event].meshes]:
+            events_of[MESHES[name]] = events
+    if not events_of:
+        raise StartFailed("none of these events meets one of these meshes: leave out --meshes")
     try:
         for kind, events in events_of.items():
+            if reason := kind.missing():
+                record.left_out[kind.name] = reason
+                continue
             with Scope(pinned_cores=arguments.pin) as scope, closing(kind(scope)) as mesh:
                 try:
                     mesh.set_up()
                     for event in events:
-                        print(f"{report.now()}  {event}", flush=True)
-                        record.events[event] = measure(mesh, event)
+                        title = f"{event} on {mesh.name}"
+                        print(f"{report.now()}  {title}", flush=True)
+                        record.events[title] = measure(mesh, event)
                 finally:
                     if arguments.logs:
                         _keep_logs(mesh, arguments.logs / mesh.name)
@@ -78,6 +94,8 @@ def measure(mesh: Mesh, event: str, after_s: float = _AFTER_S) -> Outcome:
 
     If one of the waits is in vain, the figures have an error for it.
     """
+    if EVENTS[event].is_outage:
+        after_s += _RESUMES_S
     journals = {carrier: Journal(features) for carrier, features in mesh.features.items()}
 
     def current() -> Iterable[Journal]:
@@ -92,6 +110,7 @@ def measure(mesh: Mesh, event: str, after_s: float = _AFTER_S) -> Outcome:
     for user in mesh.users:
         user.order("start")
     comes_true(lambda: works_since(0.0), _WAIT_S)
+    links = mesh.wait_for_links()
     began_at = time.monotonic()
     over_at = EVENTS[event].cause(mesh)
     comes_true(lambda: works_since(over_at + after_s), after_s + _WAIT_S)
@@ -105,8 +124,18 @@ def measure(mesh: Mesh, event: str, after_s: float = _AFTER_S) -> Outcome:
     if not comes_true(lambda: not mesh.run("home", f"store peek {STORE} --json"), _WAIT_S):
         journals[MAJULA].add("home", Broken("jobs: the store does not run empty"), time.monotonic())
     times = {"began_at": began_at, "over_at": over_at, "stopped_at": stopped_at}
-    figures = ({name: journal.figures(name, **times) for name in journal.features} for journal in current())
-    return Outcome(over_at - began_at, *figures)  # Majula's, then those of ssh
+    current()
+    figures = {
+        carrier: {name: journal.figures(name, **times) for name in journal.features} for carrier, journal in journals.items()
+    }
+    return Outcome(
+        lasted_s=over_at - began_at,
+        features=figures[MAJULA],
+        ssh=figures.get(SSH, {}),
+        nats=figures.get(NATS, {}),
+        links=links,
+        route_changes=journals[MAJULA].route_changes(began_at, stopped_at) if links else {},
+    )
 
 
 def forbidden_errors(event: str, outcome: Outcome) -> dict[tuple[str, str], int]:
@@ -119,27 +148,39 @@ def forbidden_errors(event: str, outcome: Outcome) -> dict[tuple[str, str], int]
             return False
         if feature in EVENTS[event].costs:
             return True
+        if feature in _WITH_DEADLINE and code == DeadlineExceeded.code:
+            return EVENTS[event].only_delays
         return feature in outcome.ssh and outcome.features[feature].error_count <= outcome.ssh[feature].error_count
 
-    return {
-        (feature, code): count
-        for feature, figures in outcome.features.items()
-        for code, count in figures.errors.items()
-        if not is_excused(feature, code)
-    }
+    forbidden = {}
+    for feature, figures in outcome.features.items():
+        for code, count in figures.errors.items():
+            is_excused_at_home = EVENTS[event].only_delays and (feature, code) in _OF_A_CUT_OFF_VOTER
+            excused = figures.errors_at_home.get(code, 0) if is_excused_at_home else 0
+            if count > excused and not is_excused(feature, code):
+                forbidden[feature, code] = count - excused
+    return forbidden
+
+
+def not_resumed(outcome: Outcome) -> list[str]:
+    """The features that did not work everywhere soon enough after an outage."""
+    return [name for name, figures in outcome.features.items() if figures.resumed_s is None or figures.resumed_s > _RESUMES_S]
 
 
 def render(record: RoutineRun) -> str:
-    verdicts = []
-    for event, outcome in record.events.items():
+    tables, verdicts = [], []
+    for title, outcome in record.events.items():
+        event = title.partition(" on ")[0]
         late_s = max(0.0, *(figures.late_s or 0.0 for figures in outcome.features.values()))
         errors = sum(forbidden_errors(event, outcome).values())
         rows = [targets.ROUTINE_ERRORS.row(errors)]
         if not outcome.ssh:  # on a bad line, the backoff of TCP decides when a pause ends
             rows.append(targets.ROUTINE_LATE.row(late_s))
-        verdicts += [[f"{event}: {title}", *cells] for title, *cells in rows]
-    tables = [render_event(event, outcome) for event, outcome in record.events.items()]
-    left_out = [f"{event} is left out: {reason}" for event, reason in record.left_out.items()]
+        if EVENTS[event].is_outage:
+            rows.append(_NOT_RESUMED.row(len(not_resumed(outcome))))
+        verdicts += [[f"{title}: {figure}", *cells] for figure, *cells in rows]
+        tables.append(render_event(event, outcome))
+    left_out = [f"{mesh} is left out: {reason}" for mesh, reason in record.left_out.items()]
     return "\n".join([*tables, report.table("targets", targets.HEAD, verdicts), *left_out])
 
 
@@ -150,7 +191,8 @@ def render_event(event: str, outcome: Outcome) -> str:
 
     def add(title: str, figures: Figures, forbidden_codes: Container[str] = ()) -> None:
         late = "-" if figures.late_s is None else f"{figures.late_s:.1f}"
-        rows.append([title, str(figures.done), str(figures.error_count), f"{figures.pause_s:.1f}", late])
+        resumed = "never" if figures.resumed_s is None else f"{figures.resumed_s:.1f}"
+        rows.append([title, str(figures.done), str(figures.error_count), f"{figures.pause_s:.1f}", late, resumed])
         for code, count in figures.errors.items():
             mark = "!" if code in forbidden_codes else " "
             lines.append(f"{mark} {title}: {count} x {code}, first {figures.examples[code]}\n")
@@ -160,8 +202,15 @@ def render_event(event: str, outcome: Outcome) -> str:
         add(title, figures, [code for code in figures.errors if (feature, code) in forbidden])
         if feature in outcome.ssh:
             add(f"{title}, by ssh -R", outcome.ssh[feature])
-    head = ["", "done", "errors", "longest pause s", "ended after ready s"]
-    return report.table(f"{event}, {outcome.lasted_s:.1f} s", head, rows) + "".join(lines)
+        if feature in outcome.nats:
+            add(f"{title}, by a NATS leaf", outcome.nats[feature])
+    heading = f"{event}, {outcome.lasted_s:.1f} s"
+    if outcome.links:
+        heading += f", home is linked to {' and '.join(outcome.links)}"
+        changes = ", ".join(f"{route} {count}" for route, count in outcome.route_changes.items())
+        lines.append(f"  route changes: {changes}\n")
+    head = ["", "done", "errors", "longest pause s", "ended after ready s", "works again s"]
+    return report.table(heading, head, rows) + "".join(lines)
 
 
 def _keep_logs(mesh: Mesh, folder: Path) -> None:

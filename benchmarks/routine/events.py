@@ -7,23 +7,27 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from benchmarks.routine.features import FEATURES, MACHINES, VISITS
-from benchmarks.routine.line import LineMesh
+from benchmarks.routine.features import FEATURES, MACHINES
+from benchmarks.routine.line import LineMesh, OneLinkMesh
 from benchmarks.routine.mesh import Mesh, Program
 from majula.testing import free_ports
 from tests.netns.long_run.features import GROUP
 
 
 class Event(NamedTuple):
-    """cause: does it to a mesh of the class `mesh`, and returns the monotonic time at which it was over.
+    """cause: does it to a mesh of a class in `meshes`, and returns the monotonic time at which it was over.
 
     costs: the features that may report errors. Each other one may have as many as it has through ssh, if that runs beside it.
+    only_delays: a call may pass its deadline, and the voter at `home` may be cut off from its group.
+    is_outage: the command judges how soon every feature works again.
     outlasts_leases: the worker cannot acknowledge a job in time, so the store hands it out again.
     """
 
     cause: Callable[[Any], float]
     costs: tuple[str, ...] = ()
-    mesh: type[Mesh] = Mesh
+    meshes: tuple[type[Mesh], ...] = (Mesh,)
+    only_delays: bool = False
+    is_outage: bool = False
     outlasts_leases: bool = False
 
 
@@ -65,12 +69,19 @@ def change_settings(mesh: Mesh) -> float:
 def lose_all(seconds: float, mesh: LineMesh) -> float:
     """As Wi-Fi and LTE do for some seconds, and a router while it restarts."""
     with mesh.idle_logins():
-        mesh.lose_all(seconds)
+        mesh.lose(1.0, seconds)
+    return time.monotonic()
+
+
+def lose_some(mesh: LineMesh) -> float:
+    """As Wi-Fi does at the edge of its range."""
+    with mesh.idle_logins():
+        mesh.lose(0.02, 15.0)
     return time.monotonic()
 
 
 def fill_queue(mesh: LineMesh) -> float:
-    """All that `home` sends waits in the modem behind the upload of another program."""
+    """All that `home` sends waits in the modem behind the uploads of other programs."""
     with mesh.idle_logins():
         mesh.upload(20.0)  # longer than a visitor waits for a node that is away
     return time.monotonic()
@@ -78,15 +89,18 @@ def fill_queue(mesh: LineMesh) -> float:
 
 _OF_A_NEW_PATH = ("publications",)  # one that is overtaken is dropped, and on a busy machine paths change at any time
 _OF_A_RESTART = (*_OF_A_NEW_PATH, "calls", "streams", "retain", "lock")
-_OF_A_BAD_LINE = tuple(name for name in FEATURES if name not in VISITS)
 _OF_A_CUT = tuple(name for name in FEATURES if name != "login")
+LINE_MESHES = (OneLinkMesh, LineMesh)
+MESHES = {mesh.name: mesh for mesh in (Mesh, *LINE_MESHES)}
 EVENTS = {
     "restart-home": Event(partial(restart, "home"), (*_OF_A_RESTART, "tcp")),
     "restart-laptop": Event(partial(restart, "laptop"), (*_OF_A_RESTART, "tcp")),
     "restart-vps": Event(partial(restart, "vps"), (*_OF_A_RESTART, "proxy", "post")),
     "workers": Event(replace_workers, _OF_A_NEW_PATH),
     "settings": Event(change_settings, _OF_A_NEW_PATH),
-    "stall": Event(partial(lose_all, 5.0), _OF_A_BAD_LINE, LineMesh),
-    "queue": Event(fill_queue, _OF_A_BAD_LINE, LineMesh),
-    "cut": Event(partial(lose_all, 45.0), _OF_A_CUT, LineMesh, outlasts_leases=True),
+    "stall": Event(partial(lose_all, 5.0), meshes=LINE_MESHES, only_delays=True),
+    "queue": Event(fill_queue, meshes=LINE_MESHES, only_delays=True),
+    "loss": Event(lose_some, meshes=LINE_MESHES, only_delays=True),
+    "cut": Event(partial(lose_all, 45.0), _OF_A_CUT, LINE_MESHES, outlasts_leases=True),
+    "outage": Event(partial(lose_all, 180.0), tuple(FEATURES), LINE_MESHES, is_outage=True, outlasts_leases=True),
 }

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from tests.netns.long_run.services import POST_S
 
 MACHINES = ("vps", "home", "laptop")
-MAJULA, SSH = "Majula", "ssh"
+MAJULA, SSH, NATS = "Majula", "ssh", "NATS"
 """The carriers of the load."""
 PACE_S = 0.2
 """The time between two uses of a feature at a machine."""
@@ -49,5 +49,7 @@ FEATURES = {
 }
 VISITS = ("proxy", "post", "tcp", "websocket", "login")
 """The features that `ssh -R` can carry too."""
+BY_NATS = ("publications",)
+"""The features that a leaf node of NATS carries too."""
 ON_LOOPBACK = tuple(name for name in FEATURES if name not in ("websocket", "login"))
 """The features of the mesh without a home line."""

@@ -9,6 +9,7 @@ from itertools import pairwise
 import msgspec
 
 from benchmarks.routine.features import FEATURES, MACHINES
+from benchmarks.routine.routes import ROUTES, Rerouted
 from tests.netns.long_run.ledger import Ledger
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found, Record
 
@@ -24,6 +25,8 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
 
     done: the uses that worked; for displays and watches, the items that arrived. examples: the first error of each code.
     late_s: when the last pause ended, from when the event was over; None: there was no pause to notice.
+    resumed_s: when it had worked everywhere again and failed no more, from when the event was over; None: never.
+    errors_at_home: the failed uses of that machine, which `errors` counts too.
     """
 
     done: int
@@ -31,6 +34,8 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     examples: dict[str, str]
     pause_s: float
     late_s: float | None
+    resumed_s: float | None = None
+    errors_at_home: dict[str, int] = {}
 
     @property
     def error_count(self) -> int:
@@ -46,15 +51,23 @@ class Journal:
         self._confirmed_at: dict[tuple[str, str], dict[str, float]] = defaultdict(dict)  # likewise, and then by item
         self._found_at: dict[tuple[str, str], dict[str, float]] = defaultdict(dict)
         self._errors: dict[str, list[tuple[str, str]]] = defaultdict(list)  # code and text, by feature
+        self._errors_at_home: dict[str, Counter[str]] = defaultdict(Counter)
+        self._failed_at: dict[str, list[float]] = defaultdict(list)  # when the failed uses began
+        self._rerouted_at: dict[tuple[str, str], list[float]] = {route: [] for route in ROUTES}
         self._duties = Ledger()
 
-    def add(self, machine: str, record: Record, now: float) -> None:
+    def add(self, machine: str, record: Record | Rerouted, now: float) -> None:
         match record:
             case Attempt(error=""):
                 self._uses[record.feature, machine].append((record.began_at, now - FEATURES[record.feature].work_s))
             case Attempt():
                 code, _, text = record.error.partition(": ")
                 self._errors[record.feature].append((code, f"at {machine}: {text or code}"))
+                self._failed_at[record.feature].append(record.began_at)
+                if machine == "home":
+                    self._errors_at_home[record.feature][code] += 1
+            case Rerouted():
+                self._rerouted_at[machine, record.target].append(now)
             case Confirmed():
                 self._confirmed_at[record.feature, machine][record.item] = now
             case Found() if record.item in self._found_at[record.feature, machine]:
@@ -73,8 +86,18 @@ class Journal:
         return all(_has_begun(spans, since) for feature in self.features for _, spans in self._lanes(feature))
 
     def has_all_arrived(self) -> bool:
-        """Publications may be lost, so nobody waits for them."""
+        """Publications may be lost but keep their order, so only the last one of each sender counts."""
+        for _, confirmed_at, found_at in self._deliveries("publications"):
+            if confirmed_at and next(reversed(confirmed_at)) not in found_at:
+                return False
         return not any(any(self._missing(feature)) for feature in self.features if feature != "publications")
+
+    def route_changes(self, began_at: float, stopped_at: float) -> dict[str, int]:
+        """How often each route to and from `home` has changed between these times."""
+        return {
+            f"{source} to {target}": sum(began_at < at <= stopped_at for at in times)
+            for (source, target), times in self._rerouted_at.items()
+        }
 
     def figures(self, feature: str, *, began_at: float, over_at: float, stopped_at: float) -> Figures:
         """The event lasted from `began_at` to `over_at`, and the load went on until `stopped_at`."""
@@ -96,7 +119,19 @@ class Journal:
             examples=dict(reversed(errors)),
             pause_s=max((end - begin for begin, end in pauses), default=0.0),
             late_s=max((end - over_at for begin, end in pauses if end - begin >= NOTICED_S), default=None),
+            resumed_s=self._resumed_s(feature, over_at),
+            errors_at_home=dict(self._errors_at_home[feature]),
         )
+
+    def _resumed_s(self, feature: str, over_at: float) -> float | None:
+        times = [over_at, *self._failed_at[feature]]
+        for _, confirmed_at, found_at in self._deliveries(feature):
+            times += [at for item, at in confirmed_at.items() if item not in found_at]
+        for _, spans in self._lanes(feature):
+            if not _has_begun(spans, over_at):
+                return None
+            times.append(min(end for begin, end in spans if begin > over_at))
+        return max(times) - over_at
 
     def _lanes(self, feature: str) -> Iterator[tuple[str, list[_Span]]]:
         """The successes of each user, and of each pair of sender and receiver. One that works must not hide another."""

@@ -1,4 +1,4 @@
-"""The mesh with a home line, and `ssh -R` beside it on the same line.
+"""The meshes with a home line. `ssh -R` and a leaf node of NATS use the same line.
 
     home -- line -- vps, laptop
 
@@ -7,6 +7,7 @@ Each side is a network namespace. The line is their only connection, so no packe
 
 from __future__ import annotations
 
+import json
 import socket
 import subprocess
 import time
@@ -16,9 +17,11 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from benchmarks.routine.features import FEATURES, MACHINES, MAJULA, SSH, VISITS
+from benchmarks.peers.variants import nats_server
+from benchmarks.routine.features import BY_NATS, FEATURES, MACHINES, MAJULA, NATS, SSH, VISITS
 from benchmarks.routine.mesh import PATIENCE_S, Mesh, Program, comes_true
 from benchmarks.scope import Scope, StartFailed, wait_until
+from majula.config.values import PUBLIC_PORT
 from majula.testing import free_ports
 from tests import openssh
 from tests.netns import needs
@@ -29,18 +32,25 @@ from tests.netns.wire import Wire
 _DOWNLINK = Impairment(delay_ms=10)
 _UPLINK = replace(_DOWNLINK, rate_bit_s=4e6, queue_bytes=750_000)  # a full queue takes 1.5 s
 _HOME, _SERVER = "10.78.0.1", "10.78.0.2"
-_SSHD_PORT = 22
+_SSHD_PORT, _LEAF_PORT = 22, 7422
+_NATS_ADDRESS = "127.0.0.1:4222"  # in each of the two namespaces
+_UPLOADS = 6
 _LEAVE_S = 1.0  # for the last echo of a login, and its acknowledgement
 
 
 class LineMesh(Mesh):
-    """ssh has its default settings, like Majula."""
+    """`home` has a link to `vps`, and its traffic brings about one to `laptop`. Majula, ssh and NATS have default settings."""
 
-    name = "line"
-    features: ClassVar = {MAJULA: tuple(FEATURES), SSH: VISITS}
+    name = "two-links"
+    features: ClassVar = {MAJULA: tuple(FEATURES), SSH: VISITS, NATS: BY_NATS}
+    links: ClassVar = ["laptop (kcp, direct)", "vps (tcp, direct)"]
 
     @staticmethod
     def missing() -> str:
+        try:
+            nats_server()
+        except StartFailed as error:
+            return str(error)
         return needs.missing() or ("" if openssh.SSH and openssh.SSHD else "needs ssh and sshd")
 
     def __init__(self, scope: Scope) -> None:
@@ -64,24 +74,27 @@ class LineMesh(Mesh):
     def at(self, machine: str, command: list[str]) -> list[str]:
         return [*self._spaces[machine].prefix, *super().at(machine, command)]
 
-    def lose_all(self, seconds: float) -> None:
-        """The line loses every packet in both directions, and tells nobody."""
-        self._set_loss(1.0)
+    def wait_for_links(self) -> list[str]:
+        if not comes_true(lambda: self._links_of_home() == self.links):
+            raise StartFailed(f"home has the links {self._links_of_home()} instead of {self.links}")
+        return self.links
+
+    def lose(self, share: float, seconds: float) -> None:
+        """The line loses this share of the packets in each direction, and tells nobody."""
+        self._set_loss(share)
         time.sleep(seconds)
         self._set_loss(0.0)
 
     def upload(self, seconds: float) -> None:
-        """Send from `home` by TCP until the modem's queue overflows, and then for so long."""
+        """Send from `home` by several TCP connections until the modem's queue overflows, and then for so long."""
         overflowed = self._wire.counts()[0].overflowed
         with ExitStack() as stack:
-            ends = (self._spaces[machine].socket(socket.AF_INET, socket.SOCK_STREAM) for machine in ("home", "vps"))
-            sender, listener = map(stack.enter_context, ends)
-            listener.bind((_SERVER, 0))
-            listener.listen()
-            sender.connect(listener.getsockname())
-            receiver = stack.enter_context(listener.accept()[0])
-            for source, sink in ((stack.enter_context(open("/dev/zero", "rb")), sender), (receiver, subprocess.DEVNULL)):
-                stack.callback(stack.enter_context(subprocess.Popen(["cat"], stdin=source, stdout=sink)).kill)
+            zeros = stack.enter_context(open("/dev/zero", "rb"))
+            connections = [stack.enter_context(self._connection()) for _ in range(_UPLOADS)]
+            for sender, receiver in connections:
+                for source, sink in ((zeros, sender), (receiver, subprocess.DEVNULL)):
+                    copier = stack.enter_context(subprocess.Popen(["cat"], stdin=source, stdout=sink))
+                    stack.callback(copier.kill)
             if not comes_true(lambda: self._wire.counts()[0].overflowed > overflowed):
                 raise StartFailed("the upload has not filled the modem's queue")
             time.sleep(seconds)
@@ -96,6 +109,21 @@ class LineMesh(Mesh):
         for user in self.users:
             user.order("return")
 
+    @contextmanager
+    def _connection(self) -> Iterator[tuple[socket.socket, socket.socket]]:
+        """The ends of a TCP connection at `home` and at `vps`."""
+        with ExitStack() as stack:
+            ends = (self._spaces[machine].socket(socket.AF_INET, socket.SOCK_STREAM) for machine in ("home", "vps"))
+            sender, listener = map(stack.enter_context, ends)
+            listener.bind((_SERVER, 0))
+            listener.listen()
+            sender.connect(listener.getsockname())
+            yield sender, stack.enter_context(listener.accept()[0])
+
+    def _links_of_home(self) -> list[str]:
+        links = json.loads(self.run("home", "links --json"))["links"]
+        return sorted(f"{link['peer']} ({link['protocol']}, {link['way'] or 'direct'})" for link in links if link["peer"])
+
     def _public_address(self) -> str:
         return _SERVER
 
@@ -106,7 +134,7 @@ class LineMesh(Mesh):
         self.run("home", f"expose {_SSHD_PORT} --to laptop")
         self.run("laptop", f"tunnels add {login} home:{_SSHD_PORT} --name login")
         users = [Program(self, "user", machine, tunnel, http, timeout_s, *self._login(login)) for machine in MACHINES]
-        return [*users, *self._start_users_of_ssh()]
+        return [*users, *self._start_users_of_ssh(), *self._start_users_of_nats()]
 
     def _start_users_of_ssh(self) -> list[Program]:
         """They have services of their own at home, so that no record counts for the wrong side."""
@@ -117,6 +145,15 @@ class LineMesh(Mesh):
         return [
             Program(self, "visitor", machine, tunnel, http, *self._login(login), carrier=SSH) for machine in ("vps", "laptop")
         ]
+
+    def _start_users_of_nats(self) -> list[Program]:
+        """The server at `home` is a leaf node of that at `vps`. The program at `laptop` is a client of the latter."""
+        hub = f"{_SERVER}:{_LEAF_PORT}"
+        for machine, leafnodes in (("vps", {"listen": hub}), ("home", {"remotes": [{"url": f"nats://{hub}"}]})):
+            file = self.scope.directory / f"nats-{machine}.conf"
+            file.write_text(json.dumps({"listen": _NATS_ADDRESS, "leafnodes": leafnodes}, indent=1))
+            self._start(machine, [nats_server(), "-c", str(file)], f"nats-server-{machine}", "Server is ready")
+        return [Program(self, "nats-user", machine, f"nats://{_NATS_ADDRESS}", carrier=NATS) for machine in MACHINES]
 
     def _start(self, machine: str, command: list[str], name: str, says_when_ready: str) -> None:
         process, log = self.scope.spawn(self.at(machine, command), name=name), self.scope.log(name)
@@ -131,3 +168,20 @@ class LineMesh(Mesh):
     def _set_loss(self, loss: float) -> None:
         for direction, impairment in enumerate((_UPLINK, _DOWNLINK)):
             self._wire.impair(replace(impairment, loss=loss), direction=direction)
+
+
+class OneLinkMesh(LineMesh):
+    """Once `home` has joined, its firewall refuses UDP and the signaling server. Without UDP alone, it gets a relayed link."""
+
+    name = "one-link"
+    links: ClassVar = ["vps (tcp, direct)"]
+
+    def _join(self) -> None:
+        super()._join()
+        rules = f"""
+            add table inet firewall
+            add chain inet firewall out {{ type filter hook output priority 0; }}
+            add rule inet firewall out oifname line meta l4proto udp drop
+            add rule inet firewall out oifname line tcp dport {PUBLIC_PORT} reject with tcp reset
+        """
+        self._spaces["home"].run("nft", "-f", "-", stdin=rules)

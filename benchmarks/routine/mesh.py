@@ -14,15 +14,19 @@ from datetime import datetime
 from pathlib import Path
 from typing import ClassVar
 
+import msgspec
+
 from benchmarks.routine.features import MACHINES, MAJULA, ON_LOOPBACK
+from benchmarks.routine.routes import Rerouted
 from benchmarks.scope import Scope, StartFailed, python, tail
 from majula.testing import free_ports
 from tests.netns.long_run.features import GROUP, SITE, STORE
-from tests.netns.long_run.records import Idle, Record, decode
+from tests.netns.long_run.records import Idle, Record
 
 PATIENCE_S = 90.0
 _POLL_S = 0.1
 _MAJULA = str(Path(sysconfig.get_path("scripts"), "majula"))
+_decode = msgspec.json.Decoder(Record | Rerouted).decode
 
 
 def comes_true(is_true: Callable[[], object], within_s: float = PATIENCE_S) -> bool:
@@ -72,7 +76,7 @@ class Program:
     def _read(self) -> None:
         assert self._process.stdout is not None
         with open(os.dup(self._process.stdout.fileno()), "rb") as lines:  # the scope closes the original at any time
-            for record in map(decode, lines):
+            for record in map(_decode, lines):
                 if isinstance(record, Idle):
                     self._is_idle.set()
                 else:
@@ -93,7 +97,7 @@ class Mesh:
 
     def __init__(self, scope: Scope) -> None:
         self.scope = scope
-        self.records: queue.SimpleQueue[tuple[Program, Record, float]] = queue.SimpleQueue()
+        self.records: queue.SimpleQueue[tuple[Program, Record | Rerouted, float]] = queue.SimpleQueue()
         self.users: list[Program] = []
         self.workers: list[Program] = []
         self.echo_port = self.web_port = 0  # of the services at home
@@ -119,6 +123,10 @@ class Mesh:
         self.users = self._start_users(tunnel, http, timeout_s)
         for program in (*self.workers, *self.users):
             program.wait_until_idle()
+
+    def wait_for_links(self) -> list[str]:
+        """The links over the home line in words, once they are as this mesh needs them. On loopback there is no line."""
+        return []
 
     def _start_users(self, tunnel: int, http: int, timeout_s: int) -> list[Program]:
         return [Program(self, "user", machine, tunnel, http, timeout_s) for machine in MACHINES]

@@ -14,8 +14,12 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack
 from subprocess import PIPE
 
+import nats
+from nats.aio.msg import Msg
+
 import majula
-from benchmarks.routine.features import FEATURES, ON_LOOPBACK, PACE_S, VISITS
+from benchmarks.routine.features import BY_NATS, FEATURES, MACHINES, ON_LOOPBACK, PACE_S, VISITS
+from benchmarks.routine.routes import report_route_changes
 from tests.netns.long_run.features import GROUP, SITE, STORE, Failed, Features, expect, offer_functions, receive_messages
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found, Idle, report
 from tests.netns.long_run.services import SOCKET_PATH, echo_and_web
@@ -81,6 +85,16 @@ class Load(Features):
         expect("post", await self._visit("POST", number), f"/{number}")
         report(Confirmed("post", f"/{number}"))
 
+    async def tcp(self, number: int) -> None:
+        """A use that is given up ends its connection. Otherwise the next use would read its echo."""
+        try:
+            await super().tcp(number)
+        except asyncio.CancelledError:
+            if self._connection is not None:
+                self._connection[1].close()
+                self._connection = None
+            raise
+
     async def websocket(self, number: int) -> None:
         await self._echo("websocket", self._upgrade, number)
 
@@ -118,6 +132,40 @@ class Load(Features):
         return process.stdout, process.stdin
 
 
+class NatsLoad:
+    """The same publications by a plain client of NATS."""
+
+    def __init__(self, client: nats.NATS, machine: str) -> None:
+        self._client = client
+        self._machine = machine
+
+    async def subscribe(self) -> None:
+        """Return when this machine's server knows the subscribers of all machines. Subscriptions travel in order."""
+        await self._client.subscribe("news", cb=self._receive)
+        await self._client.subscribe(f"ready.{self._machine}", cb=self._confirm)
+        for machine in MACHINES:
+            while not await self._has_subscribed(machine):
+                await asyncio.sleep(PACE_S)
+
+    async def publications(self, number: int) -> None:
+        item = f"{self._machine}/{number}"
+        await self._client.publish("news", item.encode())
+        report(Confirmed("publications", item))
+
+    async def _has_subscribed(self, machine: str) -> bool:
+        try:
+            await self._client.request(f"ready.{machine}", timeout=_HANGS_S)
+        except nats.errors.NoRespondersError:
+            return False
+        return True
+
+    async def _confirm(self, request: Msg) -> None:
+        await request.respond(b"")
+
+    async def _receive(self, message: Msg) -> None:
+        report(Found("publications", message.data.decode()))
+
+
 class Receiver:
     """Reports what the other machines send."""
 
@@ -151,7 +199,7 @@ class Receiver:
 class User:
     """Repeats those of the features that its machine uses."""
 
-    def __init__(self, machine: str, load: Load, features: Sequence[str]) -> None:
+    def __init__(self, machine: str, load: Load | NatsLoad, features: Sequence[str]) -> None:
         self._machine = machine
         self._load = load
         self._features = [name for name in features if machine in FEATURES[name].users]
@@ -220,9 +268,20 @@ async def _user(machine: str, tunnel_port: str, proxy_port: str, timeout_s: str,
         load.timeout = {"timeout_s": int(timeout_s)} if int(timeout_s) else {}
         receiver = Receiver(client, machine)
         await receiver.subscribe()
-        watch = tasks.create_task(receiver.watch())
-        await User(machine, load, tuple(FEATURES) if login else ON_LOOPBACK).follow_orders()
-        watch.cancel()
+        watches = [tasks.create_task(receiver.watch())]
+        has_line = bool(login)
+        if has_line:
+            watches.append(tasks.create_task(report_route_changes(client, machine)))
+        await User(machine, load, tuple(FEATURES) if has_line else ON_LOOPBACK).follow_orders()
+        for watch in watches:
+            watch.cancel()
+
+
+async def _nats_user(machine: str, url: str) -> None:
+    async with await nats.connect(url) as client:
+        load = NatsLoad(client, machine)
+        await load.subscribe()
+        await User(machine, load, BY_NATS).follow_orders()
 
 
 async def _visitor(machine: str, tunnel_port: str, proxy_port: str, *login: str) -> None:
@@ -254,5 +313,12 @@ async def _services(machine: str, echo_port: str, web_port: str) -> None:
 
 
 if __name__ == "__main__":
-    programs = {"user": _user, "visitor": _visitor, "provider": _provider, "consumer": _consumer, "services": _services}
+    programs = {
+        "user": _user,
+        "nats-user": _nats_user,
+        "visitor": _visitor,
+        "provider": _provider,
+        "consumer": _consumer,
+        "services": _services,
+    }
     majula.run(programs[sys.argv[1]](*sys.argv[2:]))

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from benchmarks.routine.command import forbidden_errors, measure, render_event
-from benchmarks.routine.events import EVENTS
+from benchmarks.routine.events import EVENTS, LINE_MESHES
 from benchmarks.routine.features import MACHINES
 from benchmarks.routine.line import LineMesh
 from benchmarks.routine.mesh import Mesh
@@ -31,16 +31,17 @@ def mesh(request: pytest.FixtureRequest) -> Iterator[Mesh]:
             unwatch_log(mesh.log(machine))
 
 
-@pytest.mark.parametrize("event", [name for name, event in EVENTS.items() if event.mesh is Mesh])
+@pytest.mark.parametrize("event", [name for name, event in EVENTS.items() if Mesh in event.meshes])
 @pytest.mark.parametrize("mesh", [Mesh], indirect=True)
 def test_programs_see_no_error_beyond_the_known_costs_of_an_event(mesh: Mesh, event: str) -> None:
     outcome = measure(mesh, event, after_s=2.0)
     assert not forbidden_errors(event, outcome), render_event(event, outcome)
 
 
-@pytest.mark.parametrize("event", ["stall", "queue"])
-@pytest.mark.parametrize("mesh", [LineMesh], indirect=True)
-def test_visitors_over_a_bad_line_get_no_more_errors_than_through_ssh(mesh: LineMesh, event: str) -> None:
+@pytest.mark.parametrize("event", [name for name, event in EVENTS.items() if event.only_delays])
+@pytest.mark.parametrize("mesh", LINE_MESHES, indirect=True)
+def test_a_weak_line_loses_no_publication_and_fails_no_call_before_its_deadline(mesh: LineMesh, event: str) -> None:
     outcome = measure(mesh, event, after_s=2.0)
     assert not any(figures.errors for figures in outcome.ssh.values()), render_event(event, outcome)  # they would excuse ours
+    assert not outcome.nats["publications"].errors, render_event(event, outcome)  # plain TCP survives the event
     assert not forbidden_errors(event, outcome), render_event(event, outcome)

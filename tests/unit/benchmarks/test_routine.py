@@ -2,9 +2,10 @@
 
 import pytest
 
-from benchmarks.routine.command import Outcome, forbidden_errors
+from benchmarks.routine.command import Outcome, forbidden_errors, not_resumed
 from benchmarks.routine.features import MACHINES
 from benchmarks.routine.journal import Figures, Journal
+from benchmarks.routine.routes import Rerouted
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found
 
 
@@ -25,7 +26,7 @@ def figures(journal: Journal, feature: str) -> Figures:
 
 
 def test_steady_work_has_no_error_and_is_not_late() -> None:
-    assert figures(steady("jobs"), "jobs") == Figures(done=120, errors={}, examples={}, pause_s=0.5, late_s=None)
+    assert figures(steady("jobs"), "jobs") == Figures(done=120, errors={}, examples={}, pause_s=0.5, late_s=None, resumed_s=0.5)
 
 
 def test_machines_that_work_do_not_hide_the_pause_of_another() -> None:
@@ -84,3 +85,51 @@ def test_a_cut_may_cost_errors_but_no_login_and_no_confirmed_job() -> None:
 def test_only_a_cut_may_repeat_a_job() -> None:
     outcome = Outcome(5, {"jobs": failing(repeated=1)})
     assert (forbidden_errors("cut", outcome), forbidden_errors("stall", outcome)) == ({}, {("jobs", "repeated"): 1})
+
+
+@pytest.mark.parametrize("event", ["stall", "queue", "loss"])
+def test_a_weak_line_excuses_a_deadline_but_no_lost_publication_or_provider(event: str) -> None:
+    features = {"calls": failing(deadline_exceeded=3), "streams": failing(provider_lost=2), "publications": failing(lost=1)}
+    outcome = Outcome(5, features, nats={"publications": failing(lost=9)})
+    assert forbidden_errors(event, outcome) == {("streams", "provider_lost"): 2, ("publications", "lost"): 1}
+
+
+@pytest.mark.parametrize(("feature", "code"), [("keys", "unavailable"), ("lock", "lock_lost")])
+def test_a_weak_line_excuses_only_the_voter_that_it_cuts_off(feature: str, code: str) -> None:
+    journal = steady(feature)
+    for machine in ("home", "home", "laptop"):
+        journal.add(machine, Attempt(machine, feature, 7, code), 8)
+    outcome = Outcome(5, {feature: figures(journal, feature)})
+    assert forbidden_errors("stall", outcome) == {(feature, code): 1}
+    assert forbidden_errors("settings", outcome) == {(feature, code): 3}
+
+
+def test_the_journal_waits_for_the_last_publication_and_for_no_earlier_one() -> None:
+    journal = Journal()
+    for item in ("lost", "last"):
+        journal.add("home", Confirmed("publications", item), 1)
+    for machine in MACHINES:
+        assert not journal.has_all_arrived()
+        journal.add(machine, Found("publications", "last"), 2)
+    assert journal.has_all_arrived()
+
+
+@pytest.mark.parametrize(("silent_until", "late"), [(17, []), (18, ["calls"]), (99, ["calls"])])
+def test_after_an_outage_a_feature_must_work_at_every_machine_within_15_s(silent_until: float, late: list[str]) -> None:
+    journal = steady("calls", home_is_silent=(1, silent_until))
+    calls = journal.figures("calls", began_at=1, over_at=2, stopped_at=20)
+    assert not_resumed(Outcome(1, {"calls": calls})) == late
+
+
+@pytest.mark.parametrize("relapse", [Attempt("vps", "jobs", 18, "no_provider"), Confirmed("jobs", "gone")])
+def test_a_feature_works_again_only_after_its_last_failure(relapse: Attempt | Confirmed) -> None:
+    journal = steady("jobs")
+    journal.add("vps", relapse, 18)
+    assert figures(journal, "jobs").resumed_s == 8
+
+
+def test_route_changes_count_from_the_event_until_the_load_stops() -> None:
+    journal = Journal()
+    for now in (4, 6, 12, 21):
+        journal.add("laptop", Rerouted("home"), now)
+    assert journal.route_changes(5, 20) == {"vps to home": 0, "home to vps": 0, "home to laptop": 0, "laptop to home": 2}
