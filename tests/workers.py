@@ -47,6 +47,7 @@ LONG_FILES = (
     "tests/cluster/identity/test_renewal.py",
     "tests/cluster/access/test_daily_jobs.py",
     "tests/netns/test_linux_nats.py",
+    "tests/netns/test_stalls.py",
     "tests/cluster/test_main_path.py",
 )
 """These begin first, because one worker runs a whole file, and the others would wait for it at the end."""

@@ -96,7 +96,7 @@ class _Search:
         self.missing = 0
         """Answers that have not come."""
         self.is_over = False
-        """Whether the search has ended. A later answer, as from a slow line, counts only if no node has the client."""
+        """Whether the search has ended. A later answer counts only if no node has the client."""
 
 
 class ClientSearch:
@@ -185,22 +185,27 @@ class ClientSearch:
         body = _encode(FindRequest(client))
         for node in nodes:
             try:
-                self._requests.ask(node, request, body, "", 0.0, now, partial(self._answered, search, node))
+                self._requests.ask(node, request, body, "", 0.0, now, partial(self._answered, client, search, node))
             except MajulaError:
                 continue  # the way there is full; the next search may find it
             search.missing += 1
             self._questions += 1
         return search
 
-    def _answered(self, search: _Search, node: str, header: Reply | Ack | Error, body: bytes, now: float) -> None:
+    def _answered(  # noqa: PLR0917
+        self, client: str, asked: _Search, node: str, header: Reply | Ack | Error, body: bytes, now: float
+    ) -> None:
         self._questions -= 1
-        search.missing -= 1
-        if (search.is_over and search.nodes) or not isinstance(header, Reply):
+        asked.missing -= 1
+        search = self._searches.get(client)  # over a slow line, the answer comes after the next search has begun
+        if search is None or (search.is_over and search.nodes) or node in search.nodes:
+            return
+        if not isinstance(header, Reply):
             return  # an error: the node may not be asked by this one, or is of a version that cannot answer
         try:
             is_here = _decode(body).is_here
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return
-        if is_here:
+        if is_here and not self._policy.rights(node).grants.denial("send", client):
             search.nodes.append(node)
             search.last_node = node

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 import pytest
 
 from majula import roles
+from majula.link.heartbeat import LASTING_S
 from majula.messages import link
 from majula.routing.link_state import LINK_US
 from majula.wire.mesh import Beat
@@ -27,6 +28,7 @@ class MeasuredLink:
         self._server, self._router = Server(), neighbours("b")
         connection, _, _ = self._server.accept()
         connection.protocol.handshake.rtt_s = handshake_ms / 1e3
+        self.connection = connection
         self._heartbeat = connection.protocol.heartbeat
         self._now = 0.0
         self._server.connections.report_to_router(WALL_S)
@@ -79,4 +81,19 @@ def test_one_short_round_trip_ends_a_detour(slow_beats: int) -> None:
 
 
 def test_path_that_stays_slow_costs_its_round_trip() -> None:
-    assert MeasuredLink().costs_after([2] * 8 + [80] * 8)[-1] == LINK_US + 80_000
+    assert MeasuredLink().costs_after([2] * 8 + [80] * round(LASTING_S / QUIET_S))[-1] == LINK_US + 80_000
+
+
+def test_queue_that_is_full_for_a_minute_and_a_half_does_not_change_the_cost() -> None:
+    measured = MeasuredLink()
+    (before,) = set(measured.costs_after([50] * 8))
+    measured.connection.loss = 0.4
+    assert set(measured.costs_after([700, 1_500] * 8)) == {before}
+
+
+@pytest.mark.parametrize(("loss", "is_dearer"), [(0.05, False), (0.4, True)])
+def test_only_heavy_loss_that_lasts_raises_the_cost(loss: float, is_dearer: bool) -> None:
+    measured = MeasuredLink()
+    (before,) = measured.costs_after([50])
+    measured.connection.loss = loss
+    assert (measured.costs_after([50] * round(LASTING_S / QUIET_S))[-1] > before) == is_dearer

@@ -110,7 +110,7 @@ def test_adjacency_is_another_one_after_the_link_came_again_and_the_same_for_ano
 
 
 def measured(rtt_ms: float, loss: float = 0.0) -> link.Measured:
-    return link.Measured("b", 1, rtt_ms, loss, 0.0, 0, 0, 0, 0, 0, 0, 0, False, least_rtt_ms=rtt_ms)
+    return link.Measured("b", 1, rtt_ms, loss, 0.0, 0, 0, 0, 0, 0, 0, 0, False, least_rtt_ms=rtt_ms, least_loss=loss)
 
 
 def test_round_trips_that_tremble_are_no_news() -> None:
@@ -120,7 +120,7 @@ def test_round_trips_that_tremble_are_no_news() -> None:
 
 
 def test_link_that_has_become_slow_or_loses_is_news_and_dearer() -> None:
-    for figures in (measured(80.0), measured(0.3, loss=0.4)):
+    for figures in (measured(80.0), measured(0.3, loss=0.5)):
         mine = neighbours()
         mine.up(EAST, up("b"), 0.0)
         before = mine.adjacencies()["b"].cost

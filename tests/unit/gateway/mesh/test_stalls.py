@@ -1,0 +1,331 @@
+"""What gateways do when a path stalls, and when it moves while frames are under way."""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from random import Random
+
+import pytest
+
+from majula.gateway.mesh import ingress, resending
+from majula.gateway.mesh.reordering import MISSING_S, MOVED_S
+from majula.wire.frames import frame_body
+from majula.wire.headers import JSON, Call, Cancel, Publish, Register, Request, Result, Send, Slow, Subscribe
+from majula.wire.mesh import HOPS, SEQUENCE_WINDOW, Received, forward_frame
+from tests.unit.gateway.mesh_world import Mesh
+
+
+class Paths(Mesh):
+    """Frames of `a` for `b` take the numbered `path`, which has as many links, and keeps them while it is `stalled`."""
+
+    def __init__(self, gateways=1):
+        super().__init__(3, gateways)
+        self.path, self.stalled, self.under_way = 0, set(), defaultdict(deque)
+        for pair in list(self.hops):
+            self.connect(*pair, resends=True)
+        self.carries = self._take
+        self.near, self.far = self["a"].client("near"), self["b"].client("far", gateways)
+        self.far.send(Subscribe(0, "t"))
+        self.far.send(Register(0, "f"))
+
+    def _take(self, sent):
+        name, forward, header, frame = sent
+        if name != "a" or "b" not in header.destinations:
+            return True
+        if "c" in header.destinations:
+            self.deliver(sent, "c")
+        fields = {"flags": forward.flags, "sequence": forward.sequence, "rest": forward.rest, "body": frame_body(frame)}
+        self.under_way[self.path].append((name, forward, header, forward_frame(hops_left=HOPS - self.path, **fields)))
+        if self.path not in self.stalled:
+            self.deliver(self.under_way[self.path].pop(), "b")
+        return False
+
+    def move(self, path, **more):
+        self.path = path
+        self.connect("a", "b", moves=self.hops["a", "b"].moves + 1, **more)
+        self.settle()
+
+    def pass_one(self, path):
+        self.deliver(self.under_way[path].popleft(), "b")
+        self.settle()
+
+    def resume(self, path):
+        while self.under_way[path]:
+            self.pass_one(path)
+        self.stalled.discard(path)
+
+    def publish(self, *numbers):
+        for number in numbers:
+            self.near.publish("t", b"%d" % number)
+
+    def received(self):
+        return [int(message) for message in self.far.messages()]
+
+    def figure(self, name):
+        return self["a"].switches[0].mesh.statistics()[name]
+
+
+@pytest.fixture
+def paths():
+    """A first publication has arrived, and then the path has stalled."""
+    made = Paths()
+    made.publish(0)
+    assert made.received() == [0]
+    made.stalled.add(0)
+    return made
+
+
+def kinds(client):
+    return [type(header) for header in client.headers()]
+
+
+@pytest.mark.parametrize("late_s", [0.0, 15.0])
+def test_publications_on_a_stalled_path_come_by_the_new_one_in_order_and_once(paths, late_s):
+    paths.publish(1, 2)
+    paths.move(1)
+    paths.publish(3)
+    assert paths.received() == [1, 2, 3]
+    paths.advance(late_s)
+    paths.resume(0)
+    assert paths.received() == []
+
+
+@pytest.mark.parametrize("gateways", [1, 2])
+def test_only_the_missing_call_is_sent_again_and_it_runs_once(gateways):
+    paths = Paths(gateways)
+    paths.near.send(Call(1, "f"), b"first")
+    paths.stalled.add(0)
+    paths.near.send(Call(2, "f"), b"second")
+    paths.move(1)
+    assert [body for _, body in paths.far.frames()] == [b"first", b"second"]
+    paths.resume(0)
+    assert (paths.far.frames(), paths.near.frames(), paths.figure("mesh_resent_total")) == ([], [], 1)
+
+
+def test_result_on_a_stalled_path_comes_by_the_new_one(paths):
+    paths.near.send(Register(0, "g"))
+    paths.far.send(Call(7, "g"))
+    paths.near.send(Result(paths.near.only()[0].call, 1), b"result")
+    paths.move(1)
+    assert paths.far.only() == (Result(7, 1), b"result")
+
+
+def test_copies_go_only_to_the_node_that_lacks_them(paths):
+    paths["c"].client("other").send(Subscribe(0, "t"))
+    paths.publish(1)
+    paths.forwards()
+    paths.move(1)
+    assert paths.received() == [1]
+    assert not any("c" in header.destinations for _, _, header, _ in paths.forwards())
+
+
+def test_node_on_the_way_may_move_the_path_before_the_sender_knows(paths):
+    paths.publish(1)
+    paths.path = 1
+    paths.publish(2)
+    assert paths.received() == []
+    paths.move(1)
+    assert paths.received() == [1, 2]
+
+
+def test_sender_may_know_the_new_path_before_a_node_on_the_way(paths):
+    paths.publish(1)
+    paths.move(0)
+    paths.publish(2)
+    paths.path = 1
+    paths.publish(3)
+    paths.advance(0.3)
+    assert paths.received() == [1, 2, 3]
+
+
+def test_publication_waits_only_briefly_for_a_move_that_nobody_announces(paths):
+    paths.publish(1)
+    paths.path = 1
+    paths.publish(2)
+    paths.advance(MOVED_S)
+    assert paths.received() == [2]
+
+
+@pytest.mark.parametrize("bound", ["time", "bytes"])
+def test_wait_for_copies_that_never_come_is_bounded_and_the_loss_is_told(paths, monkeypatch, bound):
+    paths.publish(1)
+    paths.stalled.add(1)
+    paths.move(1)
+    paths.pass_one(1)
+    paths.under_way[1].clear()
+    paths.resume(1)
+    paths.publish(2)
+    assert paths.received() == []
+    if bound == "bytes":
+        monkeypatch.setattr(ingress, "_REORDERED_BYTES", 1)
+    paths.advance(MISSING_S if bound == "time" else 1.0)
+    assert kinds(paths.far) == [Publish, Slow]
+
+
+def test_older_node_is_not_asked_and_not_waited_for(paths):
+    paths.connect("b", "a", resends=False)
+    paths.publish(1)
+    paths.forwards()
+    paths.move(1, resends=False)
+    assert paths.forwards() == []
+    paths.publish(2)
+    assert paths.received() == [2]
+
+
+def test_call_that_has_failed_with_its_link_is_not_sent_again(paths):
+    paths.near.send(Call(1, "f"))
+    paths.move(1, losses=1)
+    assert paths.near.only()[0].fault.code == "provider_lost"
+    assert paths.far.frames() == []
+
+
+@pytest.mark.parametrize("is_returned_first", [True, False])
+def test_call_is_either_refused_as_not_begun_or_sent_again(paths, is_returned_first):
+    paths.near.send(Call(1, "f"))
+    returned = paths.under_way[0].popleft()
+    steps = [lambda: paths.deliver(returned, "a"), lambda: paths.move(1)]
+    for step in steps if is_returned_first else reversed(steps):
+        step()
+    paths.settle()
+    assert (kinds(paths.near), kinds(paths.far)) == (([Result], []) if is_returned_first else ([], [Call]))
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_another_ingress_gateway_gets_no_copies_of_what_the_first_one_has_delivered(is_known):
+    paths = Paths(gateways=2)
+    paths.publish(1)
+    deliver = paths.deliver
+    paths.deliver = lambda sent, to: deliver(sent, to, "gateway:2" if to == "b" else "")
+    paths.move(1, **({"gateways": {"gateway:2": 1}} if is_known else {}))
+    assert paths.received() == [1]
+
+
+def test_flood_to_another_node_is_bounded_and_displaces_nothing(paths, monkeypatch):
+    monkeypatch.setattr(resending, "KEPT_BYTES", 20_000)
+    paths.publish(1)
+    paths["c"].client("other").send(Subscribe(0, "flood"))
+    for _ in range(100):
+        paths.near.publish("flood", bytes(1_000))
+        assert paths.figure("mesh_kept_bytes") <= 20_000
+    paths.move(1)
+    assert paths.received() == [1]
+
+
+def test_frames_are_kept_through_the_longest_stall_and_then_dropped(paths):
+    paths.advance(19.0)
+    paths.publish(1)
+    paths.advance(19.0)
+    paths.move(1)
+    assert paths.received() == [1]
+    paths.advance(2 * resending.KEPT_S)
+    assert paths.figure("mesh_kept_bytes") == 0
+
+
+def test_answer_names_the_numbers_that_its_gateway_would_still_take():
+    received = Received(1, 0, newest=20_000, seen=bytes([0b101, 0b1]))
+    ages = (-1, 0, 1, 2, 8, 16, SEQUENCE_WINDOW - 1, SEQUENCE_WINDOW)
+    assert [age for age in ages if received.lacks(20_000 - age)] == [-1, 1, 16, SEQUENCE_WINDOW - 1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(40))
+def test_nothing_is_lost_or_doubled_however_paths_move_and_overtake_each_other(seed):
+    random, paths, count = Random(seed), Paths(), 0
+    paths["c"].client("other").send(Subscribe(0, "gaps"))
+    paths.stalled = {0, 1, 2}
+    for _ in range(300):
+        path, draw = random.randrange(3), random.random()
+        if draw < 0.25:
+            paths.publish(count)
+            count += 1
+        elif draw < 0.3:
+            paths.near.publish("gaps", b"")
+        elif draw < 0.35:
+            paths.move(path)
+        elif paths.under_way[path]:
+            paths.pass_one(path)
+        paths.advance(0.01)
+    paths.resume(paths.path)
+    assert paths.received() == list(range(count))
+    for path in range(3):
+        paths.resume(path)
+    paths.advance(MISSING_S)
+    assert paths.received() == []
+
+
+# --- every path stalls
+
+
+def stall(mesh, node="b"):
+    mesh.connect("a", node, is_stalled=True)
+    mesh.settle()
+
+
+def farther_provider(mesh):
+    mesh.connect("a", "c", cost=500.0)
+    other = mesh["c"].client("other")
+    other.send(Register(0, "f"))
+    return other
+
+
+@pytest.mark.parametrize("idempotent", [False, True])
+def test_calls_to_the_only_provider_wait_for_the_end_of_a_stall(paths, idempotent):
+    paths.near.send(Call(1, "f", idempotent=idempotent))
+    stall(paths)
+    paths.near.send(Call(2, "f", idempotent=idempotent))
+    paths.resume(0)
+    assert (kinds(paths.far), paths.near.frames()) == ([Call, Call], [])
+
+
+def test_new_and_idempotent_calls_go_to_a_provider_that_answers_and_plain_ones_wait(paths):
+    other = farther_provider(paths)
+    paths.near.send(Call(1, "f"), b"plain")
+    paths.near.send(Call(2, "f", idempotent=True), b"idempotent")
+    stall(paths)
+    paths.near.send(Call(3, "f"), b"new")
+    assert [body for _, body in other.frames()] == [b"idempotent", b"new"]
+    paths.resume(0)
+    assert (kinds(paths.far), paths.near.frames()) == ([Call, Call, Cancel], [])
+
+
+def test_call_does_not_move_to_a_provider_that_is_stalled_too(paths):
+    other = farther_provider(paths)
+    paths.near.send(Call(1, "f", idempotent=True))
+    stall(paths, "c")
+    stall(paths)
+    paths.resume(0)
+    assert (kinds(paths.far), other.frames()) == ([Call], [])
+
+
+def test_queue_group_prefers_a_member_that_answers(paths):
+    other = farther_provider(paths)
+    for member in (paths.far, other):
+        member.send(Subscribe(0, "work", queue="g"))
+    stall(paths)
+    paths.near.publish("work", b"1")
+    assert other.messages() == [b"1"]
+
+
+def test_store_leases_no_job_to_a_stalled_worker(paths):
+    paths.near.send(Register(0, "@store.jobs.fetch"))
+    paths.near.send(Register(0, "@store.jobs.append"))
+    paths.far.send(Call(1, "@store.jobs.fetch"))
+    paths.far.send(Call(2, "@store.jobs.append"))
+    fetch, _ = paths.near.headers()
+    stall(paths)
+    assert paths.near.headers() == [Cancel(fetch.call)]
+    paths.resume(0)
+    assert paths.far.only()[0].fault.code == "unavailable"
+
+
+def test_private_message_finds_a_client_whose_node_answers_after_three_seconds(paths):
+    paths.connect("a", "b", cost=3_000.0)
+    sender, bob = paths["a"].client("ann", speaks_flows=False), paths["b"].client("bob", speaks_flows=False)
+    sender.send(Request(1, "messages.send", JSON), b'{"client": "bob", "message": 5, "ttl_s": 60}')
+    delayed = deque([0] * 30)
+    for _ in range(300):
+        paths.advance(0.1)
+        delayed.append(len(paths.under_way[0]) - sum(delayed))
+        for _ in range(delayed.popleft()):
+            paths.pass_one(0)
+    assert kinds(bob) == [Send]
