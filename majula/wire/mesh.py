@@ -44,6 +44,8 @@ CONTROL, INTERACTIVE, BULK = 0, 1, 2
 LANE_MASK = 3
 TOPIC = 4
 """Bit of `flags`: publications, to one or more nodes. A late one is dropped, and MARK reveals losses."""
+COPY = TOPIC | BULK
+"""The `flags` of publications that are sent again after MOVED."""
 SEALED = 8
 """Bit of `flags`: the body is encrypted for its destination."""
 

@@ -48,6 +48,7 @@ from majula.wire.frames import (
 from majula.wire.headers import Ack, Call, Cancel, Error, Hold, Ping, Pong, Publish, Receipt, Reply, Result, Send, Slow
 from majula.wire.mesh import (
     ASK_TYPE,
+    COPY,
     MARK_TYPE,
     MOVED_TYPE,
     RECEIVED_TYPE,
@@ -371,13 +372,12 @@ class MeshIngress:
     def _reorder(self, sender: _Sender, forward: Forward, body: bytes, now: float) -> None:
         """Deliver publications that may have come by another path, or let them wait."""
         reordering = self._reordering_of(sender, now)
-        if reordering.must_wait(forward.sequence, is_other_path=self._is_unannounced_path(sender, forward)):
-            reordering.put(forward.sequence, body)
-        else:
-            sender.topics = forward.sequence - 1  # lower than before only after a forged number
-            self._deliver_in_order(sender, [(forward.sequence, body)], now)
+        is_other_path = self._is_unannounced_path(sender, forward)
+        sender.topics = min(sender.topics, forward.sequence - 1)  # it was higher only if it was forged
+        ready = reordering.receive(forward.sequence, body, now, is_copy=forward.flags == COPY, is_other_path=is_other_path)
+        self._deliver_in_order(sender, ready, now)
+        if ready:
             sender.hops_left = forward.hops_left
-            self._deliver_in_order(sender, reordering.take_ready(forward.sequence, now), now)
         if reordering.is_done or sum(one.bytes for one in self._reorderings.values()) > _REORDERED_BYTES:
             self._stop_reordering(sender, now)
 
@@ -385,7 +385,8 @@ class MeshIngress:
         if sender.hops_left in (forward.hops_left, -1) or forward.sequence <= sender.topics + 1:
             return False
         hop = self._mesh.hops.get(sender.node)
-        return hop is not None and hop.resends and sender.topics != sender.moved_after
+        is_first_after_move = sender.topics == sender.moved_after
+        return hop is not None and hop.resends and not is_first_after_move
 
     def _reordering_of(self, sender: _Sender, now: float) -> Reordering:
         self._chores.are_due = True

@@ -1,7 +1,7 @@
-"""Publications that have overtaken older ones on a new path, and wait for them.
+"""Publications that may have overtaken older ones on a new path, and wait for them.
 
-A sender numbers its FORWARDs to all nodes together, so a gap in the numbers means nothing. But each path keeps its order, and
-MOVED names the last number before a new one (`resending`). So frames above that number wait until it has come.
+A sender numbers its FORWARDs to all nodes together, so a gap in the numbers means nothing. But MOVED names the last number before
+the new path, and the copies that follow it have no gap (`resending`). So all other frames wait until the copies have reached it.
 
 A node on the way may move the path before the sender knows. Its frames then have passed another number of links, and wait for the
 MOVED that follows.
@@ -9,13 +9,14 @@ MOVED that follows.
 
 from __future__ import annotations
 
+from heapq import heappop, heappush
+from math import inf
 from typing import Final
 
 MOVED_S: Final = 0.5
 """How long frames of an unannounced path wait for their MOVED."""
 MISSING_S: Final = 5.0
-"""How long frames wait while none of the missing ones comes: more than a round trip behind a full queue."""
-_MOVES: Final = 256
+"""How long frames wait for the next copy: more than a round trip behind a full queue."""
 _ENTRY_BYTES: Final = 128  # the memory of a waiting frame beside its bytes
 
 
@@ -29,48 +30,37 @@ class Reordering:
     def __init__(self, now: float) -> None:
         self.until = now + MOVED_S
         self.bytes = 0
-        self._lasts: set[int] = set()  # the last numbers on former paths that have not come
-        self._bodies: dict[int, bytes] = {}
+        self._last = 0  # the number up to which copies are awaited
+        self._waiting: list[tuple[int, bytes]] = []  # a heap
 
     @property
     def is_done(self) -> bool:
-        return not self._lasts and not self._bodies
+        return not self._last and not self._waiting
 
     def moved(self, last: int, now: float) -> None:
-        """The sender's path has moved after this number, and it will send the missing frames again."""
-        if not self._lasts:
-            self._take(last)  # nobody knows what these have overtaken, but their copies come in order
-        if len(self._lasts) < _MOVES:
-            self._lasts.add(last)
+        """The sender's path has moved after this number."""
+        self._last = max(self._last, last)
         self.until = now + MISSING_S
 
-    def must_wait(self, sequence: int, *, is_other_path: bool) -> bool:
-        """Whether a frame may have overtaken one that is missing."""
-        return sequence > min(self._lasts) if self._lasts else is_other_path
-
-    def put(self, sequence: int, body: bytes) -> None:
-        if sequence not in self._bodies:
-            self._bodies[sequence] = body
-            self.bytes += len(body) + _ENTRY_BYTES
-
-    def take_ready(self, delivered: int, now: float) -> list[tuple[int, bytes]]:
-        """The frames that may follow the one with this number, in order."""
-        ready: list[tuple[int, bytes]] = []
-        if self._lasts:
-            self.until = now + MISSING_S
-        while self._lasts and delivered >= min(self._lasts):
-            self._lasts.remove(min(self._lasts))
-            ready += self._take(min(self._lasts)) if self._lasts else self.take_all()
-            if ready:
-                delivered = max(delivered, ready[-1][0])
-        return ready
+    def receive(self, sequence: int, body: bytes, now: float, *, is_copy: bool, is_other_path: bool) -> list[tuple[int, bytes]]:
+        """Take a frame. Returns those to deliver now, in order; a number may occur twice."""
+        heappush(self._waiting, (sequence, body))
+        self.bytes += len(body) + _ENTRY_BYTES
+        if not self._last:
+            return [] if is_other_path and not is_copy else self._take(sequence)
+        if not is_copy:
+            return []
+        self.until = now + MISSING_S
+        return self._take(sequence) if sequence < self._last else self.take_all()
 
     def take_all(self) -> list[tuple[int, bytes]]:
         """Stop waiting, and return all frames in order."""
-        self._lasts.clear()
-        return self._take(max(self._bodies, default=0))
+        self._last = 0
+        return self._take(inf)
 
-    def _take(self, last: int) -> list[tuple[int, bytes]]:
-        taken = [(sequence, self._bodies.pop(sequence)) for sequence in sorted(self._bodies) if sequence <= last]
+    def _take(self, last: float) -> list[tuple[int, bytes]]:
+        taken = []
+        while self._waiting and self._waiting[0][0] <= last:
+            taken.append(heappop(self._waiting))
         self.bytes -= sum(len(body) + _ENTRY_BYTES for _, body in taken)
         return taken

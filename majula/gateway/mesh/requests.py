@@ -40,8 +40,6 @@ _OPEN = 4_096
 _OF_ONE_GATEWAY = 512
 # The other node's own deadline is to come first, as its ERROR says more.
 _GRACE_S = 0.5
-# A slow path gets two round trips instead. Its cost stands for them, but weights and relays can make that far larger.
-_MOST_GRACE_S = 7.0
 _NAME_CHARACTERS = 256
 # Refusals to report at once.
 _REFUSALS = 64
@@ -73,8 +71,7 @@ class OutgoingRequests:
         if len(self._pending) >= _OPEN:
             raise Overloaded("too many requests are under way", retry_after_s=1.0)
         self._chores.are_due = True
-        grace_s = min(max(_GRACE_S, 2 * self._mesh.hops[node].cost / 1e3), _MOST_GRACE_S)
-        number = self._pending.add(on_answer, 0, node, now + min(ANSWER_S + wait_s, LISTEN_S) + grace_s).id
+        number = self._pending.add(on_answer, 0, node, now + min(ANSWER_S + wait_s, LISTEN_S) + _GRACE_S).id
         if not self._egress.call(ingress, encode_frame(Ask(number, request.operation, request.encoding, source), body), now):
             self._pending.take(number)
             raise Overloaded(f"the queue to node {node!r} is full", retry_after_s=0.25)

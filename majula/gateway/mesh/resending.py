@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from majula.gateway.mesh.peers import MeshRoute, RemoteGateway
 from majula.wire.frames import frame_body
-from majula.wire.mesh import INTERACTIVE, TOPIC, Moved, Received, forward_frame
+from majula.wire.mesh import COPY, Moved, Received, forward_frame
 
 KEPT_BYTES: Final = 8 << 20
 """Twice what a link takes for a stalled neighbour. Further frames wait in the gateway, and simply take the new path."""
@@ -150,7 +150,7 @@ class Resending:
             if isinstance(target, MeshRoute) and ingress.node in target.destinations:
                 found |= {sequence: forward for sequence, forward in kept.frames.items() if sequence > first}
         for sequence in sorted(found):
-            yield forward_frame(flags=INTERACTIVE | TOPIC, sequence=sequence, rest=ingress.rest, body=frame_body(found[sequence]))
+            yield forward_frame(flags=COPY, sequence=sequence, rest=ingress.rest, body=frame_body(found[sequence]))
 
     def _last_publications(self) -> dict[str, int]:
         """The number of the newest kept publication to each node."""

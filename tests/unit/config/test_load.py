@@ -727,3 +727,23 @@ def test_group_cannot_take_the_default_directory_of_another(files: Files) -> Non
     text = "node_id: n\ndata_dir: /d\nraft: [{group: g, peers: [n]}, {group: h, peers: [n], dbpath: /d/raft/g}]"
     (problem,) = files.problems(text)
     assert "group 'g' has this directory" in problem
+
+
+@pytest.mark.parametrize(
+    ("mesh", "channel", "strict"),
+    [
+        ("", "", (False, False)),
+        ("dead_after_s: 0", "dead_after_s: 0, tcp: {inactive_seconds: 0}", (False, False)),
+        ("dead_after_s: 1", "", (True, True)),
+        ("", "dead_after_s: 1s", (True, False)),
+        ("", "tcp: {inactive_seconds: 10}", (True, False)),
+    ],
+)
+def test_only_a_given_time_ends_a_link_instead_of_stalling_it(files, mesh, channel, strict):
+    loaded = files.load(
+        f"node_id: n\nmesh: {{auto_connect: all, {mesh}}}\n"
+        f"channels: [{{name: in, type: server, listen_addr: '127.0.0.1:9', {channel}}}]"
+    )
+    settings = settings_of(loaded.config, version="1", boot_epoch=1)
+    assert (settings["link:in"].is_strict, settings["link:auto"].is_strict) == strict
+    assert settings["link:in"].silence_s == settings["link:auto"].silence_s == 1.0

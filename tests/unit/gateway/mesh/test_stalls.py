@@ -128,6 +128,16 @@ def test_node_on_the_way_may_move_the_path_before_the_sender_knows(paths):
     assert paths.received() == [1, 2]
 
 
+def test_news_of_a_move_may_overtake_the_first_frames_on_the_new_path(paths):
+    paths.publish(1)
+    paths.path, paths.stalled = 1, {0, 1}
+    paths.publish(2)
+    paths.move(1)
+    paths.under_way[1].reverse()
+    paths.resume(1)
+    assert paths.received() == [1, 2]
+
+
 def test_sender_may_know_the_new_path_before_a_node_on_the_way(paths):
     paths.publish(1)
     paths.move(0)
@@ -319,9 +329,8 @@ def test_store_leases_no_job_to_a_stalled_worker(paths):
 
 
 def test_private_message_finds_a_client_whose_node_answers_after_three_seconds(paths):
-    paths.connect("a", "b", cost=3_000.0)
     sender, bob = paths["a"].client("ann", speaks_flows=False), paths["b"].client("bob", speaks_flows=False)
-    sender.send(Request(1, "messages.send", JSON), b'{"client": "bob", "message": 5, "ttl_s": 60}')
+    sender.send(Request(1, "messages.send", JSON), b'{"client": "bob", "message": 5, "wait_s": 20}')
     delayed = deque([0] * 30)
     for _ in range(300):
         paths.advance(0.1)
