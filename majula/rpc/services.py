@@ -21,6 +21,7 @@ import msgspec
 from majula import roles
 from majula.errors import InvalidRequest
 from majula.messages.base import DECODE_ERRORS, Role
+from majula.rpc.operations import Service as PublicService
 from majula.tables.gathering import Changes, OwnedValues
 from majula.tables.mesh import far_role, split_mesh_key
 from majula.wire.headers import Parameter, check_name
@@ -55,6 +56,18 @@ class Service(msgspec.Struct, frozen=True, array_like=True):
     """Whether a call may be repeated at another provider if this one is lost."""
     node: str = ""
     """The provider's node; empty: this one."""
+
+    def as_listed(self, own_node: str) -> PublicService:
+        """What clients see of it."""
+        return PublicService(
+            name=self.function,
+            provider=self.provider,
+            node=self.node or own_node,
+            note=self.note,
+            parameters=self.parameters,
+            results=self.results,
+            idempotent=self.idempotent,
+        )
 
 
 _encode = msgspec.msgpack.Encoder().encode

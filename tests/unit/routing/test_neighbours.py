@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from majula import roles
 from majula.messages import link
-from majula.routing.neighbours import BY_SERVER, DIAL_FIRST_S, DIAL_THEN_S, FALLBACK_S, IDLE_S, Neighbours
+from majula.routing.neighbours import BY_SERVER, DIAL_FIRST_S, DIAL_THEN_S, FALLBACK_S, IDLE_S, RELAYED_S, Neighbours
 from majula.routing.settings import AutoConnect
 
 EAST, WEST = "link:east", "link:west"
@@ -268,9 +268,10 @@ def test_link_for_traffic_beats_two_channels_only_while_it_is_direct() -> None:
         return mine.adjacencies()["x"].cost < 2 * mine.adjacencies()["vps"].cost
 
     assert not is_preferred()
-    assert mine.way_changed(roles.SIGNALING_LINK, link.WayChanged("x", 1, "direct", "", ""))
+    assert mine.way_changed(roles.SIGNALING_LINK, link.WayChanged("x", 1, "direct", "", ""), 1.0)
     assert is_preferred()
-    assert mine.way_changed(roles.SIGNALING_LINK, link.WayChanged("x", 1, "relayed", "", ""))
+    mine.way_changed(roles.SIGNALING_LINK, link.WayChanged("x", 1, "relayed", "", ""), 2.0)
+    assert mine.measured(roles.SIGNALING_LINK, replace(measured(0.3), peer="x"), 2.0 + RELAYED_S)
     assert not is_preferred()
 
 

@@ -232,3 +232,14 @@ def test_member_tries_the_relay_for_as_long_as_its_channel_is_stalled(member):
     assert [tell.message for tell in member.dial({}, 10.0 + FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
     member.stall(PUBLIC, link.Stalled("vps", 1, False), 12.0)
     assert [tell.message for tell in member.dial({}, 12.0)] == [link.Undial("vps")]
+
+
+def test_shortcut_costs_more_only_when_it_stays_relayed_on_a_line_that_works(member):
+    role, figures = roles.SIGNALING_LINK, link.Measured("pi", 1, 0.0, 0.0, 0.0, 0, 0, 0, 0, 0, 0, 0, False)
+    member.up(role, msgspec.structs.replace(up(), peer="pi"), 0.0)
+    for second, way in enumerate(["relayed", "direct"] * 10 + ["relayed"]):
+        assert not member.way_changed(role, link.WayChanged("pi", 1, way, ""), second)
+    member.stall(role, link.Stalled("pi", 1, True), 21.0)
+    assert not any(member.measured(role, figures, second) for second in range(21, 31))
+    member.stall(role, link.Stalled("pi", 1, False), 30.0)
+    assert [member.measured(role, figures, second) for second in (34.0, 35.0)] == [False, True]
