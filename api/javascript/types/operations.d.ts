@@ -1769,8 +1769,8 @@ interface LinkLine {
   /** Node at the other end; empty where nobody is connected. */
   readonly peer: string;
   /**
-   * `up`, or of a channel: `listening`, `dialing`, `waiting`, `covered` (another channel has a link to that node),
-   * `refused`.
+   * `up`, `stalled` (nothing arrives at the moment), or of a channel: `listening`, `dialing`, `waiting`, `covered`
+   * (another channel has a link to that node), `refused`.
    */
   readonly state: string;
   /** The address of the other end, or the one listened on. */
@@ -1813,12 +1813,12 @@ interface LinkLine {
   /** Seconds until the channel dials again; negative: it does not. */
   readonly next_try_s: number;
   /**
-   * Seconds between two heartbeats, and of silence after which the other end is gone: what both ends go by; 0: not
+   * Seconds between two heartbeats, and of silence after which the link stalls or ends: what both ends go by; 0: not
    * known yet.
    */
   readonly heartbeat_s: number;
   /**
-   * Seconds between two heartbeats, and of silence after which the other end is gone: what both ends go by; 0: not
+   * Seconds between two heartbeats, and of silence after which the link stalls or ends: what both ends go by; 0: not
    * known yet.
    */
   readonly dead_after_s: number;

@@ -238,7 +238,7 @@ def test_shortcut_costs_more_only_when_it_stays_relayed_on_a_line_that_works(mem
     role, figures = roles.SIGNALING_LINK, link.Measured("pi", 1, 0.0, 0.0, 0.0, 0, 0, 0, 0, 0, 0, 0, False)
     member.up(role, msgspec.structs.replace(up(), peer="pi"), 0.0)
     for second, way in enumerate(["relayed", "direct"] * 10 + ["relayed"]):
-        assert not member.way_changed(role, link.WayChanged("pi", 1, way, ""), second)
+        assert not member.way_changed(role, link.WayChanged("pi", 1, way, "", ""), second)
     member.stall(role, link.Stalled("pi", 1, True), 21.0)
     assert not any(member.measured(role, figures, second) for second in range(21, 31))
     member.stall(role, link.Stalled("pi", 1, False), 30.0)

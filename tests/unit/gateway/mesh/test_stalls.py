@@ -328,10 +328,10 @@ def test_store_leases_no_job_to_a_stalled_worker(paths):
     assert paths.far.only()[0].fault.code == "unavailable"
 
 
-def test_private_message_finds_a_client_whose_node_answers_after_a_second_and_a_half(paths):
+def test_private_message_finds_a_client_whose_node_answers_late(paths):
     sender, bob = paths["a"].client("ann", speaks_flows=False), paths["b"].client("bob", speaks_flows=False)
     sender.send(Request(1, "messages.send", JSON), b'{"client": "bob", "message": 5}')
-    delayed = deque([0] * 15)
+    delayed = deque([0] * 7)
     for _ in range(50):
         paths.advance(0.1)
         delayed.append(len(paths.under_way[0]) - sum(delayed))
