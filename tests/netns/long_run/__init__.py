@@ -29,6 +29,11 @@ Two kinds of leak can pass. The heap of a process with links swings by 100 KiB f
 outside Python's objects. And the only fault in a round is a cut, so what other faults leave behind meets only a check of
 resident memory: 3 MiB in a third of a process's life.
 
+Certificates are renewed each minute, and each renewal makes a node announce its links anew. That hides an announcement that a
+router misses, so a second run has no renewals:
+
+    python -m tests.netns.long_run --minutes 4 --faults long_cut --certificate-s 86400
+
 Read in this order:
 
 - `plan`      draws the faults from a seed.

@@ -9,6 +9,7 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
+from tests.netns.long_run.fleet import CERTIFICATE_S
 from tests.netns.long_run.plan import KINDS
 from tests.netns.long_run.run import Run
 from tests.netns.long_run.summary import summary
@@ -21,11 +22,20 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="draws the faults")
     parser.add_argument("--faults", nargs="*", choices=KINDS, default=KINDS, metavar="KIND", help=f"of: {' '.join(KINDS)}")
     parser.add_argument("--plant-leak", action="store_true", help="gateways keep one object of each call, so the run must fail")
+    parser.add_argument("--certificate-s", type=int, default=CERTIFICATE_S, help="the lifetime of certificates")
     asked = parser.parse_args()
     folder = Path(tempfile.mkdtemp(prefix="majula-long-run-"))
     say = partial(print, flush=True)
     say(f"seed {asked.seed}, journal in {folder}")
-    run = Run(folder, seed=asked.seed, seconds=asked.minutes * 60, kinds=asked.faults, leaks=asked.plant_leak, say=say)
+    run = Run(
+        folder,
+        seed=asked.seed,
+        seconds=asked.minutes * 60,
+        kinds=asked.faults,
+        leaks=asked.plant_leak,
+        certificate_s=asked.certificate_s,
+        say=say,
+    )
     violations = run()
     say(summary(run, violations))
     return int(bool(violations))

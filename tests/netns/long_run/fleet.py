@@ -59,7 +59,7 @@ class Fleet:
         }
         self._env = "env " + " ".join(quote(f"{name}={value}") for name, value in variables.items())
 
-    def set_up(self) -> None:
+    def set_up(self, certificate_s: int) -> None:
         for machine in self.machines.values():
             machine.run(f"mkdir -p {DISK} {_CENSUS}")
             mount = f"mount -n -t tmpfs -o size=256m,mode=700,uid=$(id -u ada) none {DISK}"
@@ -69,7 +69,7 @@ class Fleet:
         self.start_service(WEB_PORT)
         self.start_nats()
         self.run("vps", "majula up --public vps.example.org")
-        self.run("vps", f"majula config apply --set mesh.certificate_s={CERTIFICATE_S} --set nats={quote(json.dumps(_BRIDGE))}")
+        self.run("vps", f"majula config apply --set mesh.certificate_s={certificate_s} --set nats={quote(json.dumps(_BRIDGE))}")
         each(self._join, BEHIND_ROUTERS)
         each(self._prepare, NAMES)
         self.run("home", f"majula serve {WEB_PORT} --at vps --host {SITE}")

@@ -46,7 +46,8 @@ def is_crash(line: str) -> bool:
 
 
 class Run:
-    """folder: gets the journal of the run and the logs of the nodes. say: is called with each step. leaks: plant a leak."""
+    """folder: gets the journal of the run and the logs of the nodes. say: is called with each step. leaks: plant a leak.
+    certificate_s: the lifetime of certificates."""
 
     def __init__(
         self,
@@ -56,9 +57,11 @@ class Run:
         seconds: float,
         kinds: Sequence[str] = KINDS,
         leaks: bool = False,
+        certificate_s: int = CERTIFICATE_S,
         say: Callable[[str], None] = print,
     ) -> None:
         self.folder, self.seed, self._seconds, self._kinds, self._leaks, self._say = folder, seed, seconds, kinds, leaks, say
+        self._certificate_s = certificate_s
         self.ledger, self.outages, self.memory = Ledger(), Outages(), Memory()
         self.attempts: Counter[tuple[str, bool]] = Counter()  # by feature and success
         self.faults: Counter[str] = Counter()  # by kind
@@ -102,7 +105,7 @@ class Run:
             self._violated(f"during {self.outages.fault}: {traceback.format_exc()}")
 
     def _run(self) -> None:
-        self._fleet.set_up()
+        self._fleet.set_up(self._certificate_s)
         self._programs = {name: self._fleet.start_module(name, f"program {name}") for name in USES}
         for name, program in self._programs.items():
             self._threads.submit(self._guarded, partial(self._read, name, program))
@@ -305,7 +308,7 @@ class Run:
         self.violations += map(str, counts.leaks(self.censuses))
         self.violations += [leak for trend in trends for leak in trend.leaks()]
         for name in NAMES:
-            if lasted_s > 2 * CERTIFICATE_S and len(self.certificates[name]) < 2:
+            if lasted_s > 2 * self._certificate_s and len(self.certificates[name]) < 2:
                 self.violations.append(f"{name} has never renewed its certificate")
             if lasted_s > _AGED_S and not any(trend.name.startswith(f"{name}: majula") for trend in trends):
                 self.violations.append(f"no process of {name} has lived long enough to show a leak")

@@ -43,6 +43,11 @@ def test_all_features_keep_their_promises_under_faults_and_the_status_names_each
     shutil.rmtree(folder)
 
 
+def test_all_features_return_after_a_long_cut_although_no_certificate_is_renewed(tmp_path):
+    """This seed cuts off the laptop."""
+    assert Run(tmp_path, seed=2, seconds=1, kinds=("long_cut",), certificate_s=86_400)() == []
+
+
 def test_leak_of_one_object_a_call_fails_the_run(tmp_path):
     violations = Run(tmp_path, seed=1, seconds=1, kinds=(), leaks=True)()
     assert [line for line in violations if line.startswith("home: majula home gateway") and line.endswith("pending.planted")]
