@@ -43,6 +43,7 @@ class Flooding:
         self._asked: dict[Key, tuple[str, float]] = {}
         self._gaps: set[Key] = set()
         self._givers: dict[str, dict[str, float]] = {}  # node -> neighbours that sent its log without the beginning -> when
+        self._introducers: dict[str, str] = {}  # node without STATE here -> the neighbour that has just sent its LINKS
         self._check_at = inf
         self._due_at = inf  # no session is due earlier, so a message of one neighbour need not look at all the others
         self.unreadable = self.strays = 0
@@ -74,9 +75,10 @@ class Flooding:
             else:
                 self._givers.pop(key[0], None)
         elif key[1] == LINKS:
-            for other in ((key[0], LOAD), (key[0], STATE)):
-                if self._origins.position(other) == NOWHERE:
-                    self.request_missing(other, now)  # it may have been offered while the node was expired
+            for missing in self._missing_streams(key[0]):
+                self.request_missing(missing, now)  # it may have been offered while the node was expired
+            if of and self._origins.position((key[0], STATE)) == NOWHERE:
+                self._introducers[key[0]] = of
         asked = self._asked.get(key)
         if asked is not None:
             session = self._sessions.get(asked[0])
@@ -163,6 +165,7 @@ class Flooding:
         gaps, self._gaps = self._gaps, set()
         for key in sorted(gaps):
             self.request_missing(key, now)
+        self._ask_introducers(now)
         for node, givers in list(self._givers.items()):
             if self._origins.get(node) is None:
                 del self._givers[node]
@@ -257,6 +260,22 @@ class Flooding:
             session.want(key, now)
             self._note_deadline(session)
             self._check_at = min(self._check_at, now + CHECK_S)
+
+    def _missing_streams(self, node: str) -> list[Key]:
+        """The streams beside LINKS of which nothing is held or requested."""
+        keys = ((node, LOAD), (node, STATE))
+        return [key for key in keys if self._origins.position(key) == NOWHERE and key not in self._asked]
+
+    def _ask_introducers(self, now: float) -> None:
+        """Request, once, what has not followed the LINKS of a node. A neighbour before 0.4.0 neither sends nor offers it if this
+        node's retraction came late."""
+        introducers, self._introducers = self._introducers, {}
+        for node, peer in introducers.items():
+            session = self._sessions.get(peer)
+            if session is not None and self._origins.has_room_for(node):
+                for key in self._missing_streams(node):
+                    session.want(key, now)
+                self._note_deadline(session)
 
     def _ask_for_beginning(self, node: str, givers: dict[str, float], now: float) -> None:
         """The beginning of a node's log is missing here. Another neighbour may have all of it."""

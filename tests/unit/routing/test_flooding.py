@@ -179,6 +179,20 @@ def test_revived_node_is_requested_from_a_neighbour_that_had_no_reason_to_send_i
     assert positions(taker) == positions(giver)
 
 
+def test_tables_are_requested_from_a_neighbour_of_an_earlier_release_that_sends_only_the_links() -> None:
+    wires = Wires("ab")
+    giver, taker = wires.sides.values()
+    wires.settle()
+    giver.hold(links("x", 1), wires.now)
+    for blob in (load("x", 1, 0.5), part("x", 1)):
+        assert isinstance(giver.origins.take(blob, wires.now), Accepted)
+    wires.settle()
+    assert positions(taker) != positions(giver)
+    wires.repair_gaps()
+    wires.settle()
+    assert positions(taker) == positions(giver)
+
+
 def test_request_reaches_the_last_of_three_neighbours_if_two_do_not_answer() -> None:
     wires = Wires("az", "bz", "cz")
     for name in "abc":
