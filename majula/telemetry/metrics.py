@@ -104,7 +104,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "retained_bytes": Metric("Bytes of all retained values."),
         "retained_refused": _count("Retained values that were refused because the limit was reached."),
         "retained_removals": Metric("Removals of retained values that are remembered."),
-        "retained_removals_forgotten": _count("Removals of retained values that were forgotten within a day for lack of room."),
+        "retained_removals_forgotten": _count("Removals of retained values that were forgotten early for lack of room."),
         "retained_kept": Metric("Retained values and removals that this node stores for all nodes."),
         "retained_without_room": Metric("Retained values of other nodes that exceed the limit of this one."),
         "retained_sealed": Metric("Retained values that other nodes announce sealed, as their policy limits the readers."),

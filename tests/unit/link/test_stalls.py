@@ -194,6 +194,17 @@ def test_stall_ends_at_once_if_the_peer_has_given_the_connection_up(line):
     assert line.run(0.1) == (["down"], [])
 
 
+@pytest.mark.parametrize(("answers_s", "told"), [(0.0, ["down"]), (1.0, ["stalled"])])
+def test_after_a_long_sleep_only_an_answer_lets_a_connection_stall_again(answers_s, told):
+    line = Line()
+    heartbeat = line.sides[0].open[1].protocol.heartbeat
+    heartbeat.forbid_stall(line.now + 0.001)
+    heartbeat.heard(line.now + 0.002)
+    line.run(answers_s)
+    line.cut()
+    assert line.run(1.2)[0] == told
+
+
 def test_stall_gives_way_to_another_channel_after_the_next_retransmission(line):
     line.sides[0].give_way(link.GiveWay("b", 1), line.now)
     assert line.run(2.0) == both()
