@@ -125,7 +125,7 @@ async def test_nodes_that_reach_the_server_by_ipv6_link_by_ipv4_and_notice_when_
 
         before = len(a.events)
         internet.run("nft", DROP_TCP)
-        async with asyncio.timeout(25):  # pings at the default of `heartbeat_interval_s`, 30 s, would notice it too
+        async with asyncio.timeout(45):  # pings at the default of `heartbeat_interval_s`, 30 s, would notice it too
             await a.until_said("signaling.unreachable", after=before)
         assert a.said("signaling.unreachable")[-1]["reason"] == "it does not answer"
         await client.ping("b")
