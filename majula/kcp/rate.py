@@ -1,7 +1,7 @@
 """How fast to send: by a model of the path, after BBR (Cardwell and others, 2016).
 
 The model is the highest delivery rate of the last ten round trips, and the shortest round trip of the last ten seconds. Their
-product is what the path holds. Loss is no signal, as these links are for paths that lose packets without being full.
+product is what the path holds. Only heavy loss is a signal, as these links are for paths that lose packets without being full.
 
     startup     the pace more than doubles each round trip, until the delivery rate stops growing
     drain       the queue that this has made empties
@@ -43,6 +43,8 @@ _MOST_SLACK_S: Final = 0.25
 _BUFFER_SHARE: Final = 0.75  # the rest is for acknowledgements, and for the window's other part on a short path
 _RECENT_S: Final = 0.1
 _LONG_QUEUE_S: Final = 0.05
+_OVERRUN_LOSS: Final = 0.15
+_FLOOD_LOSS: Final = 0.5
 _LATE_SAMPLES: Final = 3  # in a row; the first ones after a pause are late without a queue
 
 
@@ -82,6 +84,12 @@ class Rate:
         """How much may leave at once after a pause. The receiver may not have read the last burst yet."""
         return min(self.pace * self.slack_s, self.buffer_bytes / 2)
 
+    @property
+    def is_slow(self) -> bool:
+        """Whether the first window of a new model would fill the path for half a second or more."""
+        is_measured = self._phase != "startup" or self.rtt.smoothed_s > _MOST_SLACK_S
+        return is_measured and max(self._rates) < 2 * _FIRST_BYTES
+
     def round_trip(self, seconds: float, silence_s: float, now: float) -> None:
         """One round trip was measured. silence_s: how long nothing was acknowledged before."""
         if self._shortest_at == -inf:
@@ -101,13 +109,18 @@ class Rate:
         elif now - self._shortest_at > _SHORTEST_FOR_S:
             self._measured_s, self._measure_until = seconds, now + max(_MEASURE_S, 2 * self.rtt.smoothed_s)
 
-    def delivered(self, *, before: int, total: int, seconds: float, was_idle: bool, flight_bytes: int, now: float) -> None:
+    def delivered(
+        self, *, before: int, total: int, seconds: float, was_idle: bool, flight_bytes: int, loss: float, now: float
+    ) -> None:
         """A segment was acknowledged.
 
         Args:
             before, total: delivered bytes when it was sent, and now. seconds: the time in which the difference was delivered.
             was_idle: there was not enough to send, so the path may carry more.
+            loss: the share of segments that were lost lately.
         """
+        if loss > _FLOOD_LOSS and flight_bytes > _FIRST_BYTES:
+            was_idle = False  # all that was written fits into the window, but its repetitions fill the path
         is_measuring = self._measure_until > -inf
         if before >= self._round_ends and now - self._round_at >= self.slack_s:
             self._round_ends, self._round_at = total, now
@@ -131,7 +144,10 @@ class Rate:
             return
         round_s = max(self.shortest_s, self.slack_s)
         gain = self._next_gain(round_s, now, has_queue=flight_bytes > max(rate * round_s, _LEAST_BYTES))
-        self.pace = max(gain * rate, _LEAST_BYTES / 2 / max(self.rtt.smoothed_s, round_s))
+        least_pace = _LEAST_BYTES / 2 / max(self.rtt.smoothed_s, round_s)
+        if loss > _OVERRUN_LOSS and not was_idle:  # a modem with a short queue holds less than these few datagrams
+            least_pace = min(least_pace, _CYCLE[0] * rate)
+        self.pace = max(gain * rate, least_pace)
         self.window_bytes = window
 
     def _forget_above(self, most_rate: float) -> None:

@@ -7,6 +7,7 @@ acknowledged at all, the oldest segment is repeated as a probe; the answer then 
 from __future__ import annotations
 
 from collections import OrderedDict
+from heapq import heappop, heappush
 from math import ceil, exp, inf
 from typing import Final
 
@@ -18,8 +19,10 @@ from majula.kcp.segments import BODY_BYTES, DATAGRAM_BYTES, FIRST_WINDOW, HEADER
 _HEADER_BYTES: Final = HEADER.size
 _BURST_BYTES: Final = 4 * DATAGRAM_BYTES
 _TICK_S: Final = 0.001  # of timers
-# Probes follow each other at least so often, unless the round trip is longer: a link is given up after a second of silence.
+# Probes follow each other at least so often, unless the round trip is longer: a link is avoided after a second of silence.
 _PROBE_S: Final = 0.25
+# Beyond the shortest round trip. A queue or a stall lengthens the smoothed one, and must not delay the probes after it.
+_MOST_PROBE_S: Final = 1.0
 # With so little under way, a repetition is sent twice. That costs little, and a second loss would cost another round trip.
 _THIN_BYTES: Final = 16 * DATAGRAM_BYTES
 _LOSS_MEMORY_S: Final = 10.0
@@ -70,7 +73,8 @@ class Sender:
         self._oldest = self._next = first
         self._limit = first + FIRST_WINDOW
         self._flight: OrderedDict[int, Segment] = OrderedDict()  # by `order`
-        self._lost: OrderedDict[int, Segment] = OrderedDict()
+        self._lost: dict[int, Segment] = {}
+        self._lost_numbers: list[int] = []  # a heap; it may still have segments that were acknowledged since
         self._flight_bytes = self._order = 0
         # Pacing. `rates.Bucket` has a fixed rate; here rate and burst change with every acknowledgement.
         self._credit_bytes: float = _BURST_BYTES
@@ -174,6 +178,10 @@ class Sender:
         while has_failed and self._flight:
             self._lose_oldest()
 
+    def probe_now(self) -> None:
+        """Let the next `take` repeat the oldest segment in flight."""
+        self._probe_at = -inf
+
     def note_idle(self) -> None:
         """The writer has nothing more. If the path has room, what is delivered next says nothing against its rate."""
         if not self._unsent and not self._lost and self._flight_bytes < self.rate.window_bytes:
@@ -198,7 +206,8 @@ class Sender:
 
     def _probe_timeout_s(self) -> float:
         first_s = self.rate.rtt.smoothed_s + max(4 * self.rate.rtt.variation_s, SCHEDULING_S)  # RFC 6298, 2.3
-        return min(first_s * 1.5 ** min(self._probes, 16), max(_PROBE_S, 4 * self.rate.rtt.smoothed_s, first_s))
+        longest_s = max(_PROBE_S, 4 * self.rate.rtt.smoothed_s, first_s)
+        return min(first_s * 1.5 ** min(self._probes, 16), longest_s, self.rate.shortest_s + _MOST_PROBE_S)
 
     def _fill(self, room: float, now: float) -> list[Segment]:
         """Put segments in flight, the lost ones first. The last one may exceed `room`."""
@@ -207,8 +216,11 @@ class Sender:
         copies = 2 if is_idle and self._flight_bytes + len(self._unsent) + len(self._lost) * BODY_BYTES < _THIN_BYTES else 1
         found: list[Segment] = []
         flight, order, size = self._flight, self._order, 0
-        while self._lost and size < room:
-            number, segment = self._lost.popitem(last=False)
+        while self._lost_numbers and size < room:
+            number = heappop(self._lost_numbers)  # the lowest, because the receiver delivers nothing behind it
+            segment = self._lost.pop(number, None)
+            if segment is None:
+                continue
             order += 1
             segment.burst, segment.order = burst, order
             segment.repeats += 1
@@ -270,6 +282,7 @@ class Sender:
             seconds=seconds,
             was_idle=burst.was_idle,
             flight_bytes=self._flight_bytes,
+            loss=self.loss,
             now=now,
         )
 
@@ -283,4 +296,5 @@ class Sender:
     def _lose_oldest(self) -> None:
         number, segment = self._flight.popitem(last=False)
         self._lost[number] = segment
+        heappush(self._lost_numbers, number)
         self._flight_bytes -= len(segment.body) + _HEADER_BYTES

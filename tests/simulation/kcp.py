@@ -103,13 +103,13 @@ def run(plan: Plan, *, until: int | None = None, trace: bool = False) -> Outcome
     """One run. Its score is the number of bytes that arrived."""
     random = Random(plan.seed)
     impairment = Impairment(
-        delay_ms=random.choice((0.1, 5, 25, 150)),
+        delay_ms=random.choice((0.1, 5, 25, 150, 1_500)),
         jitter_ms=random.choice((0, 2, 30)),
         loss=random.uniform(0, 2 * plan.loss),
         duplicate=random.uniform(0, 0.1),
         reorder=random.uniform(0, 0.2),
         reorder_ms=random.choice((1, 10, 300)),
-        rate_bit_s=random.choice((0, 1e6, 50e6)),
+        rate_bit_s=random.choice((0, 64e3, 1e6, 50e6)),
         queue_bytes=random.choice((8_000, 256_000)),
     )
     # Sequence numbers and time stamps wrap around in most runs.
@@ -123,7 +123,7 @@ def run(plan: Plan, *, until: int | None = None, trace: bool = False) -> Outcome
                 end.path.impair(replace(impairment, loss=1.0) if random.random() < 0.1 else impairment)
                 if random.random() < 0.1:
                     end.stalled_until = pair.now + random.uniform(0, 3)
-            pair.run(random.uniform(0, random.choice((0.01, 0.3, 5.0))))
+            pair.run(random.uniform(0, random.choice((0.01, 0.3, 5.0, 20.0))))
         pair.impair(impairment)
         pair.finish()
     except AssertionError as failure:

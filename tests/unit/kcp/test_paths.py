@@ -34,6 +34,47 @@ def test_a_path_is_filled_and_its_loss_is_measured(loss):
     assert pair.a.conversation.sender.loss == pytest.approx(loss, abs=0.025)
 
 
+def longest_gap_s(pair, size):
+    """Carry so many bytes. Returns the longest time in which the receiver's program got none."""
+    pair.a.written += bytes(size)
+    longest_s, got_at = 0.0, pair.now
+    while (received := len(pair.b.received)) < len(pair.a.written):
+        pair.b.written += bytes(20)  # heartbeats
+        pair.run(0.1)
+        longest_s = max(longest_s, pair.now - got_at)
+        if len(pair.b.received) > received:
+            got_at = pair.now
+    return longest_s
+
+
+@pytest.mark.parametrize("queue_bytes", [3_000, 256_000])
+@pytest.mark.parametrize(("delay_ms", "was_fast"), [(2, False), (25, True), (300, True)])
+def test_a_modem_is_filled_and_delivers_without_long_gaps(delay_ms, was_fast, queue_bytes):
+    modem = Impairment(delay_ms=delay_ms, rate_bit_s=64e3, queue_bytes=queue_bytes)
+    pair = Pair(Impairment(delay_ms=delay_ms, rate_bit_s=10e6) if was_fast else modem)
+    beat(pair, 20)
+    if was_fast:
+        carry(pair, 1 << 20)
+        pair.impair(modem)
+    began = pair.now
+    assert longest_gap_s(pair, 1 << 20) < 5
+    assert pair.now - began < 160  # the bytes alone take 131 s
+    assert pair.a.conversation.sender.rate.is_slow
+
+
+@pytest.mark.parametrize("stall_s", [2, 9, 20])
+@pytest.mark.parametrize("rate_bit_s", [64e3, 10e6])
+def test_bytes_flow_again_soon_after_a_stall(rate_bit_s, stall_s):
+    line = Impairment(delay_ms=25, rate_bit_s=rate_bit_s)
+    pair = Pair(line)
+    pair.a.written += bytes(int(2 * rate_bit_s))
+    pair.run(6)
+    pair.impair(Impairment(loss=1.0))
+    pair.run(stall_s)
+    pair.impair(line)
+    assert longest_gap_s(pair, 0) < 2
+
+
 def test_numbers_and_time_stamps_wrap_around():
     pair = Pair(Impairment(delay_ms=25, loss=0.05, rate_bit_s=2e6), first=MASK - 100, now=MASK / 1e3 - 0.5)
     assert carry(pair, 500_000) > 1.4e6
