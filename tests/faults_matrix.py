@@ -543,7 +543,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
         "disk full": _NO_DISK,
         "other": Cell(
-            "connections without a proof end after 5 s",
+            "connections without a proof end after 15 s",
             f"{_SIGNALING}::test_a53_connections_without_a_proof_are_limited_and_closed",
         ),
     },

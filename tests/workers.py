@@ -15,6 +15,7 @@ LONG_FILES = (
     "tests/systems/test_main_path.py",
     "tests/cluster/telemetry/test_findings.py",
     "tests/cluster/test_routine.py",
+    "tests/netns/test_slow_lines.py",
     "tests/documents/test_from_nothing.py",
     "tests/documents/test_groups.py",
     "tests/cluster/machine/test_restart.py",

@@ -32,7 +32,7 @@ async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir
     Args:
         left_link: the address that its channel would give up; empty: none.
     """
-    # Side by side: behind a firewall that drops packets each takes up to 10 s, and the server's command waits for 20 s.
+    # Side by side: behind a firewall that drops packets each takes up to 15 s, and the server's command waits for 20 s.
     lost, unproven = await asyncio.gather(
         _why_link_is_lost(link_address(notice.address), left_link), _why_unproven(notice, trust, data_dir, password)
     )
@@ -82,7 +82,7 @@ async def _why_unproven(notice: Notice, trust: Trust, data_dir: Path, password: 
     url = signaling_keys(notice.address)["url"]
     try:
         problem, session, _ = await approaching.reach(
-            url, variables, attempt, tries_443=True, timeout_s=DIAL_S + HANDSHAKE_S, password=password
+            url, variables, attempt, tries_443=True, timeout_s=HANDSHAKE_S, password=password
         )
     except approaching.NotReached as error:
         return str(error)

@@ -33,7 +33,7 @@ from majula.signaling.approaches import PREFIX
 from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
 
 _CLOCK_S: Final = 5.0  # timers stand still while a laptop sleeps, and do not notice that the clock is set
-_ANSWER_S: Final = 10.0
+_ANSWER_S: Final = 15.0  # through a proxy and port 443 it takes four round trips
 _SEARCHED: Final = 32  # nodes in one attempt
 
 

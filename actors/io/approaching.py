@@ -132,8 +132,8 @@ async def reach(
             async with asyncio.timeout(timeout_s):
                 result = await attempt(sessions[approach], approach)
         except aiohttp.ClientOSError as error:
-            # From `_Tunnel`, aiohttp keeps only the number of a failure of TLS, which then reads as an errno.
-            if approach.proxy is not None and isinstance(error.__cause__, ssl.SSLError):
+            # From our connectors, aiohttp keeps only the number of a failure of TLS, which then reads as an errno.
+            if isinstance(error.__cause__, ssl.SSLError):
                 raise error.__cause__ from None
             raise
         except _PasswordRefused as error:
@@ -234,11 +234,50 @@ async def _race(
 
 async def _connector(approach: Approach, resolve: Resolve) -> aiohttp.BaseConnector:
     if approach.proxy is None:
-        return aiohttp.TCPConnector(resolver=_Resolved(approach.host, await resolve(approach.host)))
+        return _Direct(resolver=_Resolved(approach.host, await resolve(approach.host)))
     try:
         return _Tunnel(approach.proxy, await look_up(approach.proxy.host))
     except NotResolved as error:
         raise _ProxyFailed(f"the proxy {approach.proxy.address} cannot be reached: {error}: check HTTPS_PROXY") from None
+
+
+class _Direct(aiohttp.TCPConnector):
+    """Begins TLS itself. aiohttp would count it as a part of `DIAL_S`, which is too short for two slow round trips."""
+
+    def _get_ssl_context(self, req: aiohttp.ClientRequest) -> None:
+        return None
+
+    async def _create_connection(
+        self,
+        req: aiohttp.ClientRequest,
+        traces: list[Trace],
+        timeout: aiohttp.ClientTimeout,  # noqa: ASYNC109 - as aiohttp calls it
+    ) -> ResponseHandler:
+        plain = await super()._create_connection(req, traces, timeout)
+        if not req.is_ssl():
+            return plain
+        if plain.transport is None or plain.transport.is_closing():
+            raise ConnectionResetError("the connection was closed")
+        return await _begin_http(plain.transport, req)
+
+
+async def _begin_http(transport: asyncio.Transport, req: aiohttp.ClientRequest) -> ResponseHandler:
+    """Hand a connection to aiohttp, within TLS if the request asks for that. A failure ends the connection."""
+    loop = asyncio.get_running_loop()
+    handler = ResponseHandler(loop)
+    if req.is_ssl():
+        assert req.ssl is not True, "a request with TLS has a context, or asks for no check"
+        context = req.ssl if isinstance(req.ssl, ssl.SSLContext) else _unchecked()
+        host = (req.url.raw_host or "").rstrip(".")
+        try:
+            transport = cast(asyncio.Transport, await loop.start_tls(transport, handler, context, server_hostname=host))
+        except BaseException:
+            transport.abort()
+            raise
+    else:
+        transport.set_protocol(handler)
+    handler.connection_made(transport)
+    return handler
 
 
 class _Resolved(AbstractResolver):
@@ -288,23 +327,13 @@ class _Tunnel(aiohttp.BaseConnector):
         traces: list[Trace],
         timeout: aiohttp.ClientTimeout,  # noqa: ASYNC109 - as aiohttp calls it
     ) -> ResponseHandler:
-        loop, host = asyncio.get_running_loop(), req.url.raw_host or ""
         transport, head = await self._dial()
         try:
-            await self._ask(transport, head, joined((host, req.port)))
-            handler = ResponseHandler(loop)
-            if req.is_ssl():
-                assert req.ssl is not True, "a request with TLS has a context, or asks for no check"
-                context = req.ssl if isinstance(req.ssl, ssl.SSLContext) else _unchecked()
-                inner = await loop.start_tls(transport, handler, context, server_hostname=host.rstrip("."))
-                transport = cast(asyncio.Transport, inner)
-            else:
-                transport.set_protocol(handler)
+            await self._ask(transport, head, joined((req.url.raw_host or "", req.port)))
         except BaseException:
             transport.abort()
             raise
-        handler.connection_made(transport)
-        return handler
+        return await _begin_http(transport, req)
 
     async def _dial(self) -> tuple[asyncio.Transport, _Head]:
         proxy, loop = self._proxy, asyncio.get_running_loop()
@@ -447,5 +476,4 @@ def _is_page(status: int) -> bool:
 
 
 def _certificate_error(error: BaseException) -> str | None:
-    inner = error.certificate_error if isinstance(error, aiohttp.ClientConnectorCertificateError) else error
-    return getattr(inner, "verify_message", "invalid") if isinstance(inner, ssl.SSLCertVerificationError) else None
+    return getattr(error, "verify_message", "invalid") if isinstance(error, ssl.SSLCertVerificationError) else None

@@ -12,7 +12,8 @@ from majula.system.sockets import error_text
 from majula.wire.addresses import join_address
 
 DIAL_S = 5.0
-"""Timeout for connecting, TLS included. A SYN that is lost twice is sent again after 3 s."""
+"""Timeout for the first answer of an address. A SYN that is lost twice is sent again after 3 s. Later ones follow ever more
+seldom, so a new attempt finds a returning peer sooner."""
 
 T = TypeVar("T")
 

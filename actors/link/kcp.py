@@ -18,7 +18,7 @@ from math import inf
 from time import perf_counter
 from typing import Any
 
-from majula.actors.io.dialing import joined
+from majula.actors.io.dialing import DIAL_S, joined
 from majula.actors.io.udp import BatchSocket
 from majula.actors.link.sockets import LinkSocket, SocketOwner
 from majula.actors.link.tls import Certificate
@@ -66,6 +66,7 @@ class KcpTransport(asyncio.Transport):
         self._owner, self._loop, self._sock, self._send, self._on_end = owner, owner.loop, sock, send, on_end
         self.established: asyncio.Future[OSError | None] = self._loop.create_future()
         self._cookie = None if sock.dialer is None else bytes(COOKIE_BYTES)  # None: the server has accepted
+        self._unanswered_at = time.perf_counter() + DIAL_S
         self._is_connected = self._is_closing = self._has_ended = self._is_scheduled = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = inf
@@ -155,8 +156,7 @@ class KcpTransport(asyncio.Transport):
                 return
             if self._cookie is not None:
                 self._is_scheduled = False
-                self._send([control(self.conversation.number, HELLO, self._cookie)])
-                self._arm(time.perf_counter() + _HELLO_S)
+                self._send_hello(self._cookie)
                 return
             self._deliver()
             self._is_scheduled = False
@@ -166,6 +166,14 @@ class KcpTransport(asyncio.Transport):
                 self._schedule()
         except Exception as error:
             self._owner.crash(error)
+
+    def _send_hello(self, cookie: bytes) -> None:
+        now = time.perf_counter()
+        if not any(cookie) and now >= self._unanswered_at:
+            self.end(TimeoutError())
+            return
+        self._send([control(self.conversation.number, HELLO, cookie)])
+        self._arm(now + _HELLO_S)
 
     def _deliver(self) -> None:
         """Pass the received bytes on.
@@ -265,6 +273,7 @@ class KcpEndpoint:
         """Connect `sock`. The caller limits the time.
 
         Raises:
+            TimeoutError: nothing has answered within `DIAL_S`.
             OSError: the peer has refused, or TLS has failed.
         """
         await _established(self._add(sock, (address, secrets.token_bytes(4)), context, send, on_end))

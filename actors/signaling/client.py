@@ -22,12 +22,12 @@ from aiohttp.client_proto import ResponseHandler
 from aiohttp.tracing import Trace
 
 from majula import __version__, findings, roles
-from majula.actors.io.approaching import NotReached, reach
-from majula.actors.io.dialing import DIAL_S, describe, joined
+from majula.actors.io.approaching import NotReached, Reached, reach
+from majula.actors.io.dialing import describe, joined
 from majula.actors.io.proxy_file import read_variables
 from majula.actors.io.resolving import NotResolved, ServerName
 from majula.actors.io.udp import BatchSocket
-from majula.actors.io.waiting import until_set
+from majula.actors.io.waiting import until_first, until_set
 from majula.actors.signaling.websocket import HandshakeRefused, SignalingSocket
 from majula.actorsystem.actor import MajulaActor
 from majula.api.tls import verifying_context
@@ -49,13 +49,18 @@ from majula.system.sockets import Ancillary, bind_port, open_local, tell_destina
 _RECONNECT_S = 5.0  # at most: relayed links are down meanwhile
 _CHECK_S = 20.0  # NATs forget a mapping after 30 s and more
 _CHECK_WAITS_S = (0.25, 0.25, 0.5, 0.5)
+_MOST_RTT_S = 4.0  # a longer one comes from a stall
 _ROUTINE_CHECKS = 15  # in a row; they ask only those addresses of the server that have answered
-# A dead connection is noticed after their sum at most. TCP repeats a lost ping three times or more before it ends.
-_PING_S, _PONG_S = 5.0, 4.0
-_WRITE_S = 10.0
+_PING_S = 5.0
+_STALLED_S = 2.0  # of silence after a ping, beyond the round trip; then a second connection is dialed
+_REDIAL_S = 1.0  # between the beginnings of two such dials
+_PONG_S = 25.0  # longer than a stall that links outlast
+_WRITE_S = 60.0  # a full queue takes 33 s at 64 kbit/s
 _RESOLVE_S = 2.0
 _OWN_SERVER_S = 5.0  # for which the node's own server may be away, as at a start, before that is a problem
 _MAPPED = "::ffff:"
+
+_Dialed = tuple[aiohttp.ClientWebSocketResponse, aiohttp.ClientSession, Reached]
 
 
 class SignalingClient:
@@ -89,6 +94,7 @@ class SignalingClient:
         """Set when the first attempt has ended."""
         self.reachability = Reachability()
         self._sock: SignalingSocket | None = None
+        self._dialed: _Dialed | None = None  # the connection at which the node registers next
         self._server_id = ""
         self._variables = ProxyVariables()  # with which it has connected
         self._password = RefusedPassword()
@@ -177,7 +183,7 @@ class SignalingClient:
             check = self._check = Netcheck(servers or self._server.endpoints, must_answer=self._server.must_answer)
             self._is_answered.clear()
             if self._sock is not None:
-                await self._ask_until_answered(check)
+                await self._ask_until_answered(check, min(self._sock.rtt_s, _MOST_RTT_S))
         if self._sock is None:
             raise Unavailable(f"the signaling server {self._settings.url} cannot be used: {self.problem}", retry_after_s=1.0)
         measured = check.result(local)
@@ -193,7 +199,7 @@ class SignalingClient:
         shown = tuple(map(joined, local))
         return NetcheckAnswer(self.address, bool(public), public, shown, measured.nat, measured.direct_with, rtt_ms, loss)
 
-    async def _ask_until_answered(self, check: Netcheck) -> None:
+    async def _ask_until_answered(self, check: Netcheck, rtt_s: float) -> None:
         for wait_s in _CHECK_WAITS_S:
             for server, request in check.requests(secrets.token_bytes(NONCE_BYTES), time.perf_counter()):
                 self.send(server, [request])
@@ -201,6 +207,7 @@ class SignalingClient:
                 async with asyncio.timeout(wait_s):
                     await self._is_answered.wait()
                 return
+        await until_set(self._is_answered, rtt_s)
 
     # --- UDP
 
@@ -300,11 +307,27 @@ class SignalingClient:
 
     async def _connect(self) -> str:
         """Register, and stay registered. Returns why the node should connect anew."""
+        await self._dial()
+        try:
+            while self._dialed is not None:
+                websocket, session, reached = self._dialed
+                self._dialed = None
+                async with session:
+                    await self._register(websocket, reached.approach)
+        finally:
+            if self._dialed is not None:
+                _, session, _ = self._dialed
+                self._dialed = None
+                await session.close()
+        return "the address or the proxy of this machine has changed"
+
+    async def _dial(self) -> None:
+        """Open a WebSocket, as `_dialed`."""
         settings = self._settings
         # Both are read at each attempt, so that a corrected file needs no restart.
         is_tls = settings.ca_file or not settings.url.lower().startswith(("ws:", "http:"))
         context = await asyncio.to_thread(_trusting, settings.ca_file) if is_tls else True
-        self._variables, unreadable = await asyncio.to_thread(self._read_variables)
+        variables, unreadable = await asyncio.to_thread(self._read_variables)
 
         async def upgrade(session: aiohttp.ClientSession, approach: Approach) -> aiohttp.ClientWebSocketResponse:
             return await session.ws_connect(approach.url, autoping=False, ssl=False if approach.is_envelope else context)
@@ -312,20 +335,36 @@ class SignalingClient:
         # Only a public node offers port 443. Another service there must not see a proof that is made from a token.
         tries_443 = self._trust.mode == "authority"
         try:
-            websocket, session, reached = await reach(
+            self._dialed = await reach(
                 settings.url,
-                self._variables,
+                variables,
                 upgrade,
                 tries_443=tries_443,
-                timeout_s=DIAL_S + HANDSHAKE_S,
+                timeout_s=HANDSHAKE_S,
                 password=self._password,
                 resolve=self._name.resolve,
             )
         except NotReached as error:
             raise NotReached(f"{unreadable}; without the proxy: {error}" if unreadable else str(error)) from None
-        async with session:
-            await self._register(websocket, reached.approach)
-        return "the address or the proxy of this machine has changed"
+        self._variables = variables
+
+    async def _until_replaced(self, sock: SignalingSocket) -> None:
+        """Dial beside a silent connection, and return if the new one answers first.
+
+        Then the old one has lost its address or its server, or waits in the backoff of TCP. Behind a full queue it answers first.
+        """
+        while self._dialed is None:
+            await sock.until_silent(_STALLED_S + min(sock.rtt_s, _MOST_RTT_S))
+            await until_first(sock.until_heard(), self._keep_dialing())
+        sock.reset_on_close()
+
+    async def _keep_dialing(self) -> None:
+        while self._dialed is None:
+            next_at = time.monotonic() + _REDIAL_S
+            try:
+                await self._dial()
+            except (NotReached, OSError):
+                await asyncio.sleep(next_at - time.monotonic())
 
     def _read_variables(self) -> tuple[ProxyVariables, str]:
         """The proxy variables, and why there are none. It blocks."""
@@ -339,7 +378,7 @@ class SignalingClient:
         server = websocket.get_extra_info("peername", ("",))[0]
         own = websocket.get_extra_info("sockname", ("",))[0]
         sock = SignalingSocket(websocket)
-        async with asyncio.timeout(DIAL_S + HANDSHAKE_S):
+        async with asyncio.timeout(HANDSHAKE_S):
             self._server_id = (await sock.handshake(self._trust, is_node=True, server=settings.server)).node_id
             welcome = await self._welcome(sock)
         self.address = str(approach)
@@ -362,7 +401,7 @@ class SignalingClient:
         self._on_message(welcome)
         ping_s = min(settings.heartbeat_s, _PING_S)
         works = (self._read(sock), self._keep_checking(own), self._leave_when_told(), self._ping_after_sleep(sock))
-        await sock.run(*works, ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S)
+        await sock.run(*works, self._until_replaced(sock), ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S)
 
     async def _welcome(self, sock: SignalingSocket) -> Welcome:
         if not isinstance(welcome := await self._next(sock), Welcome):

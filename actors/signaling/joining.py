@@ -27,7 +27,6 @@ from majula.errors import (
     from_code,
 )
 from majula.identity.operations import JOIN, RENEW
-from majula.link.handshake import HANDSHAKE_S
 from majula.messages.base import DECODE_ERRORS
 from majula.messages.operations import Caller, OperationRequest, OperationResponse
 from majula.operations import Operation
@@ -37,7 +36,7 @@ REQUEST_BYTES: Final = 16_384
 UNDER_WAY: Final = 16
 """The most requests at once: fewer than `identity` lets wait, so that strangers cannot crowd out the operator."""
 
-_ANSWER_S: Final = HANDSHAKE_S - 1.0  # before the connection's own deadline
+_ANSWER_S: Final = 4.0  # the rest of the machine's 15 s is for a slow line
 
 
 class JoiningPort:

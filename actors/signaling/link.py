@@ -32,6 +32,7 @@ from majula.findings import Finding
 from majula.identity.keys import is_node_id
 from majula.kcp.segments import HELLO
 from majula.link.connections import Connection
+from majula.link.handshake import HANDSHAKE_S
 from majula.link.settings import SIGNALING, LinkSettings
 from majula.messages import link
 from majula.messages.base import Address, Message, Role
@@ -60,8 +61,21 @@ class _Path:
         self.conversation, self.connection, self.ways = sock.conversation, connection, ways
         self.address = sock.address if _began_at(sock) else _address(self.peer)
         self.number = self.conversation.number.to_bytes(4, "little")
-        self.used = ways.confirmed
+        self.used = self._last_direct = ways.confirmed
         self.reported: link.WayChanged | None = None
+
+    def follow_way(self) -> None:
+        """Tell KCP that the way has changed.
+
+        A slow line is mostly a node's own, which the relay shares. A new model would flood it, and so silence the way again.
+        """
+        sender = self.conversation.sender
+        self.used = self.ways.confirmed
+        if not sender.rate.is_slow or self.used not in (None, self._last_direct):
+            sender.path_changed(has_failed=self.used is None)
+        elif self.used is None:
+            sender.probe_now()
+        self._last_direct = self.used or self._last_direct
 
 
 class SignalingLinkActor(LinkActor):
@@ -166,10 +180,10 @@ class SignalingLinkActor(LinkActor):
             send = partial(self._send_to, peer)
             way = "through the signaling server"
         try:
-            async with asyncio.timeout(DIAL_S):
+            async with asyncio.timeout(HANDSHAKE_S) as whole:
                 await self._endpoint.dial(sock, address, context=self._context, send=send)
         except TimeoutError:
-            return f"no answer {way} within {DIAL_S:g} s"
+            return f"no answer {way} within {HANDSHAKE_S if whole.expired() else DIAL_S:g} s"
         except OSError as error:
             return describe(error)
         return ""
@@ -319,6 +333,7 @@ class SignalingLinkActor(LinkActor):
             else:
                 segments.append(datagram)
         if path.ways.is_peer(sender):
+            path.ways.heard(sender, self._precise_time())
             self._endpoint.receive(path.address, segments, partial(self._send_to, path.peer))
 
     # --- ways
@@ -351,15 +366,16 @@ class SignalingLinkActor(LinkActor):
             self._schedule_flush()
             if self._client.reachability.nat == "blocked":  # the network may have opened
                 self._client.check_soon()
+        if ways.way == "both" and self._client.problem:
+            ways.try_remembered(self._remembered.endpoints(path.peer), now)
         for target, probe in ways.take_probes(now):
             self._client.send(target, [probe])
         if path.used != ways.confirmed:
-            path.used = ways.confirmed
-            path.conversation.sender.path_changed(has_failed=path.used is None)
-            if path.used is None:
-                # Now, not at KCP's next timeout: the peer may have heard nothing for two thirds of `dead_after_s`.
-                if repeated := path.conversation.datagrams_to_send(time.perf_counter()):
-                    self._send_to(path.peer, repeated)
+            path.follow_way()
+            # Now, not at KCP's next timeout: the peer may have heard nothing for two thirds of `dead_after_s`.
+            if path.used is None and (repeated := path.conversation.datagrams_to_send(time.perf_counter())):
+                self._send_to(path.peer, repeated)
+            if path.used is None or self._client.reachability.nat == "blocked":  # so says a check during a stall
                 self._client.check_soon()
         self._report_way(path)
         self._arm_at(ways.next_deadline())

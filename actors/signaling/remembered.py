@@ -37,7 +37,7 @@ FILE: Final = "peer_addresses.json"
 
 _WRITE_PAUSE_S = 60.0
 _REVIEW_S = 3_600.0  # addresses age, and those in use are noted again
-# At the start. A server that drops packets lets the first attempt to register last 10 s.
+# At the start. A server that drops packets lets the first attempt to register last 5 s or more.
 _REGISTERING_S = 2.0
 # Peers notice the loss of the server within this time of each other. Then their NATs are open.
 _NOTICED_S = 6.0
@@ -168,6 +168,11 @@ class RememberedPeers:
                         return self._file.peers[node].key, endpoint
                     await self._has_stepped.wait()
         return None
+
+    def endpoints(self, node: str) -> list[Endpoint]:
+        """The last direct addresses of a peer."""
+        peer = self._file.peers.get(node)
+        return [] if peer is None else [address.endpoint for address in peer.addresses]
 
     def describe(self, node: str = "") -> str:
         """Who does not answer, as the end of a sentence about the server. node: only this one."""

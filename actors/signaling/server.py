@@ -66,7 +66,7 @@ class _CopyError(Conflict):
 
 
 class _Connection(web.RequestHandler):
-    """One connection. It has 5 s to become the WebSocket of a registered node. is_local: it has come by the Unix socket."""
+    """One connection. It has 15 s to become the WebSocket of a registered node. is_local: it has come by the Unix socket."""
 
     def __init__(self, server: web.Server, admission: ConnectionAdmission, *, is_local: bool) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), access_log=None, auto_decompress=False)  # type: ignore[arg-type]  # as documented

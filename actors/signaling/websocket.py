@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import socket
 import time
 from collections import deque
 from collections.abc import Awaitable
+from contextlib import suppress
 from math import inf
 
 from aiohttp import ClientWebSocketResponse, WSMsgType, web
 
+from majula.actors.io.waiting import until_set
 from majula.errors import ProtocolError
 from majula.identity.trust import Trust
 from majula.link.handshake import NONCE_BYTES, State
@@ -18,6 +21,7 @@ from majula.link.settings import KnownServer
 from majula.rates import Bucket
 from majula.routing.claimants import Patience
 from majula.signaling.protocol import begin_handshake, continue_handshake
+from majula.system.sockets import LINGER_RESET
 from majula.wire.mesh import HelloLink
 from majula.wire.websocket import CONTROL_BURST, CONTROL_PER_S
 
@@ -46,6 +50,8 @@ class SignalingSocket:
         self._pinged_at = inf  # of the ping without an answer
         self._owes_ping = False
         self._heard_at = -inf
+        self._has_pinged = asyncio.Event()
+        self._has_heard = asyncio.Event()
         self._probes: dict[bytes, asyncio.Future[bool]] = {}  # by the payloads of their pings
         self._owed_probes: list[bytes] = []
         self._has_ended = False
@@ -75,6 +81,7 @@ class SignalingSocket:
         while True:
             message = await self._websocket.receive()
             self._heard_at = time.monotonic()
+            self._has_heard.set()
             match message.type:
                 case WSMsgType.BINARY:
                     return bytes(message.data)
@@ -124,6 +131,24 @@ class SignalingSocket:
             self._probes.pop(payload, None)
         return answer.done() and answer.result()
 
+    async def until_silent(self, silence_s: float) -> None:
+        """Return when nothing has arrived for so long after a ping of `run`."""
+        while (left_s := self._dead_at(silence_s) - time.monotonic()) > 0:
+            self._has_pinged.clear()
+            await until_set(self._has_pinged, left_s if left_s < inf else None)
+        self._has_heard.clear()
+
+    async def until_heard(self) -> None:
+        """Return when the silence has ended that `until_silent` has found."""
+        await self._has_heard.wait()
+
+    def reset_on_close(self) -> None:
+        """Let the other end learn of the close at once. An orderly one would wait behind what TCP still repeats."""
+        connection = self._websocket.get_extra_info("socket")
+        if connection is not None:
+            with suppress(OSError):  # it has ended already
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+
     async def run(self, *works: Awaitable[None], ping_s: float, pong_s: float, write_s: float) -> None:
         """Write and ping, until that or one of the works ends.
 
@@ -168,6 +193,7 @@ class SignalingSocket:
                 ping_at = now + ping_s
                 if self._pinged_at == inf:
                     self._pinged_at, self._owes_ping = now, True
+                    self._has_pinged.set()
                     self._has_waiting.set()
 
     def _dead_at(self, pong_s: float) -> float:

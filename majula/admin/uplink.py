@@ -24,10 +24,10 @@ from majula.runner.exits import BAD_CONFIG, NodeExit
 from majula.signaling.forward_proxy import ProxyVariables, read_proxy, variables_of
 from majula.system.files import quoted
 
-_PROBE_S = 10.0
+_PROBE_S = 15.0
 _POLL_S = 0.5
 _RELAY_S = 12.0
-"""How long a command waits at least while the relay may still come about. A lookup takes 11 s at most, a registration 10 s."""
+"""How long a command waits at least while the relay may still come about. A lookup takes 11 s at most."""
 
 
 class _Health(msgspec.Struct):
@@ -112,7 +112,7 @@ def await_link(config: NodeConfig, patience_s: float) -> LinkLine | None:
 
     It waits longer while the relay may still come about.
     """
-    deadline = time.monotonic() + _RELAY_S
+    deadline = time.monotonic() + max(_RELAY_S, 2 * patience_s)  # the relay needs more than twice the round trips of a channel
     link = background.link_of(config, machine_file.CHANNEL, patience_s)
     while link is not None and link.state not in ("up", "refused") and time.monotonic() < deadline:
         if not config.signaling_server.enabled or _server_problem(config) not in ("", "connecting"):

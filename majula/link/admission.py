@@ -23,7 +23,7 @@ STRANGER_BYTES: Final = 65_536
 """All input of a connection before its proof. TLS, an HTTP head, the longest HELLO and the longest PROOF need half of it."""
 HALF_OPEN: Final = 256
 HALF_OPEN_ADDRESS: Final = 32
-"""Handshakes in progress, in all and per address. An honest one takes some 10 ms, a stranger can hold one for 5 s."""
+"""Handshakes in progress, in all and per address. An honest one takes some 10 ms, a stranger can hold one for 30 s."""
 ADDRESSES: Final = 4_096
 """Addresses that are remembered. The least recent one is forgotten first, so never one that floods."""
 

@@ -41,8 +41,9 @@ IDLE: Final = "idle.1"
 PROBE: Final = "probe.1"
 STALL: Final = "stall.1"
 CAPABILITIES: Final = ("forward.1", "trace.1", "return.1", PIECES, IDLE, PROBE, STALL)
-HANDSHAKE_S: Final = 5.0
-"""Seconds from the first byte to READY: enough for TLS and three frames each way on a busy machine."""
+HANDSHAKE_S: Final = 15.0
+"""Seconds from HELLO to READY. At a round trip of 3 s that takes 6 s, and the rest is for a lost packet or the state HELD.
+Connecting, with TLS, has as long before it."""
 HELLO_BYTES: Final = 4_096
 PROOF_BYTES: Final = 16_384
 """A certificate has some 500 bytes; one of an authority with long names 2 KiB."""

@@ -6,9 +6,9 @@ in return (in ICE: a peer-reflexive candidate and a triggered check). A candidat
 end; the shortest round trip wins.
 
     relayed  -> direct    a candidate answers
-    direct   -> both      it has not answered for a third of the time after which the link would be given up
+    direct   -> both      it is silent for a third of the time after which the link would stall
     both     -> direct    it answers again, or another one does
-    both     -> relayed   it stays silent
+    both     -> relayed   it stays silent although the peer has answered a search, so the whole line has not stalled
 
 The order matters. A Linux router records a probe that comes too early as a connection to itself, and then gives its own node
 another port for that peer. So the end that is asked for its candidates first sends *openers*: probes with a TTL so low that they
@@ -60,7 +60,8 @@ _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 5.0, 300.0
 _BUDGET, _BUDGET_PER_S = 160.0, 1.0
 _RESERVE: Final = 16  # of the budget, for triggered probes: only they reach a peer whose NAT changes the port
 _REMEMBERED: Final = 256  # numbers of probes, sent and received
-_ANSWER_S: Final = 3.0  # a later answer does not count
+_ANSWER_S: Final = 10.0  # a later answer does not count
+_RECALL_S: Final = 1.0  # between two probes of a remembered address
 _KEEP_OPEN_S: Final = 10.0  # NATs forget a mapping after 30 s and more
 _RESTING_S: Final = 20.0  # between two probes of a way that only heartbeats use
 
@@ -70,7 +71,7 @@ class Ways:
 
     Args:
         conversation: number of its KCP connection. key: random.
-        silence_s: after which the link is given up under traffic.
+        silence_s: after which the link stalls under traffic.
         allows_loopback: the signaling server is on this machine, and so are the peers.
     """
 
@@ -100,6 +101,9 @@ class Ways:
         self._rtt_s, self._answered_at, self._probed_at = inf, -inf, -inf
         self._is_quiet, self._rested_until = False, -inf
         self._doubted_at = -inf  # when the peer has used the relay after a rest
+        self._heard_at = self._peer_relayed_at = -inf  # of the peer's last datagram on either way
+        self._relay_answered_at = inf  # for the first time since the direct way has fallen silent
+        self._recall_at = -inf
 
     @property
     def confirmed(self) -> Endpoint | None:
@@ -134,10 +138,25 @@ class Ways:
 
         After a rest, the peer has waited for the way in vain. The link may not outlast a second wait at this end.
         """
+        self._heard_at, self._peer_relayed_at = -inf, now
         if self._is_resting:
             self._rested_until = now
         if now < self._rested_until + self.silence_s:
             self._doubted_at = now
+
+    def heard(self, sender: Endpoint, now: float) -> None:
+        """Record a datagram of the peer. It stands in for answers, which a slow line delays or drops.
+
+        It shows only one direction. But if the other one has failed, the peer uses the relay.
+        """
+        if sender == self.direct and now >= self._peer_relayed_at + self.silence_s:
+            self._heard_at = now
+
+    def try_remembered(self, endpoints: Iterable[Endpoint], now: float) -> None:
+        """Probe former addresses of the peer: the way is silent, and without the server no search reaches the peer."""
+        if now >= self._recall_at:
+            self._recall_at = now + _RECALL_S
+            self._triggered |= dict.fromkeys(endpoints)
 
     def own_changed(self, own: Reachability, now: float) -> None:
         """This node may have other addresses."""
@@ -152,6 +171,8 @@ class Ways:
         if self._theirs is None and self.direct is not None:
             self._answered_at = now  # no probe was possible until now
         self._theirs = theirs
+        if theirs.is_answer:
+            self._relay_answered_at = min(self._relay_answered_at, now)
         self._named = list(dict.fromkeys(filter(None, map(self._checked, theirs.candidates[:CANDIDATES]))))
         if self._own == _UNCHECKED:
             return
@@ -291,6 +312,7 @@ class Ways:
     def _fall_back(self, now: float) -> None:
         if self.way == "direct":
             self.way, self._search_at = "both", now
+            self._relay_answered_at = inf
         else:
             self.way, self.direct = "relayed", None
 
@@ -299,11 +321,13 @@ class Ways:
         return self._is_quiet and not self.needs_relay and self._probed_at <= self._answered_at
 
     def _silent_at(self) -> float:
-        """When the way in use counts as silent. Only answers count: they show that both directions work."""
+        """When the way in use counts as silent."""
         if self._is_resting or self._theirs is None:
             return inf
-        since = max(self._answered_at, self._rested_until + self._rtt_s / 2)
-        return since + (self.silence_s / 3 + self._rtt_s / 2 if self.way == "direct" else 2 * self.silence_s)
+        if self.way == "both":
+            return self._relay_answered_at + 1.5 * self.silence_s
+        since = max(self._answered_at, self._heard_at, self._rested_until + self._rtt_s / 2)
+        return since + self.silence_s / 3 + self._rtt_s / 2
 
     def _check_at(self) -> float:
         """When to probe the way in use: soon again if the answer is late, so that one lost datagram changes nothing."""
@@ -311,7 +335,7 @@ class Ways:
             return inf
         if self._is_resting:
             return self._probed_at + _RESTING_S
-        pause_s = min(self.silence_s / 6, _KEEP_OPEN_S)
+        pause_s = min(max(self.silence_s / 6, self._rtt_s / 3), _KEEP_OPEN_S)
         if self.way == "direct" and self._probed_at > self._answered_at:
             return self._probed_at + min(pause_s, pause_s / 4 + self._rtt_s)
         return max(self._probed_at, self._rested_until) + pause_s

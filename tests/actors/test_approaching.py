@@ -192,3 +192,18 @@ async def test_plain_request_to_a_listener_with_tls_counts_as_reset_and_a_closed
         with pytest.raises(NotReached) as failed:
             await network.get()
         assert failed.value.is_reset == is_reset
+
+
+async def test_tls_may_take_longer_than_the_first_answer(network, monkeypatch):
+    server_port = await network.listen(NODE, network.tls)
+    monkeypatch.setattr(approaching, "DIAL_S", 1.0)
+
+    async def delay(reader, writer):
+        await asyncio.sleep(1.2)  # the time is the subject
+        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", server_port)
+        await asyncio.gather(copy(reader, far_writer), copy(far_reader, writer), return_exceptions=True)
+
+    async with await asyncio.start_server(delay, "127.0.0.1", 0) as line:
+        url = f"https://127.0.0.1:{line.sockets[0].getsockname()[1]}/"
+        answer, *_ = await approaching.request(url, ProxyVariables(), None, int, tries_443=False, timeout_s=60)
+    assert answer == 42

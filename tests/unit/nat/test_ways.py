@@ -97,7 +97,7 @@ def test_way_that_has_begun_without_the_server_is_watched_once_the_peer_has_sent
     a.receive_frame(b.take_frame(2), 2)
     assert (run(a, 2, 20, answering=b)[0], a.confirmed) == ([], B)
     run(a, 20, 40)
-    assert a.way == "relayed"
+    assert a.way == "both"
 
 
 def test_openers_go_further_only_after_routers_have_forgotten_the_last_search():
@@ -121,9 +121,44 @@ def test_shortest_round_trip_wins():
 def test_silent_way_is_doubled_by_the_relay_until_it_answers_or_is_given_up():
     a, b = ends()
     steps = [(0, 0.1, b, "direct"), (0.1, 0.99, None, "direct"), (0.99, 1.01, None, "both"), (1.01, 2, b, "direct")]
-    for since, until, answering, way in [*steps, (2, 9, None, "relayed")]:
+    for since, until, answering, way in [*steps, (2, 22, None, "both")]:
         run(a, since, until, answering)
         assert (a.way, bool(a.why_relayed("a", "b"))) == (way, way != "direct")
+    a.receive_frame(naming([B]), 22)
+    run(a, 22, 28)
+    assert a.way == "relayed"
+
+
+def test_way_is_direct_again_without_a_search_after_the_whole_line_has_stalled():
+    a, b = ends()
+    run(a, 0, 2, b)
+    run(a, 2, 22)
+    run(a, 22, 22.6, b)
+    assert a.confirmed == B
+
+
+@pytest.mark.parametrize(("sender", "uses_relay", "way"), [(B, False, "direct"), (B, True, "both"), (ELSEWHERE, False, "both")])
+def test_datagrams_on_the_way_stand_in_for_answers_unless_the_peer_uses_the_relay(sender, uses_relay, way):
+    a, b = ends()
+    run(a, 0, 2, b)
+    for now in range(4, 20):
+        if uses_relay:
+            a.peer_used_relay(now / 2)
+        a.heard(sender, now / 2)
+        run(a, now / 2, (now + 1) / 2)
+    assert a.way == way
+
+
+def test_silent_way_moves_to_a_remembered_address_without_a_search():
+    a, b = ends()
+    run(a, 0, 2, b)
+    run(a, 2, 4)
+    a.try_remembered([B, ELSEWHERE], 4)
+    probe = dict(a.take_probes(4))[ELSEWHERE]
+    a.try_remembered([B, ELSEWHERE], 4.1)
+    assert ELSEWHERE not in dict(a.take_probes(4.1))
+    a.receive(b.receive(probe, A, 4.1), ELSEWHERE, 4.2)
+    assert a.confirmed == ELSEWHERE
 
 
 def test_searches_go_on_without_end_and_begin_anew_with_another_address():
@@ -165,10 +200,11 @@ def test_answer_counts_once_and_only_from_the_probed_address():
     assert a.way == "both"
 
 
-def test_late_answer_does_not_count():
+@pytest.mark.parametrize(("rtt_s", "way"), [(3.5, "direct"), (11, "relayed")])
+def test_slow_answer_counts_and_a_late_one_does_not(rtt_s, way):
     a, b = ends()
-    a.receive(b.receive(a.take_probes(0)[0][1], A, 0), B, 4)
-    assert a.way == "relayed"
+    a.receive(b.receive(a.take_probes(0)[0][1], A, 0), B, rtt_s)
+    assert a.way == way
 
 
 def test_source_of_a_probe_is_probed_once_and_not_used_without_an_answer():
@@ -272,7 +308,8 @@ def test_resting_way_keeps_mappings_of_30_s_and_notices_when_shorter_ones_expire
     a.follow(3, 0, is_quiet=True)
     while (now := max(now, a.next_deadline())) < 600:
         nat.pass_time(now, lifetime_s)
-        a.take_frame(now)
+        if a.take_frame(now):
+            a.receive_frame(naming([B]), now)
         for target, probe in a.take_probes(now):
             if nat.outward(inner, target) == A:  # the NAT of b admits no other source
                 a.receive(b.receive(probe, A, now), target, now)
