@@ -67,6 +67,7 @@ def test_a_modem_is_filled_and_delivers_without_long_gaps(delay_ms, was_fast, qu
 def test_bytes_flow_again_soon_after_a_stall(rate_bit_s, stall_s):
     line = Impairment(delay_ms=25, rate_bit_s=rate_bit_s)
     pair = Pair(line)
+    beat(pair, 20)
     pair.a.written += bytes(int(2 * rate_bit_s))
     pair.run(6)
     pair.impair(Impairment(loss=1.0))
