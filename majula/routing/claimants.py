@@ -31,9 +31,9 @@ PATIENCE_S: Final = 1.5
 CLAIMS: Final = 1_024
 """Open claims at one router. The handshake of a further one times out, and is repeated."""
 
-_MOST_RTT_S: Final = 2.0  # a handshake has 5 s
+_MOST_RTT_S: Final = 4.0  # a handshake has 15 s
 _MOST_PATH_S: Final = 0.4
-_FORGOTTEN_S: Final = 10.0  # its handshake has timed out long before
+_FORGOTTEN_S: Final = 20.0  # its handshake has timed out before
 _LATE_S: Final = 0.25
 _PING_S: Final = 0.25  # a ping is lost while the holder's router restarts, or its path changes
 

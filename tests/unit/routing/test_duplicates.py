@@ -111,7 +111,7 @@ def test_claim_without_a_verdict_is_forgotten_after_its_handshake() -> None:
     now = 0.0
     made = claimants_with(23.0, lambda: now)
     while (now := made.next_deadline()) < inf:
-        assert now < 11.0 and made.step(now)[0] == []
+        assert now < 21.0 and made.step(now)[0] == []
 
 
 def test_claims_end_with_their_link() -> None:
