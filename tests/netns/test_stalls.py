@@ -91,6 +91,28 @@ async def test_duty_and_idempotent_call_leave_a_stalled_node_while_its_links_sta
         await until_links(near, {"b": "stalled", "c": "up"})
 
 
+async def test_dialer_with_a_new_address_behind_the_same_nat_replaces_its_stalled_connection(network, tmp_path):
+    server, laptop = network.host("a"), network.host("roaming")
+    device = laptop.run("ip", "-o", "route", "get", server.address).split()[2]
+    laptop.run(
+        "nft",
+        f"table ip nat {{ chain out {{ type nat hook postrouting priority 100; oif {device} snat to {laptop.address}; }}; }}",
+    )
+
+    def dial_from(address):
+        laptop.run("ip", "address", "add", address, "dev", "lo")
+        laptop.run("ip", "route", "replace", server.address, "dev", device, "src", address)
+
+    dial_from("10.250.0.1")
+    where = {"a": (server.prefix, server.address), "b": (laptop.prefix, laptop.address)}
+    async with MeshRig(tmp_path, places=where, is_encrypted=True) as mesh, ends(mesh, "a", "b") as clients, Load(clients) as load:
+        endings = await load.far.subscribe("$SYS.link.down", sync=True)
+        dial_from("10.250.0.2")
+        laptop.run("ip", "address", "del", "10.250.0.1/32", "dev", "lo")
+        assert (await anext(endings)).payload["fields"]["reason"] == "duplicate"  # after the whole stall it would be `silent`
+        await load.goes_on()
+
+
 async def test_last_release_takes_a_stall_between_newer_nodes_for_a_lost_link(network, tmp_path):
     where = places(network)
     prefix, address = where["a"]

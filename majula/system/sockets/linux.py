@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 PORT_DENIED: Final[str] = ""
 """Why this system denies a port, and what helps. Empty: it is one below 1,024, which a setting of the kernel allows."""
 
+_TCP_RTO_MAX_MS = 44
 _UCRED = struct.Struct("iII")
 _TCP_INFO = struct.Struct("=68xI28xI40xII4xI")  # of `struct tcp_info`: rtt, total_retrans, notsent_bytes, min_rtt, data_segs_out
 _IP_PKTINFO, _UDP_GRO = 8, 104  # Python's `socket` does not name them
@@ -170,6 +171,12 @@ def tcp_progress(connection: Any) -> TcpProgress:
 def limit_unsent(connection: Any, limit_bytes: int) -> None:
     """Count as writable only while less than half of this is unsent. Only where `tcp_progress` works."""
     connection.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, limit_bytes)
+
+
+def limit_backoff(connection: Any, limit_s: float) -> None:
+    """Let TCP pause for at most so long between two retransmissions: 1 to 120 s. Before Linux 6.15 this does nothing."""
+    with suppress(OSError):
+        connection.setsockopt(socket.IPPROTO_TCP, _TCP_RTO_MAX_MS, round(1e3 * min(max(limit_s, 1.0), 120.0)))
 
 
 def leave_bbr(connection: Any) -> None:

@@ -96,6 +96,10 @@ def limit_unsent(connection: Any, limit_bytes: int) -> None:
     """Do nothing: a limit is not needed without `tcp_progress`."""
 
 
+def limit_backoff(connection: Any, limit_s: float) -> None:
+    """Do nothing: only Linux can limit the pauses between retransmissions."""
+
+
 def leave_bbr(connection: Any) -> None:
     """Do nothing: a change is not needed without `tcp_progress`."""
 
