@@ -33,7 +33,7 @@ from majula.tunnel.settings import Rule, TunnelSettings
 from majula.wire.draining import Draining
 
 _WAIT_S = 15.0
-_ANSWER_S = 1.0  # until a connection tries another node; a link that has an alternative ends after as long
+_ANSWER_S = 1.0  # until a connection tries another node; a link stalls after as long
 _MOST_WAITING = 2_048  # each takes two of the 8,192 connections of an nginx worker
 # Connections of a group that dial at once after their wait. All of them would stall a small node, and flood the service's queue.
 _MOST_DIALS = 100

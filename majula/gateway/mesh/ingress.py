@@ -79,8 +79,8 @@ _NAME_CHARACTERS = 128
 _WINDOW_MASK = (1 << SEQUENCE_WINDOW) - 1
 # Publications of all senders that wait for older ones.
 _REORDERED_BYTES = 16 << 20
-# Only FORWARDs from before a MOVED are overtaken for so long. If other numbers stay behind for longer, another node has forged a
-# publication with a number far ahead, which must not silence the sender for ever.
+# Only FORWARDs that a MOVED concerns are overtaken for so long. If other numbers stay behind for longer, another node has forged
+# a publication with a number far ahead, which must not silence the sender for ever.
 _OVERTAKEN_S = 10.0
 # A new node's first frames may arrive before its row of the forwarding table, and wait for it. A restarted router publishes the
 # table after 3 s at the latest (`routing.node`).
@@ -147,6 +147,10 @@ class _Sender:
         """Messages since the first MARK; negative: no MARK has come."""
         self.allowed: set[bytes] = set()
         """PUBLISH headers that the policy allows."""
+
+    def may_be_overtaken(self, forward: Forward, now: float) -> bool:
+        """Whether a publication with a low number can be late. Otherwise the higher number was forged."""
+        return now < self.topics_at + _OVERTAKEN_S or forward.sequence <= self.moved_after or forward.flags == COPY
 
     def is_repeated(self, sequence: int) -> bool:
         """Record this number. True: it has come before, or is too old to tell."""
@@ -241,6 +245,12 @@ class MeshIngress:
             else:
                 self._dropped_calls.append((known, number))
 
+    def paths_lost(self, peers: Iterable[RemoteGateway], now: float) -> None:
+        """A link to these gateways has ended, and the copies that were awaited from them may be lost with it."""
+        for peer in peers:
+            if peer.role in self._senders:
+                self._stop_reordering(self._senders[peer.role], now)
+
     def ingress_changed(self) -> None:
         """This gateway has become the ingress gateway, or is no longer. Other gateways got publications meanwhile: these are no
         gap."""
@@ -299,7 +309,7 @@ class MeshIngress:
                     return
                 self._begin_topics(sender, known.life, now)
             sequence = forward.sequence
-            if sequence <= sender.topics and (now < sender.topics_at + _OVERTAKEN_S or sequence <= sender.moved_after):
+            if sequence <= sender.topics and sender.may_be_overtaken(forward, now):
                 self._late += 1
             elif forward.hops_left != sender.hops_left or sender in self._reorderings:
                 self._reorder(sender, forward, chunk[body:end], now)

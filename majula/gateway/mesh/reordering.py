@@ -3,8 +3,8 @@
 A sender numbers its FORWARDs to all nodes together, so a gap in the numbers means nothing. But MOVED names the last number before
 the new path, and the copies that follow it have no gap (`resending`). So all other frames wait until the copies have reached it.
 
-A node on the way may move the path before the sender knows. Its frames then have passed another number of links, and wait for the
-MOVED that follows.
+A node on the way may move the path before the sender knows. Its frames then have passed another number of links, or its link
+makes it seem so. They wait for the MOVED that follows.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Final
 
 MOVED_S: Final = 0.5
 """How long frames of an unannounced path wait for their MOVED."""
-MISSING_S: Final = 5.0
-"""How long frames wait for the next copy: more than a round trip behind a full queue."""
+MISSING_S: Final = 20.0
+"""How long frames wait for the next copy: the new path may stall too."""
 _ENTRY_BYTES: Final = 128  # the memory of a waiting frame beside its bytes
 
 

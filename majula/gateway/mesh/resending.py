@@ -25,9 +25,10 @@ from majula.wire.mesh import COPY, Moved, Received, forward_frame
 KEPT_BYTES: Final = 8 << 20
 """Twice what a link takes for a stalled neighbour. Further frames wait in the gateway, and simply take the new path."""
 KEPT_S: Final = 20.0
-"""A frame is kept for as long as a link may stall, and at most twice as long."""
+"""A frame is kept for so long, and at most twice as long. A link that has been silent for longer has usually ended."""
 _ENTRY_BYTES: Final = 128  # the memory of a kept frame beside its bytes
 _REPEAT_S: Final = 0.2  # MOVED or its answer takes a former path if a node on the way is behind
+_SETTLING_S: Final = 1.0  # so may the frames that are sent within this time after a move
 
 
 class _Kept:
@@ -44,7 +45,7 @@ class _Move(Struct):
     """A MOVED without an answer."""
 
     remote: RemoteGateway
-    ends_at: float
+    began_at: float
     due_at: float
 
 
@@ -76,9 +77,11 @@ class Resending:
         if self.bytes > KEPT_BYTES:
             self._make_room()
 
-    def try_withdraw(self, remote: RemoteGateway, sequence: int) -> bool:
+    def try_withdraw(self, remote: RemoteGateway, sequence: int, now: float) -> bool:
         """A link has returned this FORWARD, so it must never arrive. False: it may arrive, because it was sent twice."""
         if sequence <= remote.last_resent:
+            if remote.move not in self._moves:
+                self.moved(remote, now + _REPEAT_S)  # if it has not arrived by then, it is sent once more
             return False
         kept = self._kept.get(remote)
         if kept is not None and sequence in kept.frames:
@@ -96,7 +99,7 @@ class Resending:
         self._moves.pop(remote.move, None)
         self._last_move += 1
         remote.move = self._last_move
-        self._moves[remote.move] = _Move(remote, now + KEPT_S, now)
+        self._moves[remote.move] = _Move(remote, now, now)
         self.due_at = min(self.due_at, now)
 
     def take_due(self, now: float) -> list[tuple[RemoteGateway, Moved]]:
@@ -112,11 +115,13 @@ class Resending:
             last = published.get(remote.node, 0)
             if remote.gateway or last <= remote.publications_from:
                 last = 0
-            if now >= move.ends_at or not remote.is_open or not (last or remote in self._kept):
+            has_frames = last > 0 or remote in self._kept
+            if not remote.is_open or now >= move.began_at + (KEPT_S if has_frames else _SETTLING_S):
                 del self._moves[number]
             elif now >= move.due_at:
                 move.due_at = now + _REPEAT_S
-                due.append((remote, Moved(number, last)))
+                if has_frames:
+                    due.append((remote, Moved(number, last)))
         self.due_at = min([self._age_at, *(move.due_at for move in self._moves.values())])
         return due
 

@@ -54,7 +54,7 @@ class ReturnedForwards:
         if forward.sender != self._role or forward.life != self._mesh.life:
             return  # the gateway before this one had sent it, and its calls ended with it
         node = forward.destinations[0]
-        if not self._mesh.try_withdraw(node, forward.role, sequence):
+        if not self._mesh.try_withdraw(node, forward.role, sequence, now):
             return
         peer = self._peers.get(far_role(node, forward.role))
         congested = f"a link on the way to node {node!r} is congested"

@@ -4,7 +4,8 @@ Client ids are unique within a node, and no table has those of other nodes: a me
 each other. So the gateway asks all nodes if a message names no node, and its receiver is not at this one. Until they have
 answered, the message is refused with `no_route`, and its flow sends it again after 50 ms.
 
-    one node has the client      messages go there until that node says that the client has left
+    one node has the client      messages go there until that node says that the client has left; while it is stalled, the
+                                 search goes on
     several nodes have it        `no_route` names them, and the message has failed; the next search may begin after 1 s
     no node has it               `no_route`; the next search may begin after 1 s, then 2, 4, and 8 s; but after 0.2 s while
                                  the clients of a node that has just become reachable may be connecting again
@@ -131,6 +132,8 @@ class ClientSearch:
             return ()
         search.is_over = search.is_over or not search.missing or now >= search.began_at + _WAIT_S
         nodes = sorted(search.nodes if search.is_over else search.former)
+        if not nodes and self._mesh.is_stalled(search.last_node):
+            return (search.last_node,)
         return tuple(node for node in nodes[:_NAMED] if node in self._mesh.hops)
 
     def left_here(self, clients: Iterable[str], now: float) -> None:
@@ -156,7 +159,7 @@ class ClientSearch:
     # --- inside
 
     def _is_outdated(self, search: _Search, now: float) -> bool:
-        if len(search.nodes) == 1 and search.nodes[0] in self._mesh.hops:
+        if len(search.nodes) == 1 and search.nodes[0] in self._mesh.hops and not self._mesh.is_stalled(search.nodes[0]):
             return False
         if not search.nodes and self._is_early(search):
             return now >= search.began_at + (_WAIT_S if search.missing else _PAUSE_RETURNING_S)

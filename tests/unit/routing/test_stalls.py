@@ -129,6 +129,45 @@ def test_stalled_node_keeps_its_functions_and_subscriptions_but_not_its_duties_a
     assert all(lines.nodes["n0"].tables[f"mesh.{table}"] for table in tables)
 
 
+def test_candidates_stay_hidden_through_a_stall_and_are_shown_after_a_new_link():
+    lines = Lines("01")
+    far, tables = lines.nodes["n1"], lines.nodes["n0"].tables
+    lines.notice("10")  # only one direction has failed
+    far.core.table_changed("node.candidates", [("key", b"value")], (), lines.now)
+    far.step()
+    lines.run(lines.now + 1.0)
+    assert not tables.get("mesh.candidates")
+    for change in (lines.cut, lines.join):
+        change("n0", "n1")
+        lines.run(lines.now + 3.0)
+    assert tables["mesh.candidates"]
+
+
+def test_node_is_stalled_once_its_unused_other_path_ends():
+    lines = Lines(*TRIANGLE)
+    lines.notice("01")
+    assert lines.hop("01")[:2] == ("n1", False)
+    lines.cut("n1", "n2")
+    lines.run(lines.now + 2.0)
+    assert lines.hop("01")[:2] == ("n1", True)
+
+
+def test_avoided_link_that_must_be_used_keeps_its_cost():
+    lines = Lines("01")
+    rows = lines.nodes["n0"].core.reach.rows
+    before = rows["n1"].cost
+    lines.notice("10")
+    assert rows["n1"].cost == before
+
+
+def test_new_start_of_a_stalled_node_is_admitted_at_once():
+    lines = Lines("01")
+    lines.stall("01")
+    core = lines.nodes["n0"].core
+    core.link_message(ROLE, link.NodeKeyClaim(7, "n1", 2), lines.now)
+    assert link.Verdict(7, False) in [getattr(effect, "message", None) for effect in core.take_effects(lines.now)]
+
+
 def test_synchronous_subscription_does_not_wait_for_a_stalled_node():
     lines = Lines("01", "02")
     lines.silence("01")
@@ -220,6 +259,11 @@ def test_any_other_connection_stands_by_until_the_stalled_one_ends(member, role,
     assert member.get("vps").role == PUBLIC
     member.down(PUBLIC, "vps", 1, "silent", 20.0)
     assert (member.get("vps").role, member.stalled()) == (role, [])
+
+
+def test_connection_to_a_new_start_takes_over_at_once(member):
+    member.up(OTHER, msgspec.structs.replace(up(), boot_epoch=2), 14.0)
+    assert member.get("vps").role == OTHER
 
 
 def test_connection_that_resumes_stays(member):

@@ -10,7 +10,7 @@ import pytest
 from majula.gateway.mesh import ingress, resending
 from majula.gateway.mesh.reordering import MISSING_S, MOVED_S
 from majula.wire.frames import frame_body
-from majula.wire.headers import JSON, Call, Cancel, Publish, Register, Request, Result, Send, Slow, Subscribe
+from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
 from majula.wire.mesh import HOPS, SEQUENCE_WINDOW, Received, forward_frame
 from tests.unit.gateway.mesh_world import Mesh
 
@@ -156,7 +156,7 @@ def test_publication_waits_only_briefly_for_a_move_that_nobody_announces(paths):
     assert paths.received() == [2]
 
 
-@pytest.mark.parametrize("bound", ["time", "bytes"])
+@pytest.mark.parametrize("bound", ["time", "bytes", "link"])
 def test_wait_for_copies_that_never_come_is_bounded_and_the_loss_is_told(paths, monkeypatch, bound):
     paths.publish(1)
     paths.stalled.add(1)
@@ -168,8 +168,92 @@ def test_wait_for_copies_that_never_come_is_bounded_and_the_loss_is_told(paths, 
     assert paths.received() == []
     if bound == "bytes":
         monkeypatch.setattr(ingress, "_REORDERED_BYTES", 1)
+    elif bound == "link":
+        paths.connect("b", "a", losses=1)
     paths.advance(MISSING_S if bound == "time" else 1.0)
     assert kinds(paths.far) == [Publish, Slow]
+
+
+def test_late_copy_of_a_publication_that_followed_the_move_is_dropped(paths):
+    paths.advance(2.0)
+    paths.resume(0)
+    paths.stalled = {1}
+    paths.move(1)
+    paths.publish(1)
+    paths.pass_one(1)
+    paths.pass_one(1)
+    paths.advance(11.0)
+    paths.resume(1)
+    assert paths.received() == [1]
+
+
+def test_newer_publication_waits_for_each_copy_on_a_path_that_stalls_too(paths):
+    paths.stalled.add(1)
+    paths.publish(1, 2)
+    paths.move(1)
+    paths.publish(3)
+    paths.pass_one(1)
+    for _ in range(3):
+        paths.pass_one(1)
+        paths.advance(15.0)
+    assert paths.received() == [1, 2, 3]
+
+
+def test_publication_on_another_path_does_not_wait_if_nothing_can_be_missing(paths):
+    paths["c"].client("other").send(Subscribe(0, "gaps"))
+    paths.path = 1
+    paths.publish(1)
+    assert paths.received() == [1]
+    paths.move(2)
+    paths.near.publish("gaps", b"")
+    paths.publish(2)
+    assert paths.received() == [2]
+
+
+def test_first_call_after_a_move_is_sent_again_if_a_node_on_the_way_was_behind(paths):
+    paths.move(0)
+    paths.near.send(Call(1, "f"))
+    paths.path = 1
+    paths.advance(0.3)
+    assert kinds(paths.far) == [Call]
+
+
+def test_copy_that_a_congested_link_returns_is_sent_once_more():
+    paths = Paths()
+    paths.stalled = {0, 1}
+    paths.near.send(Call(1, "f"))
+    paths.move(1)
+    paths.pass_one(1)
+    paths.deliver(paths.under_way[1].popleft(), "a")
+    paths.resume(1)
+    assert paths.far.frames() == []
+    paths.advance(0.3)
+    assert (kinds(paths.far), paths.near.frames()) == ([Call], [])
+
+
+def test_traffic_to_others_takes_no_numbers_of_a_node_and_its_numbers_never_repeat():
+    paths = Paths()
+
+    def number(call, node):
+        paths.forwards()
+        paths.near.send(Call(call, "whoami", provider="init", node=node))
+        return paths.forwards()[0][1].sequence
+
+    _, before, _, after = map(number, range(1, 5), "bbcb")
+    assert after == before + 1
+    paths.cut("a", "b")
+    paths.connect("a", "b")
+    assert number(5, "b") > after
+
+
+def test_unanswered_move_is_given_up(paths):
+    paths.move(0)
+    for _ in range(3):
+        paths.publish(1)
+        paths.advance(resending.KEPT_S / 2)
+    paths.forwards()
+    paths.advance(1.0)
+    assert paths.forwards() == []
 
 
 def test_older_node_is_not_asked_and_not_waited_for(paths):
@@ -204,10 +288,17 @@ def test_call_is_either_refused_as_not_begun_or_sent_again(paths, is_returned_fi
 def test_another_ingress_gateway_gets_no_copies_of_what_the_first_one_has_delivered(is_known):
     paths = Paths(gateways=2)
     paths.publish(1)
+    paths.near.send(Request(1, "node.info", JSON, "b"))
+    paths.forwards()
     deliver = paths.deliver
     paths.deliver = lambda sent, to: deliver(sent, to, "gateway:2" if to == "b" else "")
-    paths.move(1, **({"gateways": {"gateway:2": 1}} if is_known else {}))
-    assert paths.received() == [1]
+    if is_known:
+        paths.connect("a", "b", gateways={"gateway:2": 1})
+    paths.stalled.add(0)
+    paths.publish(2)
+    paths.move(1)
+    assert paths.received() == ([1, 2] if is_known else [1])
+    assert not any(b"node.info" in frame for _, _, _, frame in paths.forwards())
 
 
 def test_flood_to_another_node_is_bounded_and_displaces_nothing(paths, monkeypatch):
@@ -305,6 +396,32 @@ def test_call_does_not_move_to_a_provider_that_is_stalled_too(paths):
     stall(paths)
     paths.resume(0)
     assert (kinds(paths.far), other.frames()) == ([Call], [])
+
+
+def test_provider_that_was_full_comes_before_a_stalled_one(paths):
+    other = farther_provider(paths)
+    stall(paths)
+    paths.near.send(Call(1, "f"))
+    other.send(Result(other.only()[0].call, 0, Fault("overloaded", "", NOT_BEGUN)))
+    paths.near.send(Call(2, "f"))
+    assert kinds(other) == [Call]
+
+
+@pytest.mark.parametrize("has_moved", [True, False])
+def test_private_message_follows_a_client_that_has_left_a_stalled_node_and_otherwise_waits(has_moved):
+    paths = Paths()
+    sender, bob = paths["a"].client("ann", speaks_flows=False), paths["b"].client("bob", speaks_flows=False)
+    sender.send(Request(1, "messages.send", JSON), b'{"client": "bob", "message": 1}')
+    paths.advance(2.0)
+    assert kinds(bob) == [Send]
+    paths.stalled.add(0)
+    stall(paths)
+    if has_moved:
+        bob = paths["c"].client("bob", speaks_flows=False)
+    sender.send(Request(2, "messages.send", JSON), b'{"client": "bob", "message": 2}')
+    paths.advance(10.0)
+    paths.resume(0)
+    assert kinds(bob) == [Send]
 
 
 def test_queue_group_prefers_a_member_that_answers(paths):
