@@ -62,15 +62,15 @@ def test_a_modem_is_filled_and_delivers_without_long_gaps(delay_ms, was_fast, qu
     assert pair.a.conversation.sender.rate.is_slow
 
 
-@pytest.mark.parametrize("stall_s", [2, 9, 20])
+@pytest.mark.parametrize("stall_s", [2, 7, 12, 20])
 @pytest.mark.parametrize("rate_bit_s", [64e3, 10e6])
 def test_bytes_flow_again_soon_after_a_stall(rate_bit_s, stall_s):
     line = Impairment(delay_ms=25, rate_bit_s=rate_bit_s)
     pair = Pair(line)
     beat(pair, 20)
-    pair.a.written += bytes(int(2 * rate_bit_s))
-    pair.run(6)
+    carry(pair, 40_000)  # a modem's queue lengthens the round trips
     pair.impair(Impairment(loss=1.0))
+    pair.a.written += bytes(5_000)
     pair.run(stall_s)
     pair.impair(line)
     assert longest_gap_s(pair, 0) < 2
