@@ -241,8 +241,18 @@ async def _connector(approach: Approach, resolve: Resolve) -> aiohttp.BaseConnec
         raise _ProxyFailed(f"the proxy {approach.proxy.address} cannot be reached: {error}: check HTTPS_PROXY") from None
 
 
+class _Handler(ResponseHandler):
+    def close(self) -> None:
+        """Drop what is unsent. On a stalled line, closing the session would else hold up the next connection."""
+        self.abort()
+
+
 class _Direct(aiohttp.TCPConnector):
     """Begins TLS itself. aiohttp would count it as a part of `DIAL_S`, which is too short for two slow round trips."""
+
+    def __init__(self, resolver: AbstractResolver) -> None:
+        super().__init__(resolver=resolver)
+        self._factory = partial[ResponseHandler](_Handler, loop=self._loop)
 
     def _get_ssl_context(self, req: aiohttp.ClientRequest) -> None:
         return None
@@ -264,7 +274,7 @@ class _Direct(aiohttp.TCPConnector):
 async def _begin_http(transport: asyncio.Transport, req: aiohttp.ClientRequest) -> ResponseHandler:
     """Hand a connection to aiohttp, within TLS if the request asks for that. A failure ends the connection."""
     loop = asyncio.get_running_loop()
-    handler = ResponseHandler(loop)
+    handler = _Handler(loop)
     if req.is_ssl():
         assert req.ssl is not True, "a request with TLS has a context, or asks for no check"
         context = req.ssl if isinstance(req.ssl, ssl.SSLContext) else _unchecked()

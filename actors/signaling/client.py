@@ -355,7 +355,7 @@ class SignalingClient:
         """
         while self._dialed is None:
             await sock.until_silent(_STALLED_S + min(sock.rtt_s, _MOST_RTT_S))
-            await until_first(sock.until_heard(), self._keep_dialing())
+            await until_first(sock.until_pong(), self._keep_dialing())
         sock.reset_on_close()
 
     async def _keep_dialing(self) -> None:

@@ -51,7 +51,7 @@ class SignalingSocket:
         self._owes_ping = False
         self._heard_at = -inf
         self._has_pinged = asyncio.Event()
-        self._has_heard = asyncio.Event()
+        self._has_pong = asyncio.Event()
         self._probes: dict[bytes, asyncio.Future[bool]] = {}  # by the payloads of their pings
         self._owed_probes: list[bytes] = []
         self._has_ended = False
@@ -81,7 +81,6 @@ class SignalingSocket:
         while True:
             message = await self._websocket.receive()
             self._heard_at = time.monotonic()
-            self._has_heard.set()
             match message.type:
                 case WSMsgType.BINARY:
                     return bytes(message.data)
@@ -92,6 +91,7 @@ class SignalingSocket:
                         probe.set_result(True)
                     elif self._pinged_at < inf and not message.data:
                         self.rtt_s, self._pinged_at = time.monotonic() - self._pinged_at, inf
+                        self._has_pong.set()
                 case WSMsgType.TEXT:
                     raise ProtocolError("a text message: the signaling of Majula for Go is another protocol")
                 case _:
@@ -136,11 +136,11 @@ class SignalingSocket:
         while (left_s := self._dead_at(silence_s) - time.monotonic()) > 0:
             self._has_pinged.clear()
             await until_set(self._has_pinged, left_s if left_s < inf else None)
-        self._has_heard.clear()
+        self._has_pong.clear()
 
-    async def until_heard(self) -> None:
-        """Return when the silence has ended that `until_silent` has found."""
-        await self._has_heard.wait()
+    async def until_pong(self) -> None:
+        """After `until_silent`, wait for the answer. Other messages do not count: each direction of TCP recovers by itself."""
+        await self._has_pong.wait()
 
     def reset_on_close(self) -> None:
         """Let the other end learn of the close at once. An orderly one would wait behind what TCP still repeats."""

@@ -207,3 +207,22 @@ async def test_tls_may_take_longer_than_the_first_answer(network, monkeypatch):
         url = f"https://127.0.0.1:{line.sockets[0].getsockname()[1]}/"
         answer, *_ = await approaching.request(url, ProxyVariables(), None, int, tries_443=False, timeout_s=60)
     assert answer == 42
+
+
+async def test_session_closes_although_its_bytes_cannot_leave():
+    async def send(session, approach):
+        response = await session.get(approach.url)
+        response.connection.transport.write(bytes(32 << 20))
+        return response
+
+    async def answer(reader, writer):
+        writers.append(writer)
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(NODE[:-1])
+
+    writers = []
+    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/"
+        response, session, _ = await approaching.reach(url, ProxyVariables(), send, tries_443=False, timeout_s=60)
+        with closing(writers[0]), closing(response):
+            await asyncio.wait_for(session.close(), 20)

@@ -79,3 +79,22 @@ async def test_flood_of_pings_after_the_proof_lets_the_loop_turn():
     await asyncio.sleep(0)
     assert not reading.done()
     reading.cancel()
+
+
+async def test_only_the_pong_shows_that_a_silent_connection_works_in_both_directions():
+    arriving = asyncio.Queue()
+    websocket = StuckWebSocket()
+    websocket.receive = arriving.get
+    sock = SignalingSocket(websocket)
+    running = asyncio.create_task(sock.run(ping_s=0.01, pong_s=60, write_s=60))
+    await sock.until_silent(0.01)
+    answered = asyncio.create_task(sock.until_pong())
+    for kind in (WSMsgType.BINARY, WSMsgType.PONG, WSMsgType.BINARY):
+        arriving.put_nowait(WSMessage(kind, b"", None))
+    await sock.receive()
+    await asyncio.sleep(0)
+    assert not answered.done()
+    await sock.receive()
+    await answered
+    running.cancel()
+    await asyncio.gather(running, return_exceptions=True)
