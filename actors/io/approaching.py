@@ -252,7 +252,7 @@ class _Direct(aiohttp.TCPConnector):
 
     def __init__(self, resolver: AbstractResolver) -> None:
         super().__init__(resolver=resolver)
-        self._factory = partial[ResponseHandler](_Handler, loop=self._loop)
+        self._factory = cast("partial[ResponseHandler]", partial(_Handler, loop=self._loop))
 
     def _get_ssl_context(self, req: aiohttp.ClientRequest) -> None:
         return None
