@@ -106,6 +106,8 @@ KNOWN = "known.router"
 EARLY = 256
 # Within the 10 s that a gateway waits.
 CONNECT_S = 8.0
+# A peer that does not answer at all fails sooner. A slow line needs longer than the gateway waits.
+_STILL_DIALING = f"no link within {CONNECT_S:g} s; the node goes on dialing until `majula links disconnect`"
 # Pings for one list of nodes, and how long it waits for them.
 MEASURED, MEASURE_S = 64, 1.0
 # Unreachable nodes that a status or a list of nodes names.
@@ -469,13 +471,13 @@ class RouterActor(MajulaActor):
             self._step([])
             await asyncio.wait([result], timeout=CONNECT_S)
             if not result.done():
-                self._connecting.pop(peer).set_result(f"no link within {CONNECT_S:g} s")
+                self._connecting.pop(peer).set_result(_STILL_DIALING)
             if isinstance(outcome := result.result(), LinkLine):
                 return outcome
             reason = outcome
         if lines := listing.links(self._core, peer=peer, when=self._when).links:
             return lines[0]
-        if not was_wanted:
+        if not was_wanted and reason is not _STILL_DIALING:
             self._core.want_link(peer, self.loop.time(), is_wanted=False)
             self._step([])
         raise NoRoute(f"cannot link to {peer}: {reason}", node=peer)

@@ -92,7 +92,7 @@ def test_connection_that_stands_just_as_its_dial_is_overdue_is_reported_closed_o
     async def use():
         owner, timeouts, timeout = Owner(), [], asyncio.timeout
         monkeypatch.setattr(asyncio, "timeout", lambda delay: timeouts.append(timeout(delay)) or timeouts[-1])
-        owner.on_opened = lambda: timeouts[-1].reschedule(0)
+        owner.on_opened = lambda: timeouts[0].reschedule(0)
         async with await serve(is_encrypted, lambda _: None) as server:
             reason = await connect(owner, server, is_encrypted)
             await owner.use_until_closed()

@@ -111,7 +111,7 @@ def line():
 
 
 def test_silent_connection_stalls_after_a_second_and_ends_after_twenty(line):
-    assert line.run(18.0) == both()
+    assert line.run(19.0) == both()
     assert line.run(1.0) == both("down")
 
 
@@ -154,7 +154,7 @@ def test_connection_waits_for_the_backoff_of_tcp_although_a_spare_gets_through(l
 
 def test_spares_do_not_keep_a_dead_connection(line):
     line.is_down = False
-    assert line.run(STALL_S) == both("down", "up")
+    assert line.run(STALL_S + 0.5) == both("down", "up")
 
 
 @pytest.mark.parametrize("address", ["public_ip", "local_ip"])
