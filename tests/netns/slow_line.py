@@ -7,6 +7,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from majula.errors import NoRoute
 from tests.cluster.rigs.node_rig import NodeRig
 from tests.cluster.rigs.signaling_rig import SignalingRig, until_way
 from tests.netns.space import Space
@@ -82,16 +83,26 @@ async def open_line(folder, kind, impairment):
         if kind in WAYS:
             server = SignalingRig(folder / "server", host=NEAR, prefix=spaces["near"].prefix)
             await stack.enter_async_context(server)
-            more = {"near": _SINGLE, "far": f"{_SINGLE}\nmesh: {{auto_connect: all}}"}
-            nodes = {name: server.node(name, more[name], prefix=space.prefix) for name, space in spaces.items()}
+            nodes = {name: server.node(name, _SINGLE, prefix=space.prefix) for name, space in spaces.items()}
         else:
             nodes = _nodes_with_channels(folder, kind, spaces)
         for node in nodes.values():
             await stack.enter_async_context(node)
         line = Line(kind, wire, spaces, nodes, {name: await node.connect() for name, node in nodes.items()})
         await line.clients["near"].subscribe("line", lambda message: line.received.put_nowait(message.payload))
+        if kind in WAYS:
+            await _connect(line)
         await line.until_linked()
         yield line
+
+
+async def _connect(line):
+    for node in line.nodes.values():
+        await node.until_said("signaling.registered")
+    try:
+        await line.clients["far"].connect_to_node("near")
+    except NoRoute as error:
+        assert "goes on dialing" in str(error)
 
 
 def _nodes_with_channels(folder, protocol, spaces):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from random import Random
 
 import pytest
@@ -113,6 +114,13 @@ def line():
 def test_silent_connection_stalls_after_a_second_and_ends_after_twenty(line):
     assert line.run(19.0) == both()
     assert line.run(1.0) == both("down")
+
+
+def test_backoff_of_tcp_is_limited_only_during_a_stall(line):
+    heartbeat = line.sides[0].open[1].protocol.heartbeat
+    assert heartbeat.backoff_s == 1.0
+    heartbeat.heard(line.now)
+    assert heartbeat.backoff_s == inf
 
 
 def test_each_stall_has_the_whole_time(line):
