@@ -129,7 +129,7 @@ class _Fleet:
         idle = self._watch()
         lines = self._new_log_lines()
         hung = sum('"child.hung"' in line or ('"tree.died"' in line and "hung" in line) for line in lines)
-        silent = sum('"link.down"' in line and '"silent"' in line for line in lines)
+        silent = sum('"link.stalled"' in line for line in lines)
         return Recovery(event=event, answered=answered, after_s=after_s, hung=hung, silent_links=silent, idle=idle)
 
     def copy_logs(self, directory: Path) -> None:

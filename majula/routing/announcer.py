@@ -1,7 +1,7 @@
 """What this node announces, and when: its links, its load, and its tables `node.X`.
 
     links come, stall, go  -> LINKS at once; at most twice a second for a link that flaps
-    costs of links change  -> LINKS, if a cost has changed by a fifth
+    costs of links change  -> LINKS, if a cost has fallen, or risen by a fifth
     load changes           -> LOAD; seldom if nothing changes. Both wait for `report_pause_s`
     tables change          -> STATE; acknowledged when every reachable node has acknowledged it
 

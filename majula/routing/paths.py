@@ -72,6 +72,7 @@ class Topology:
         self._changed: set[tuple[str, str]] = set()
         """Links whose change may alter a path."""
         self._lost: set[tuple[str, str]] = set()
+        self._switched: set[tuple[str, str]] = set()
         self._half_lost: dict[tuple[str, str], set[str]] = {}
         """Lost links whose far end has not noticed it -> the nodes whose path used them."""
         self._late: set[str] = set()
@@ -95,6 +96,9 @@ class Topology:
         for peer in {*before, *adjacencies}:
             if before.get(peer) != adjacencies.get(peer) or peer in toggled:
                 self._update(node, peer)
+                if peer in before and peer in adjacencies and before[peer].switches != adjacencies[peer].switches:
+                    self._switched.add(_pair(node, peer))
+                    self._is_stale = True
         if toggled or (self._stalled and before.keys() != adjacencies.keys()):
             self._is_stale = True  # any link can change `behind_stalls`
 
@@ -137,7 +141,8 @@ class Topology:
                 self._half_lost.setdefault(_pair(far, near), set()).add(node)
         late, self._late = self._late | left, set()
         self._is_stale = False
-        self.moved = {}
+        self.moved = dict.fromkeys(self._below(self._switched), True)
+        self._switched.clear()
         before = self._paths
         if self._changed:
             self._leave(before, self._renew(), now)
@@ -233,7 +238,7 @@ class Topology:
         moved = set(self._branch(node for node in both if before[node].before != paths[node].before))
         for node in moved:
             way, ways = set(_links(before, node)), set(_links(self._paths, node))
-            self.moved[node] = any(self.is_stalled(*pair) for pair in way - ways)
+            self.moved[node] = node in self.moved or any(self.is_stalled(*pair) for pair in way - ways)
             for pair in way - ways - self._lost:
                 _, nodes = self._left.pop(pair, (0.0, set()))
                 self._left[pair] = (now + LEFT_S, nodes | {node})

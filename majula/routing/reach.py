@@ -107,7 +107,8 @@ class Reach:
         # An older node takes a stall for the end of the link, and drops what it has for the nodes behind that.
         lost.update(node for node in toggled if not all(map(self._knows_stalls, self.topology.route(node)[1:])))
         for node, has_left_stall in self.topology.moved.items():
-            self._moves[node] = self._moves.get(node, 0) + 1
+            if node in self.rows:
+                self._moves[node] = self._moves.get(node, 0) + 1
             if has_left_stall and not self._knows_stalls(node):
                 lost.add(node)
         for node in lost:

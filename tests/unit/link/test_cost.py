@@ -97,3 +97,7 @@ def test_only_heavy_loss_that_lasts_raises_the_cost(loss: float, is_dearer: bool
     (before,) = measured.costs_after([50])
     measured.connection.loss = loss
     assert (measured.costs_after([50] * round(LASTING_S / QUIET_S))[-1] > before) == is_dearer
+
+
+def test_round_trip_of_a_busy_start_does_not_stay_in_the_cost() -> None:
+    assert MeasuredLink().costs_after([60, 51])[-1] == LINK_US + 51_000

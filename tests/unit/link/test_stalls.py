@@ -118,9 +118,9 @@ def test_silent_connection_stalls_after_a_second_and_ends_after_twenty(line):
 
 def test_backoff_of_tcp_is_limited_only_during_a_stall(line):
     heartbeat = line.sides[0].open[1].protocol.heartbeat
-    assert heartbeat.backoff_s == 1.0
+    assert heartbeat.backoff_s(line.now) == 1.0
     heartbeat.heard(line.now)
-    assert heartbeat.backoff_s == inf
+    assert heartbeat.backoff_s(line.now) == inf
 
 
 def test_each_stall_has_the_whole_time(line):
@@ -211,12 +211,6 @@ def test_after_a_long_sleep_only_an_answer_lets_a_connection_stall_again(answers
     line.run(answers_s)
     line.cut()
     assert line.run(1.2)[0] == told
-
-
-def test_stall_gives_way_to_another_channel_after_the_next_retransmission(line):
-    line.sides[0].give_way(link.GiveWay("b", 1), line.now)
-    assert line.run(2.0) == both()
-    assert line.run(0.6) == (["down"], [])
 
 
 def test_restarted_router_is_told_of_the_stall(line):

@@ -247,18 +247,45 @@ def member():
     return made
 
 
-def test_another_address_that_answers_at_once_takes_over(member):
-    assert orders(member.up(OTHER, up(), 10.2)[0]) == [(PUBLIC, link.Close)]
+def used(member):
+    adjacency = member.adjacencies()["vps"]
+    return member.get("vps").role, adjacency.number, adjacency.switches
 
 
-@pytest.mark.parametrize(
-    ("role", "is_dialed", "at"), [(OTHER, True, 14.0), (OTHER, False, 10.2), (roles.SIGNALING_LINK, True, 10.2)]
-)
-def test_any_other_connection_stands_by_until_the_stalled_one_ends(member, role, is_dialed, at):
-    assert orders(member.up(role, up(is_dialed=is_dialed), at)[0]) == [(PUBLIC, link.GiveWay)]
-    assert member.get("vps").role == PUBLIC
-    member.down(PUBLIC, "vps", 1, "silent", 20.0)
-    assert (member.get("vps").role, member.stalled()) == (role, [])
+@pytest.mark.parametrize("role", [OTHER, roles.SIGNALING_LINK])
+def test_link_switches_to_a_connection_that_answers_at_once_and_back(member, role):
+    _, number, _ = used(member)
+    assert orders(member.up(role, up(), 11.3)[0]) == []
+    assert (used(member), member.stalled()) == ((role, number, 1), [])
+    assert orders(member.stall(PUBLIC, link.Stalled("vps", 1, False), 15.0)[0]) == [(role, link.Close)]
+    assert used(member) == (PUBLIC, number, 2)
+
+
+def test_connection_that_comes_later_stands_by_for_two_seconds(member):
+    member.up(OTHER, up(), 14.0)
+    for now, role in ((15.9, PUBLIC), (16.0, OTHER)):
+        member.avoid_stalls(now)
+        assert member.get("vps").role == role
+
+
+@pytest.mark.parametrize("up_at", [10.1, 14.0])
+@pytest.mark.parametrize(("ended", "left"), [(PUBLIC, OTHER), (OTHER, PUBLIC)])
+def test_link_outlasts_the_end_of_either_connection(member, up_at, ended, left):
+    _, number, _ = used(member)
+    member.up(OTHER, up(is_dialed=False), up_at)
+    assert not member.down(ended, "vps", 1, "closed", 15.0)[1]
+    assert used(member)[:2] == (left, number)
+
+
+def test_switch_moves_all_paths_over_its_link_and_loses_none():
+    lines = Lines("01", "12")
+    lines.stall("12")
+    between = lines.nodes["n1"]
+    between.core.link_message(OTHER, msgspec.structs.replace(up(), peer="n2"), lines.now)
+    between.step()
+    lines.run(lines.now + 0.1)
+    assert between.core.reach.rows["n2"].link == OTHER
+    assert (lines.hop("02"), lines.hop("01")) == (("n1", False, 1, 0), ("n1", False, 0, 0))
 
 
 def test_connection_to_a_new_start_takes_over_at_once(member):
