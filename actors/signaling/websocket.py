@@ -21,11 +21,13 @@ from majula.link.settings import KnownServer
 from majula.rates import Bucket
 from majula.routing.claimants import Patience
 from majula.signaling.protocol import begin_handshake, continue_handshake
-from majula.system.sockets import LINGER_RESET
+from majula.system.sockets import LINGER_RESET, limit_backoff, limit_silence, tcp_progress
 from majula.wire.mesh import HelloLink
 from majula.wire.websocket import CONTROL_BURST, CONTROL_PER_S
 
 _QUEUE_BYTES = 256 * 1024  # an eighth of a second at the default rate of the relay
+# With short pauses, the kernel would give up after 15 s. The pings decide that.
+_KERNEL_PATIENCE_MS = 900_000
 
 
 class HandshakeRefused(ConnectionRefusedError):
@@ -73,6 +75,7 @@ class SignalingSocket:
                 self.peer_issued_at = handshake.accepted.issued_at
                 self.rtt_s = handshake.rtt_s
                 self.peer = handshake.peer
+                self._limit_backoff()
                 return handshake.peer
             continue_handshake(handshake, await self.receive(), time.monotonic(), time.time())
 
@@ -96,7 +99,18 @@ class SignalingSocket:
                     raise ProtocolError("a text message: the signaling of Majula for Go is another protocol")
                 case _:
                     raise ConnectionResetError("the connection was closed")
+            self._limit_backoff()
             await self._count_control()
+
+    def _limit_backoff(self) -> None:
+        """Let TCP try again within four round trips. It would else miss the short gaps between stalls, and relayed links end."""
+        connection = self._websocket.get_extra_info("socket")
+        if connection is None or connection.fileno() < 0:
+            return
+        with suppress(OSError):  # a Unix socket, or a system without these figures
+            rtt_us, *_ = tcp_progress(connection)
+            limit_silence(connection, _KERNEL_PATIENCE_MS)
+            limit_backoff(connection, 4 * rtt_us / 1e6)
 
     async def _count_control(self) -> None:
         """Too many pings and pongs end a handshake. Later they are read slowly, as they may have piled up during a stall."""

@@ -105,7 +105,7 @@ def _node_state(line: routing.NodeLine) -> str:
     if line.is_self:
         return "here"
     if line.is_reachable:
-        return "reachable"
+        return "silent" if line.health == "silent" else "reachable"
     return f"unreachable since {line.since}" if line.since else "unreachable"
 
 

@@ -211,6 +211,8 @@ def _link(node: OwnNode, patience_s: float) -> tuple[bool, str]:
         return False, "cannot be asked for its link without `native.unix`: see its log"
     if link.state == "up":
         return True, f"is linked to {link.peer}: {uplink.way_in_words(link)}"
+    if link.state == "stalled":
+        return False, f"has a link to {link.peer}, but nothing arrives on it at the moment: see `majula links`"
     if link.reason.partition(":")[0] == verdicts.KEY_REMOVED:
         return False, f"is not linked: {_REMOVED} {node.how_to_leave()}"
     code, _, refusal = link.reason.partition(": ")
