@@ -33,13 +33,12 @@ from majula.identity.trust import Accepted, Rejected
 from majula.identity.verdicts import DUPLICATE_KEY
 from majula.link.settings import LinkSettings
 from majula.wire.frames import encode_frame
-from majula.wire.mesh import LINK_VERSION, HelloLink, Proof, Ready, RefusedLink
+from majula.wire.mesh import LINK_VERSION, STALL, HelloLink, Proof, Ready, RefusedLink
 
 LOWEST_VERSION: Final = 1
 PIECES: Final = "pieces.1"
 IDLE: Final = "idle.1"
 PROBE: Final = "probe.1"
-STALL: Final = "stall.1"
 CAPABILITIES: Final = ("forward.1", "trace.1", "return.1", PIECES, IDLE, PROBE, STALL)
 HANDSHAKE_S: Final = 15.0
 """Seconds from HELLO to READY. At a round trip of 3 s that takes 6 s, and the rest is for a lost packet or the state HELD.

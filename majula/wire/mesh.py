@@ -29,6 +29,9 @@ from majula.wire.headers import Encoding, Header
 LINK_VERSION = 1
 """Highest version of this protocol."""
 
+STALL = "stall.1"
+"""Capability of peers whose links outlast a stall, and a change of their connection."""
+
 FORWARD_TYPE = 32
 MARK_TYPE = 40
 ASK_TYPE = 41

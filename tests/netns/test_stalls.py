@@ -41,6 +41,12 @@ async def until_links(client, states):
             await asyncio.sleep(POLL_S)
 
 
+async def until_channel(client, prefix):
+    async with asyncio.timeout(PATIENCE_S):
+        while not any(route.channel.startswith(prefix) for route in await client.routes()):
+            await asyncio.sleep(POLL_S)
+
+
 def assert_whole(load):
     assert load.received == list(range(len(load.received)))
     assert (load.outcomes, load.wrong) == ({"answer": load.started}, [])
@@ -89,6 +95,29 @@ async def test_duty_and_idempotent_call_leave_a_stalled_node_while_its_links_sta
         assert await call == "c"
         assert (await successor).is_valid
         await until_links(near, {"b": "stalled", "c": "up"})
+
+
+async def test_link_switches_to_another_channel_and_back_without_a_loss(network, tmp_path):
+    server = network.host("a")
+    more = {"a": "  - {type: server, protocol: kcp, listen_addr: '0.0.0.0:7000'}"}
+    more["b"] = f"  - {{type: client, protocol: kcp, remote_addr: '{server.address}:7000', peer_id: a}}"
+
+    def drop(protocol):
+        chain = f"type filter hook input priority 0; iif != lo meta l4proto {protocol} drop;"
+        for name in "ab":
+            network.host(name).run("nft", f"table ip one; delete table ip one; table ip one {{ chain in {{ {chain} }}; }}")
+
+    drop("udp")  # so that TCP links first
+    mesh = MeshRig(tmp_path, places=places(network), more=more, is_encrypted=True)
+    async with mesh, ends(mesh, "a", "b") as clients, Load(clients) as load:
+        drop("tcp")
+        await until_channel(load.far, "kcp-client")
+        await load.goes_on()
+        for name in "ab":
+            network.host(name).run("nft", "delete table ip one")
+        await until_channel(load.far, "client")
+        await load.goes_on()
+    assert_whole(load)
 
 
 async def test_dialer_with_a_new_address_behind_the_same_nat_replaces_its_stalled_connection(network, tmp_path):

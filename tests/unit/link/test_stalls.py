@@ -14,11 +14,12 @@ from majula.identity.settings import IdentitySettings
 from majula.link.connections import CloseSocket, Connection, Connections, SendToRoles
 from majula.link.dialing import SPARE
 from majula.link.forwarding import Forwarder
-from majula.link.handshake import CAPABILITIES, STALL
+from majula.link.handshake import CAPABILITIES
 from majula.link.heartbeat import STALL_S
 from majula.link.settings import LinkSettings
 from majula.link.targets import Targets
 from majula.messages import link
+from majula.wire.mesh import STALL
 
 from .pair import WALL_S, End, drain, hello, keys
 

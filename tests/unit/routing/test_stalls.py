@@ -16,6 +16,7 @@ from majula.routing.neighbours import BY_SERVER, FALLBACK_S, Neighbours
 from majula.routing.node import ALONE_S
 from majula.routing.paths import Topology, shortest
 from majula.routing.why import why
+from majula.wire.mesh import STALL
 from tests.simulation.mesh import ROLE, RoutingPlan, World, ends
 
 TRIANGLE = ("01", "02", "12")
@@ -226,7 +227,7 @@ PUBLIC, OTHER = "link:public", "link:other"
 
 
 def up(*, is_dialed=True):
-    return link.Up("vps", 1, is_dialed, 1, bytes(32), bytes(32), "vps:1")
+    return link.Up("vps", 1, is_dialed, 1, bytes(32), bytes(32), "vps:1", capabilities=(STALL,))
 
 
 def orders(tells):
@@ -275,6 +276,14 @@ def test_link_outlasts_the_end_of_either_connection(member, up_at, ended, left):
     member.up(OTHER, up(is_dialed=False), up_at)
     assert not member.down(ended, "vps", 1, "closed", 15.0)[1]
     assert used(member)[:2] == (left, number)
+
+
+def test_channel_that_returns_after_its_connection_has_ended_continues_the_link(member):
+    _, number, _ = used(member)
+    member.up(roles.SIGNALING_LINK, up(), 11.3)
+    member.down(PUBLIC, "vps", 1, "silent", 30.0)
+    assert not member.up(PUBLIC, msgspec.structs.replace(up(), connection=2), 40.0)[1]
+    assert used(member) == (PUBLIC, number, 2)
 
 
 def test_switch_moves_all_paths_over_its_link_and_loses_none():
