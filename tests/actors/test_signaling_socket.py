@@ -1,16 +1,25 @@
 """The pings of the WebSocket to the signaling server."""
 
 import asyncio
+import socket
 
 import pytest
 from aiohttp import WSMessage, WSMsgType
 
+from majula.actors.signaling import websocket
 from majula.actors.signaling.websocket import SignalingSocket
 from majula.errors import ProtocolError
 from majula.wire.websocket import CONTROL_BURST
 
 
-class StuckWebSocket:
+class FakeWebSocket:
+    connection = None
+
+    def get_extra_info(self, name):
+        return self.connection
+
+
+class StuckWebSocket(FakeWebSocket):
     """Writes never end, so no ping is answered. Nothing arrives."""
 
     async def ping(self):
@@ -26,7 +35,7 @@ async def test_silence_after_a_ping_ends_the_connection_also_while_a_write_is_st
         await sock.run(sock.receive(), ping_s=0.01, pong_s=0.01, write_s=30)
 
 
-class BusyWebSocket:
+class BusyWebSocket(FakeWebSocket):
     """Twenty messages arrive in 2 s, and then `last`: the queued pong, or the end."""
 
     def __init__(self, last):
@@ -54,7 +63,7 @@ async def test_probe_waits_behind_relayed_packets_and_only_its_pong_is_an_answer
     await asyncio.gather(running, return_exceptions=True)
 
 
-class PingingWebSocket:
+class PingingWebSocket(FakeWebSocket):
     """Pings have arrived without end."""
 
     pongs = 0
@@ -98,3 +107,14 @@ async def test_only_the_pong_shows_that_a_silent_connection_works_in_both_direct
     await answered
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
+
+
+async def test_backoff_of_tcp_follows_the_round_trip_and_the_kernel_stays_patient(monkeypatch):
+    limits_s, pinging = set(), PingingWebSocket()
+    monkeypatch.setattr(websocket, "tcp_progress", lambda _: (500_000,))
+    monkeypatch.setattr(websocket, "limit_backoff", lambda _, limit_s: limits_s.add(limit_s))
+    with socket.socket() as pinging.connection:
+        with pytest.raises(ProtocolError):
+            await SignalingSocket(pinging).receive()
+        assert pinging.connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) >= 60_000
+    assert limits_s == {2.0}
