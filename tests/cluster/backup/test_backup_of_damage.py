@@ -152,6 +152,7 @@ def ended(tmp_path_factory: pytest.TempPathFactory) -> tuple[Home, dict]:
         write(home, confirmed, 5)
         shutil.copytree(home.data_dir, home.folder / "killed")  # an idle node writes nothing, so a kill leaves just this
     home.data_dir.rename(home.folder / "stopped")
+    Store(home.folder / "stopped/raft/orders").close()  # a stop does not wait for the thread that closes this file
     for state in ("killed", "stopped"):
         shutil.copy(REPOSITORY / "tests/stored/proxies1/proxies.json", home.folder / state)
         load_file(home.folder / state / "proxies.json", bytes)  # as the node would, so that its inventory has the file
