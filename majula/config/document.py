@@ -126,7 +126,7 @@ class _Loader(yaml.SafeLoader):
     """Composes nodes, and reports anchors, aliases and tags with their places."""
 
     # No implicit types: each plain scalar stays text, and `_plain` decodes it.
-    yaml_implicit_resolvers: dict[str, list[Any]] = {}  # noqa: RUF012 - overrides a plain class attribute of PyYAML
+    yaml_implicit_resolvers: dict[Any, Any] = {}  # noqa: RUF012 - overrides a plain class attribute of PyYAML
 
     def __init__(self, text: str, problems: Problems) -> None:
         super().__init__(text)
