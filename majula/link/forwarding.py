@@ -80,7 +80,6 @@ class _Route:
     __slots__ = (
         "deliver",
         "drop",
-        "extra_hops",
         "line",
         "may_be_unsealed",
         "neighbour",
@@ -109,8 +108,6 @@ class _Route:
         """Whether unsealed unicast frames are accepted."""
         self.line = self.spread = 0
         """The sender's `first_line`, and the hash by which `Peer.try_put` chooses a bulk connection."""
-        self.extra_hops = 0
-        """1 for publications on a path that has just replaced an equally long one, so that their receivers notice that."""
         self.partner = ""
         """The only destination of frames from this node's programs; empty for all other frames."""
 
@@ -329,7 +326,7 @@ class Forwarder:
         for where, header_part in route.next_hops:
             if header_part is not None:
                 sequence = int.from_bytes(chunk[at + 5 : at + 13], "big")
-                head = forward_head(hops_left=max(hops - route.extra_hops, 0), flags=flags, sequence=sequence, rest=header_part)
+                head = forward_head(hops_left=hops, flags=flags, sequence=sequence, rest=header_part)
                 frame = pack_frame(head, memoryview(chunk)[body:end])
             elif whole:
                 frame = whole
@@ -424,12 +421,6 @@ class Forwarder:
     def _former_hop(self, source: Source, node: str) -> Peer | Role:
         return self._next_by(self._former[node][0], source, node) if node in self._former else ""
 
-    def _has_moved_unnoticed(self, node: str) -> bool:
-        if node not in self._former:
-            return False
-        former, hop = self._former[node][0], self.hops[node]
-        return hop.resends and former.peer != hop.peer and former.hops == hop.hops
-
     def _next_by(self, hop: Hop | None, source: Source, node: str, *, may_return: bool = False) -> Peer | Role:
         if hop is not None and source.peer is not None and hop.link != self.role and self._has_role(hop.link):
             # With two links to that peer, the router has chosen which of them stays.
@@ -496,9 +487,7 @@ class Forwarder:
         if route.deliver is None and not route.next_hops:
             route.drop = "no_way"
         elif is_topic:
-            if self._former and any(map(self._has_moved_unnoticed, header.destinations)):
-                route.extra_hops = 1
-                route.next_hops = [(where, rest or encode_forward_header(header)) for where, rest in route.next_hops]
+            return
         elif route.deliver is not None:
             origin = self.hops.get(header.origin)
             if origin is not None:

@@ -40,6 +40,7 @@ SNAPSHOT_TYPE = 53
 PIECE_TYPE = 55
 MOVED_TYPE = 59
 RECEIVED_TYPE = 60
+AFTER_TYPE = 61
 
 CONTROL, INTERACTIVE, BULK = 0, 1, 2
 """Lanes: bits 0 and 1 of `flags`."""
@@ -191,6 +192,16 @@ class Ask(Header, frozen=True, array_like=True, tag=ASK_TYPE):
     operation: str
     encoding: Encoding = 1
     source: str = ""
+
+
+class After(Header, frozen=True, array_like=True, tag=AFTER_TYPE):
+    """First in a FORWARD with TOPIC: the sequence of the one that must come before it; 0: none. Without AFTER, it is one less.
+
+    nodes: that sequence for some destinations. others: for the rest.
+    """
+
+    others: int
+    nodes: dict[str, int]
 
 
 class Moved(Header, frozen=True, array_like=True, tag=MOVED_TYPE):
@@ -366,6 +377,7 @@ AnyLinkHeader = HelloLink | Proof | Ready | RefusedLink | Beat | Routing | Trace
 _link_decoder: msgspec.msgpack.Decoder[AnyLinkHeader] = msgspec.msgpack.Decoder(AnyLinkHeader)
 _link_header = _link_decoder.decode
 _mark = msgspec.msgpack.Decoder(Mark).decode
+_after = msgspec.msgpack.Decoder(After).decode
 _ask = msgspec.msgpack.Decoder(Ask).decode
 _move: msgspec.msgpack.Decoder[Moved | Received] = msgspec.msgpack.Decoder(Moved | Received)
 _piece = msgspec.msgpack.Decoder(Piece).decode
@@ -393,6 +405,18 @@ def decode_mark(data: bytes) -> Mark:
         return _mark(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ProtocolError(f"this MARK is malformed: {error}") from None
+
+
+def decode_after(data: bytes) -> After:
+    """Decode an AFTER.
+
+    Raises:
+        ProtocolError: it is malformed.
+    """
+    try:
+        return _after(data)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ProtocolError(f"this AFTER is malformed: {error}") from None
 
 
 def decode_ask(data: bytes) -> Ask:

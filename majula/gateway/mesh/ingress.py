@@ -6,7 +6,8 @@
     HOLD, PING, PONG      see `overflow_budget` and `window`
     SEND, RECEIPT         see `messages`
     ASK, and its answer   see `requests`
-    MOVED, RECEIVED       see `resending` and `reordering`
+    MOVED, RECEIVED       see `resending`
+    AFTER                 see `reordering`
 
 A link proves the node's identity and nothing else. The content of its frames is checked here; an invalid frame is counted and
 never raises. Each sender numbers its FORWARDs, anew after each start. A publication is dropped if a newer one was
@@ -27,7 +28,7 @@ from majula.auth import Grants
 from majula.auth.remote_policy import Rights
 from majula.errors import MajulaError, PermissionDenied, ProtocolError, Unavailable
 from majula.gateway.mesh.peers import RemoteGateway
-from majula.gateway.mesh.reordering import Reordering
+from majula.gateway.mesh.reordering import Reordering, read_predecessor
 from majula.gateway.mesh.returned import ReturnedForwards
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS, how_to_allow
 from majula.messages.base import Role
@@ -47,6 +48,7 @@ from majula.wire.frames import (
 )
 from majula.wire.headers import Ack, Call, Cancel, Error, Hold, Ping, Pong, Publish, Receipt, Reply, Result, Send, Slow
 from majula.wire.mesh import (
+    AFTER_TYPE,
     ASK_TYPE,
     COPY,
     MARK_TYPE,
@@ -79,6 +81,8 @@ _NAME_CHARACTERS = 128
 _WINDOW_MASK = (1 << SEQUENCE_WINDOW) - 1
 # Publications of all senders that wait for older ones.
 _REORDERED_BYTES = 16 << 20
+# After a wait in vain, gaps of that sender cause no wait until it has had none for so long.
+_LOSSY_S = 5.0
 # Only FORWARDs that a MOVED concerns are overtaken for so long. If other numbers stay behind for longer, another node has forged
 # a publication with a number far ahead, which must not silence the sender for ever.
 _OVERTAKEN_S = 10.0
@@ -103,8 +107,8 @@ class _Sender:
     __slots__ = (
         "allowed",
         "back_to",
-        "hops_left",
         "life",
+        "lossy_until",
         "moved_after",
         "newest",
         "node",
@@ -139,8 +143,8 @@ class _Sender:
         """The number of its last FORWARD."""
         self.topics_at = 0.0
         """When the last FORWARD with publications came."""
-        self.hops_left = -1
-        """The `hops_left` of that FORWARD, which tells most paths apart; -1: not known."""
+        self.lossy_until = -inf
+        """Until when a gap is taken for a loss at once."""
         self.moved_after = 0
         """The number that its newest MOVED has named."""
         self.received = -1
@@ -267,7 +271,7 @@ class MeshIngress:
     def on_timer(self, now: float) -> None:
         """Give up missing publications and send a notice of them, and drop frames whose sender has stayed unknown."""
         for sender in [sender for sender, reordering in self._reorderings.items() if reordering.until <= now]:
-            self._stop_reordering(sender, now)
+            self._give_up(sender, now)
         if self._unreported:
             self._report_missing(0, 0, now)
         while self._early and self._early[0][0] <= now:
@@ -311,7 +315,7 @@ class MeshIngress:
             sequence = forward.sequence
             if sequence <= sender.topics and sender.may_be_overtaken(forward, now):
                 self._late += 1
-            elif forward.hops_left != sender.hops_left or sender in self._reorderings:
+            elif sequence != sender.topics + 1 or sender in self._reorderings:
                 self._reorder(sender, forward, chunk[body:end], now)
             else:
                 sender.topics, sender.topics_at = sequence, now
@@ -380,28 +384,39 @@ class MeshIngress:
         self._mesh.answer_urgently(peer, encode_frame(Received(header.move, sender.topics, sender.newest, seen)))
 
     def _reorder(self, sender: _Sender, forward: Forward, body: bytes, now: float) -> None:
-        """Deliver publications that may have come by another path, or let them wait."""
-        reordering = self._reordering_of(sender, now)
-        is_other_path = self._is_unannounced_path(sender, forward)
-        sender.topics = min(sender.topics, forward.sequence - 1)  # it was higher only if it was forged
-        ready = reordering.receive(forward.sequence, body, now, is_copy=forward.flags == COPY, is_other_path=is_other_path)
-        self._deliver_in_order(sender, ready, now)
-        if ready:
-            sender.hops_left = forward.hops_left
-        if reordering.is_done or sum(one.bytes for one in self._reorderings.values()) > _REORDERED_BYTES:
+        """Deliver publications that may have overtaken others, or let them wait."""
+        sequence = forward.sequence
+        predecessor = read_predecessor(self._node_id, sequence, body)
+        if sequence <= sender.topics:  # the higher number was forged
             self._stop_reordering(sender, now)
+            sender.topics = sequence - 1
+        if sender not in self._reorderings and (predecessor <= sender.topics or self._accepts_gap(sender, now)):
+            self._deliver_in_order(sender, [(sequence, body)], now)
+            return
+        reordering = self._reordering_of(sender, now)
+        ready = reordering.receive(sequence, predecessor, body, now, is_copy=forward.flags == COPY)
+        self._deliver_in_order(sender, ready, now)
+        if reordering.is_done:
+            self._stop_reordering(sender, now)
+        elif sum(one.bytes for one in self._reorderings.values()) > _REORDERED_BYTES:
+            self._give_up(sender, now)
 
-    def _is_unannounced_path(self, sender: _Sender, forward: Forward) -> bool:
-        if sender.hops_left in (forward.hops_left, -1) or forward.sequence <= sender.topics + 1:
-            return False
+    def _accepts_gap(self, sender: _Sender, now: float) -> bool:
+        """Note a gap. True: a wait is useless, because the sender repeats nothing, or because a full link keeps dropping."""
+        if now < sender.lossy_until:
+            sender.lossy_until = now + _LOSSY_S
+            return True
         hop = self._mesh.hops.get(sender.node)
-        is_first_after_move = sender.topics == sender.moved_after
-        return hop is not None and hop.resends and not is_first_after_move
+        return hop is None or not hop.resends
+
+    def _give_up(self, sender: _Sender, now: float) -> None:
+        sender.lossy_until = now + _LOSSY_S
+        self._stop_reordering(sender, now)
 
     def _reordering_of(self, sender: _Sender, now: float) -> Reordering:
         self._chores.are_due = True
         if sender not in self._reorderings:
-            self._reorderings[sender] = Reordering(now)
+            self._reorderings[sender] = Reordering(sender.topics, now)
         return self._reorderings[sender]
 
     def _stop_reordering(self, sender: _Sender, now: float) -> None:
@@ -414,7 +429,6 @@ class MeshIngress:
             if sequence <= sender.topics:
                 continue
             sender.topics, sender.topics_at = sequence, now
-            sender.hops_left = -1
             try:
                 self._deliver_publications(sender, body, 0, len(body), now)
             except MajulaError:
@@ -443,7 +457,7 @@ class MeshIngress:
                     sender.received += count
             elif chunk[start + TYPE_AT] == MARK_TYPE:
                 self._receive_mark(sender, decode_mark(chunk[start + PREFIX_BYTES : body]).messages.get(self._node_id), now)
-            else:
+            elif chunk[start + TYPE_AT] != AFTER_TYPE:
                 raise ProtocolError("this frame is not a publication")
 
     def _receive_mark(self, sender: _Sender, sent: int | None, now: float) -> None:

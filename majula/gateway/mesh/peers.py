@@ -170,11 +170,13 @@ class NeighbourQueue:
 
 class MeshRoute:
     """A route through a neighbour queue to some nodes. `uncounted`: messages that no MARK has counted. `is_new`: a MARK goes
-    first. `queue`: None if the nodes cannot be reached; then their messages are only counted."""
+    first. `queue`: None if the nodes cannot be reached; then their messages are only counted. `knows_after`: the nodes
+    understand AFTER."""
 
-    __slots__ = ("destinations", "is_new", "queue", "rest", "uncounted")
+    __slots__ = ("destinations", "is_new", "knows_after", "queue", "rest", "uncounted")
 
-    def __init__(self, queue: NeighbourQueue | None, destinations: tuple[str, ...], rest: bytes) -> None:
+    def __init__(self, queue: NeighbourQueue | None, destinations: tuple[str, ...], rest: bytes, *, knows_after: bool) -> None:
+        self.knows_after = knows_after
         self.queue = queue
         self.destinations = destinations
         self.rest = rest

@@ -19,8 +19,8 @@ from typing import Final
 from msgspec import Struct
 
 from majula.gateway.mesh.peers import MeshRoute, RemoteGateway
-from majula.wire.frames import frame_body
-from majula.wire.mesh import COPY, Moved, Received, forward_frame
+from majula.wire.frames import encode_frame, frame_body
+from majula.wire.mesh import COPY, After, Moved, Received, forward_frame
 
 KEPT_BYTES: Final = 8 << 20
 """Twice what a link takes for a stalled neighbour. Further frames wait in the gateway, and simply take the new path."""
@@ -154,8 +154,11 @@ class Resending:
         for target, kept in self._kept.items():
             if isinstance(target, MeshRoute) and ingress.node in target.destinations:
                 found |= {sequence: forward for sequence, forward in kept.frames.items() if sequence > first}
+        predecessor = 0  # copies follow each other, so that none waits for a frame that is no longer kept
         for sequence in sorted(found):
-            yield forward_frame(flags=COPY, sequence=sequence, rest=ingress.rest, body=frame_body(found[sequence]))
+            body = encode_frame(After(predecessor, {})) + frame_body(found[sequence])
+            yield forward_frame(flags=COPY, sequence=sequence, rest=ingress.rest, body=body)
+            predecessor = sequence
 
     def _last_publications(self) -> dict[str, int]:
         """The number of the newest kept publication to each node."""

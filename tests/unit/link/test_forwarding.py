@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from majula.identity.seal import Sealer, SealError
 from majula.link.forwarding import CACHE_ENTRIES, Forwarder, Source
@@ -273,16 +272,6 @@ def test_a_frame_takes_the_former_path_if_its_gateway_does_not_know_the_new_one_
     node.forwarder.on_second()
     node.take(node.gateway, frame("a", "c", flags=flags))
     assert node.sent("b") == []
-
-
-def test_publications_on_a_new_path_of_the_same_length_seem_to_pass_one_more_link_for_a_moment() -> None:
-    node = Node("a", "b", "c")
-    node.route("d", "b")
-    node.forwarder.apply({"d": replace(node.forwarder.hops["d"], peer="c", resends=True)}, ())
-    for _ in range(3):
-        node.take(node.gateway, frame("a", "d", flags=INTERACTIVE | TOPIC))
-        node.forwarder.on_second()
-    assert [read(sent)[0].hops_left for sent in node.sent("c")] == [15, 15, 16]
 
 
 def test_a_call_takes_the_former_path_if_the_new_one_leads_back_to_its_sender() -> None:

@@ -3,39 +3,40 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
+from itertools import product
 from random import Random
 
 import pytest
 
-from majula.gateway.mesh import ingress, resending
+from majula.gateway.mesh import ingress, reordering, resending
 from majula.gateway.mesh.reordering import MISSING_S, MOVED_S
-from majula.wire.frames import frame_body
+from majula.wire.frames import TYPE_AT, frame_body, pack_frame
 from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
-from majula.wire.mesh import HOPS, SEQUENCE_WINDOW, Received, forward_frame
+from majula.wire.mesh import AFTER_TYPE, SEQUENCE_WINDOW, TOPIC, After, Received, forward_frame
 from tests.unit.gateway.mesh_world import Mesh
 
 
 class Paths(Mesh):
-    """Frames of `a` for `b` take the numbered `path`, which has as many links, and keeps them while it is `stalled`."""
+    """Frames of `a` for `b` take the numbered `path`, which keeps them while it is `stalled`. `c` is behind `b`."""
 
     def __init__(self, gateways=1):
         super().__init__(3, gateways)
         self.path, self.stalled, self.under_way = 0, set(), defaultdict(deque)
         for pair in list(self.hops):
             self.connect(*pair, resends=True)
+        self.connect("a", "c", peer="b", link=self.hops["a", "b"].link)
         self.carries = self._take
         self.near, self.far = self["a"].client("near"), self["b"].client("far", gateways)
         self.far.send(Subscribe(0, "t"))
         self.far.send(Register(0, "f"))
 
     def _take(self, sent):
-        name, forward, header, frame = sent
+        name, _, header, _ = sent
         if name != "a" or "b" not in header.destinations:
             return True
         if "c" in header.destinations:
             self.deliver(sent, "c")
-        fields = {"flags": forward.flags, "sequence": forward.sequence, "rest": forward.rest, "body": frame_body(frame)}
-        self.under_way[self.path].append((name, forward, header, forward_frame(hops_left=HOPS - self.path, **fields)))
+        self.under_way[self.path].append(sent)
         if self.path not in self.stalled:
             self.deliver(self.under_way[self.path].pop(), "b")
         return False
@@ -57,6 +58,11 @@ class Paths(Mesh):
     def publish(self, *numbers):
         for number in numbers:
             self.near.publish("t", b"%d" % number)
+
+    def share(self, topic):
+        """Subscribe at both `b` and `c`, so that one FORWARD has two destinations."""
+        for client in (self.far, self["c"].client("sharing")):
+            client.send(Subscribe(0, topic))
 
     def received(self):
         return [int(message) for message in self.far.messages()]
@@ -153,7 +159,125 @@ def test_publication_waits_only_briefly_for_a_move_that_nobody_announces(paths):
     paths.path = 1
     paths.publish(2)
     paths.advance(MOVED_S)
-    assert paths.received() == [2]
+    assert kinds(paths.far) == [Publish, Slow]
+
+
+@pytest.mark.parametrize(("detoured", "following"), list(product(["t", "both"], repeat=2)))
+def test_link_may_return_from_a_stalled_detour_before_the_sender_knows(paths, detoured, following):
+    paths.share("both")
+    paths.stalled = {1}
+    paths.move(1)
+    paths.near.publish(detoured, b"1")
+    paths.path = 0
+    paths.near.publish(following, b"2")
+    paths.move(0)
+    assert paths.received() == [1, 2]
+
+
+def test_copies_may_take_a_stalled_detour_too(paths):
+    paths.publish(1, 2, 3)
+    paths.stalled.add(1)
+    paths.move(1)
+    paths.pass_one(1)
+    del paths.under_way[1][1]
+    paths.resume(1)
+    assert paths.received() == [1]
+    paths.move(1)
+    assert paths.received() == [2, 3]
+
+
+def test_gap_before_the_last_copy_is_given_up_soon(paths):
+    paths.publish(1, 2)
+    paths.stalled.add(1)
+    paths.move(1)
+    paths.pass_one(1)
+    paths.under_way[1].popleft()
+    paths.resume(1)
+    paths.advance(MOVED_S)
+    assert kinds(paths.far) == [Publish, Slow]
+
+
+def test_copies_do_not_wait_for_frames_that_are_no_longer_kept(paths, monkeypatch):
+    monkeypatch.setattr(resending, "KEPT_BYTES", 2_000)
+    paths.publish(*range(1, 30))
+    paths.move(1)
+    received = paths.received()
+    assert received == list(range(received[0], 30))
+    assert received[0] > 1
+
+
+def test_path_that_keeps_dropping_delays_only_once(paths):
+    def passes_gap():
+        paths.far.frames()
+        for paths.path in (0, 1):
+            paths.publish(1)
+        return Publish in kinds(paths.far)
+
+    assert not passes_gap()
+    for _ in range(4):
+        paths.advance(3.0)
+        assert passes_gap()
+    paths.advance(6.0)
+    assert not passes_gap()
+
+
+@pytest.mark.parametrize("end", ["link", "node"])
+def test_publication_does_not_wait_for_those_that_ended_with_their_link(paths, end):
+    paths.publish(1)
+    if end == "node":
+        paths.cut("a", "b")
+        paths.connect("b", "a", resends=True)
+    paths.connect("a", "b", losses=1, resends=True)
+    paths.path = 1
+    paths.publish(2)
+    assert Publish in kinds(paths.far)
+
+
+def test_only_routes_that_overlap_name_their_predecessors():
+    numbering = reordering.Numbering()
+    taken = [numbering.take(tuple(nodes)) for nodes in ("b", "cd", "b", "cd", "bc", "bc", "c")]
+    first = After(0, {})
+    assert taken == [(1, first), (2, first), (2, None), (3, None), (5, After(2, {"c": 3})), (6, None), (7, None)]
+
+
+def test_predecessors_of_many_nodes_are_bounded_and_never_too_high():
+    numbering = reordering.Numbering()
+    numbers = {node: numbering.take((node,))[0] for node in map(str, range(100))}
+    _, after = numbering.take(tuple(numbers))
+    assert after == After(1, dict(list(numbers.items())[-reordering.NAMED_NODES :]))
+
+
+def test_node_that_is_not_named_still_waits_after_a_move(paths, monkeypatch):
+    monkeypatch.setattr(reordering, "NAMED_NODES", 0)
+    paths.share("both")
+    paths.publish(1)
+    paths.stalled.add(1)
+    paths.move(1)
+    paths.near.publish("both", b"2")
+    paths.resume(1)
+    assert paths.received() == [1, 2]
+
+
+def test_older_node_gets_no_frame_that_it_would_refuse(paths):
+    paths.share("both")
+    paths.near.publish("both", b"1")
+    paths.connect("a", "c", resends=False)
+    paths.connect("a", "c", losses=1)
+    paths.connect("a", "b", losses=1)
+    paths.forwards()
+    paths.near.publish("both", b"2")
+    has_after = {header.destinations: frame_body(frame)[TYPE_AT] == AFTER_TYPE for _, _, header, frame in paths.forwards()}
+    assert has_after == {("b",): True, ("c",): False}
+
+
+@pytest.mark.parametrize("body", [b"\0", pack_frame(bytes([0x92, AFTER_TYPE, 0xC0]), b"")])
+def test_malformed_predecessor_is_counted_and_holds_nothing_up(paths, body):
+    paths.publish(1)
+    name, forward, header, _ = paths.under_way[0][0]
+    paths.deliver((name, forward, header, forward_frame(flags=TOPIC, sequence=9, rest=forward.rest, body=body)), "b")
+    paths.resume(0)
+    assert paths.received() == [1]
+    assert paths["b"].switches[0].mesh_ingress.statistics()["mesh_wrong_total"] == 1
 
 
 @pytest.mark.parametrize("bound", ["time", "bytes", "link"])
@@ -258,9 +382,10 @@ def test_unanswered_move_is_given_up(paths):
 
 def test_older_node_is_not_asked_and_not_waited_for(paths):
     paths.connect("b", "a", resends=False)
+    paths.connect("a", "b", resends=False)
     paths.publish(1)
     paths.forwards()
-    paths.move(1, resends=False)
+    paths.move(1)
     assert paths.forwards() == []
     paths.publish(2)
     assert paths.received() == [2]
@@ -333,19 +458,23 @@ def test_answer_names_the_numbers_that_its_gateway_would_still_take():
 def test_nothing_is_lost_or_doubled_however_paths_move_and_overtake_each_other(seed):
     random, paths, count = Random(seed), Paths(), 0
     paths["c"].client("other").send(Subscribe(0, "gaps"))
+    paths.share("both")
     paths.stalled = {0, 1, 2}
     for _ in range(300):
         path, draw = random.randrange(3), random.random()
         if draw < 0.25:
-            paths.publish(count)
+            paths.near.publish(random.choice(["t", "both"]), b"%d" % count)
             count += 1
         elif draw < 0.3:
             paths.near.publish("gaps", b"")
         elif draw < 0.35:
             paths.move(path)
+        elif draw < 0.4:
+            paths.path = path  # a link knows it before the gateway
         elif paths.under_way[path]:
             paths.pass_one(path)
-        paths.advance(0.01)
+        paths.advance(MOVED_S / 400)
+    paths.move(paths.path)
     paths.resume(paths.path)
     assert paths.received() == list(range(count))
     for path in range(3):
