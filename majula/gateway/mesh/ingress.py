@@ -83,9 +83,9 @@ _WINDOW_MASK = (1 << SEQUENCE_WINDOW) - 1
 _REORDERED_BYTES = 16 << 20
 # After a wait in vain, gaps of that sender cause no wait until it has had none for so long.
 _LOSSY_S = 5.0
-# Only FORWARDs that a MOVED concerns are overtaken for so long. If other numbers stay behind for longer, another node has forged
+# A stalled link holds a FORWARD for up to 40 s. If numbers that no MOVED concerns stay behind for longer, another node has forged
 # a publication with a number far ahead, which must not silence the sender for ever.
-_OVERTAKEN_S = 10.0
+_OVERTAKEN_S = 45.0
 # A new node's first frames may arrive before its row of the forwarding table, and wait for it. A restarted router publishes the
 # table after 3 s at the latest (`routing.node`).
 _EARLY_S = 4.0

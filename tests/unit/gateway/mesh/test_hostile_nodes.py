@@ -148,7 +148,7 @@ def test_a_forged_number_far_ahead_silences_a_publisher_for_seconds_only() -> No
     give_topic(mesh, (1 << 64) - 1)
     give_topic(mesh, 1)
     assert reads.messages() == [b"x"]
-    mesh.advance(10.0)
+    mesh.advance(45.0)
     give_topic(mesh, 2)
     give_topic(mesh, 3)
     assert reads.messages() == [b"x", b"x"]

@@ -85,7 +85,7 @@ def kinds(client):
     return [type(header) for header in client.headers()]
 
 
-@pytest.mark.parametrize("late_s", [0.0, 15.0])
+@pytest.mark.parametrize("late_s", [0.0, 50.0])
 def test_publications_on_a_stalled_path_come_by_the_new_one_in_order_and_once(paths, late_s):
     paths.publish(1, 2)
     paths.move(1)
@@ -306,7 +306,7 @@ def test_late_copy_of_a_publication_that_followed_the_move_is_dropped(paths):
     paths.publish(1)
     paths.pass_one(1)
     paths.pass_one(1)
-    paths.advance(11.0)
+    paths.advance(50.0)
     paths.resume(1)
     assert paths.received() == [1]
 
@@ -481,6 +481,19 @@ def test_nothing_is_lost_or_doubled_however_paths_move_and_overtake_each_other(s
         paths.resume(path)
     paths.advance(MISSING_S)
     assert paths.received() == []
+
+
+def test_original_that_comes_a_whole_stall_after_its_copy_is_dropped(paths):
+    paths.advance(2.0)
+    paths.resume(0)
+    paths.stalled = {0}
+    paths.move(0)
+    paths.publish(1)
+    paths.path = 1
+    paths.pass_one(0)  # only MOVED gets through the former path
+    paths.advance(40.0)
+    paths.resume(0)
+    assert paths.received() == [1]
 
 
 # --- every path stalls
