@@ -255,10 +255,11 @@ class MeshIngress:
             if peer.role in self._senders:
                 self._stop_reordering(self._senders[peer.role], now)
 
-    def ingress_changed(self) -> None:
+    def ingress_changed(self, now: float) -> None:
         """This gateway has become the ingress gateway, or is no longer. Other gateways got publications meanwhile: these are no
         gap."""
         for sender in self._senders.values():
+            self._give_up(sender, now)
             sender.received = -1
 
     def next_deadline(self) -> float:

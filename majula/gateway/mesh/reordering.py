@@ -7,8 +7,10 @@ A frame whose predecessor has not come waits for the sender's MOVED, and then fo
 
 from __future__ import annotations
 
+from collections import Counter
 from heapq import heappop, heappush, nlargest
 from math import inf
+from operator import itemgetter
 from typing import Final
 
 from majula.wire.frames import PREFIX_BYTES, TYPE_AT, find_frames
@@ -54,11 +56,14 @@ class Numbering:
 
     def _after(self, destinations: tuple[str, ...]) -> After:
         numbers = {node: self._last.get(node, 0) for node in destinations}
-        lowest = min(numbers.values())
-        ahead = [node for node in destinations if numbers[node] > lowest]
-        if len(ahead) > NAMED_NODES:
-            ahead = nlargest(NAMED_NODES, ahead, key=numbers.__getitem__)
-        return After(lowest, {node: numbers[node] for node in ahead})
+        others = min(numbers.values())
+        if len(numbers) > NAMED_NODES:
+            usual, nodes = Counter(numbers.values()).most_common(1)[0]
+            if len(numbers) - nodes <= NAMED_NODES:
+                others = usual
+            else:  # too low a predecessor only hides a gap, but too high a one would make a node wait
+                numbers = dict(nlargest(NAMED_NODES, numbers.items(), key=itemgetter(1)))
+        return After(others, {node: number for node, number in numbers.items() if number != others})
 
 
 def read_predecessor(node: str, sequence: int, body: bytes) -> int:

@@ -7,12 +7,13 @@ from itertools import product
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from majula.gateway.mesh import ingress, reordering, resending
-from majula.gateway.mesh.reordering import MISSING_S, MOVED_S
+from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering
 from majula.wire.frames import TYPE_AT, frame_body, pack_frame
 from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
-from majula.wire.mesh import AFTER_TYPE, SEQUENCE_WINDOW, TOPIC, After, Received, forward_frame
+from majula.wire.mesh import AFTER_TYPE, SEQUENCE_WINDOW, TOPIC, After, Received, encode_forward_header, forward_frame
 from tests.unit.gateway.mesh_world import Mesh
 
 
@@ -494,6 +495,111 @@ def test_original_that_comes_a_whole_stall_after_its_copy_is_dropped(paths):
     paths.advance(40.0)
     paths.resume(0)
     assert paths.received() == [1]
+
+
+def enter_at(paths, role):
+    paths.deliver = lambda sent, to: Paths.deliver(paths, sent, to, sent[2].role or (role if to == "b" else ""))
+
+
+def two_gateways():
+    paths = Paths(gateways=2)
+    paths.publish(0)
+    assert paths.received() == [0]
+    return paths
+
+
+def test_restart_of_a_gateway_that_is_not_the_ingress_loses_nothing():
+    paths = two_gateways()
+    paths.stalled.add(0)
+    paths.publish(1)
+    paths.connect("a", "b", gateways={"gateway:1": 1, "gateway:2": 2})
+    paths.move(1)
+    paths.publish(2)
+    paths.resume(0)
+    assert paths.received() == [1, 2]
+
+
+def test_former_ingress_delivers_before_the_new_one():
+    paths = two_gateways()
+    first, second = (switch.mesh_ingress for switch in paths["b"].switches)
+    enter_at(paths, "gateway:2")
+    second.ingress_changed(paths["b"].now)
+    paths.publish(1)
+    paths.connect("a", "b", gateways={"gateway:2": 1})
+    paths.advance(0.5)
+    enter_at(paths, "gateway:1")
+    first.ingress_changed(paths["b"].now)
+    second.ingress_changed(paths["b"].now)
+    paths.connect("a", "b", gateways={"gateway:1": 2, "gateway:2": 1})
+    paths.publish(2)
+    assert paths.received() == [1, 2]
+
+
+def test_new_subscriber_does_not_hide_the_predecessor_of_a_fleet():
+    numbering, fleet = reordering.Numbering(), tuple(map(str, range(50)))
+    last, _ = numbering.take(fleet)
+    _, after = numbering.take((*fleet, "new"))
+    assert after == After(last, {"new": 0})
+
+
+def test_original_and_copy_that_both_wait_are_delivered_once(paths):
+    paths.publish(1, 2)
+    paths.stalled.add(1)
+    paths.move(1)
+    paths.pass_one(1)
+    for path in (0, 1):
+        paths.deliver(paths.under_way[path].pop(), "b")
+    paths.resume(1)
+    assert paths.received() == [1, 2]
+
+
+def test_new_ingress_that_the_sender_knows_does_not_wait():
+    paths = two_gateways()
+    enter_at(paths, "gateway:2")
+    paths.connect("a", "b", gateways={"gateway:2": 1})
+    paths.move(1)
+    paths.publish(1)
+    assert paths.received() == [1]
+
+
+def test_move_with_a_loss_still_names_the_predecessor(paths):
+    paths.publish(1)
+    paths.move(0, losses=1)
+    paths.path = 1
+    paths.publish(2)
+    paths.advance(0.3)
+    assert paths.received() == [1, 2]
+
+
+def test_restart_of_the_sender_releases_what_waits(paths):
+    paths.publish(1, 3)
+    name, forward, header, frame = paths.under_way[0].pop()
+    paths.path = 1
+    paths.publish(2)
+    rest = encode_forward_header(replace(header, life=header.life + 1))
+    paths.deliver((name, forward, header, forward_frame(flags=TOPIC, sequence=1, rest=rest, body=frame_body(frame))), "b")
+    paths.settle()
+    assert paths.received() == [2, 3]
+
+
+def test_frame_without_predecessor_releases_earlier_ones_and_their_bytes():
+    waiting = Reordering(1, 0.0)
+    waiting.receive(3, 2, b"", 0.0, is_copy=False)
+    assert (waiting.receive(4, 0, b"", 0.0, is_copy=False), waiting.bytes) == ([(3, b""), (4, b"")], 0)
+
+
+def test_first_copy_may_be_newer_than_the_move():
+    waiting = Reordering(1, 0.0)
+    waiting.moved(3, 0.0)
+    assert waiting.receive(5, 0, b"", 0.0, is_copy=True)
+
+
+def test_late_moved_lowers_nothing_and_originals_renew_the_wait():
+    waiting = Reordering(1, 0.0)
+    waiting.moved(3, 0.0)
+    waiting.moved(2, 0.0)
+    waiting.receive(2, 1, b"", 5.0, is_copy=False)
+    assert waiting.until == 5.0 + MISSING_S
 
 
 # --- every path stalls
