@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from random import Random
 
 import msgspec
@@ -300,6 +301,53 @@ def test_switch_moves_all_paths_over_its_link_and_loses_none():
 def test_connection_to_a_new_start_takes_over_at_once(member):
     member.up(OTHER, msgspec.structs.replace(up(), boot_epoch=2), 14.0)
     assert member.get("vps").role == OTHER
+
+
+def stalled_end(name, peer, *, is_dialed):
+    made = Neighbours(name, auto_connect="none", max_links=8, listed={}, draw=lambda: 0.5)
+    made.up(PUBLIC, msgspec.structs.replace(up(is_dialed=is_dialed), peer=peer), 0.0)
+    made.stall(PUBLIC, link.Stalled(peer, 1, True), 10.0)
+    return made
+
+
+@pytest.mark.parametrize(("first", "second", "up_first"), list(product("ab", "ab", ["", "a", "b", "ab"])))
+def test_ends_close_exactly_one_connection(first, second, up_first):
+    """first, second: who has dialed. up_first: who sees the second connection before the first one resumes."""
+    closed = set()
+    for name, peer in ("ab", "ba"):
+        at = stalled_end(name, peer, is_dialed=name == first)
+        steps = [
+            (at.up, OTHER, msgspec.structs.replace(up(is_dialed=name == second), peer=peer)),
+            (at.stall, PUBLIC, link.Stalled(peer, 1, False)),
+        ]
+        for call, role, message in steps if name in up_first else reversed(steps):
+            closed |= {role for role, _ in orders(call(role, message, 14.0)[0])}
+    assert len(closed) == 1
+
+
+def test_one_of_two_standbys_is_closed_when_the_first_connection_ends():
+    closes = []
+    for name, peer in ("ab", "ba"):
+        at = stalled_end(name, peer, is_dialed=name == "a")
+        for role in ("link:x", "link:y") if name == "a" else ("link:y", "link:x"):
+            closes += orders(at.up(role, msgspec.structs.replace(up(is_dialed=name == "a"), peer=peer), 14.0)[0])
+        closes += orders(at.avoid_stalls(16.0) + at.down(PUBLIC, peer, 1, "silent", 30.0)[0] + at.avoid_stalls(99.0))
+    assert closes == [("link:y", link.Close)]
+
+
+def test_third_connection_takes_over_and_the_stalled_one_stays(member):
+    member.up(OTHER, up(), 14.0)
+    member.up("link:third", up(), 14.0)
+    member.avoid_stalls(16.0)
+    assert orders(member.down(OTHER, "vps", 1, "closed", 17.0)[0]) == []
+    assert member.get("vps").role == "link:third"
+
+
+def test_standby_that_resumes_does_not_take_a_working_link(member):
+    member.up(OTHER, up(is_dialed=False), 14.0)
+    for role, is_stalled in ((OTHER, True), (PUBLIC, False), (OTHER, False)):
+        member.stall(role, link.Stalled("vps", 1, is_stalled), 15.0)
+    assert member.get("vps").role == PUBLIC
 
 
 def test_connection_that_resumes_stays(member):
