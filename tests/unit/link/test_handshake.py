@@ -168,6 +168,17 @@ def test_a_peer_that_says_nothing_is_refused_at_the_deadline() -> None:
     assert end.protocol.ended.code == "timeout"
 
 
+def test_two_nodes_are_linked_at_a_round_trip_of_three_seconds_although_a_packet_is_lost() -> None:
+    pair, now = ends(), 0.0
+    for took_s in (1.5, 1.5 + 4.0, 1.5):  # HELLO, PROOF after a retransmission, READY
+        now += took_s
+        there, back = drain(pair.dialer), drain(pair.listener)
+        for end, data in ((pair.listener, there), (pair.dialer, back)):
+            end.protocol.on_timer(now, 0.0)
+            end.take(data, now)
+    assert pair.dialer.protocol.events == pair.listener.protocol.events == [Opened()]
+
+
 def test_a_peer_that_drips_bytes_is_refused_at_the_deadline_too() -> None:
     end = End("a", is_dialer=False)
     frame = encode_frame(hello("b"))

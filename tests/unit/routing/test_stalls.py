@@ -335,6 +335,13 @@ def test_one_of_two_standbys_is_closed_when_the_first_connection_ends():
     assert closes == [("link:y", link.Close)]
 
 
+def test_standby_that_takes_over_from_an_ended_connection_closes_the_other_one(member):
+    member.up(OTHER, up(), 14.0)
+    member.up("link:third", up(), 14.0)
+    assert orders(member.down(PUBLIC, "vps", 1, "silent", 15.0)[0]) == [("link:third", link.Close)]
+    assert member.get("vps").role == OTHER
+
+
 def test_third_connection_takes_over_and_the_stalled_one_stays(member):
     member.up(OTHER, up(), 14.0)
     member.up("link:third", up(), 14.0)

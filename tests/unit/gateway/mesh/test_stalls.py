@@ -562,6 +562,38 @@ def test_new_ingress_that_the_sender_knows_does_not_wait():
     assert paths.received() == [1]
 
 
+@pytest.mark.parametrize("restart", [{"gateways": {"gateway:1": 2}}, {"boot_epoch": 2}])
+def test_restarted_ingress_does_not_wait_for_what_went_to_its_former_life(paths, restart):
+    paths.publish(1)
+    paths.connect("a", "b", **restart)
+    paths.path = 1
+    paths.publish(2)
+    assert Publish in kinds(paths.far)
+
+
+def test_ingress_that_returns_does_not_wait_for_what_another_one_has_delivered():
+    paths = two_gateways()
+    enter_at(paths, "gateway:2")
+    paths.publish(1)
+    paths.advance(MOVED_S)
+    enter_at(paths, "gateway:1")
+    paths["b"].switches[0].mesh_ingress.ingress_changed(paths["b"].now)
+    paths.far.frames()
+    paths.publish(2)
+    assert paths.received() == [2]
+
+
+def test_late_moved_does_not_let_a_late_original_pass_for_new(paths):
+    paths.publish(1)
+    paths.move(0)
+    paths.publish(2)
+    paths.move(1)
+    assert paths.received() == [1, 2]
+    paths.advance(50.0)
+    paths.resume(0)
+    assert paths.received() == []
+
+
 def test_move_with_a_loss_still_names_the_predecessor(paths):
     paths.publish(1)
     paths.move(0, losses=1)
