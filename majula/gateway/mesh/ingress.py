@@ -374,7 +374,7 @@ class MeshIngress:
 
     def _receive_move(self, sender: _Sender, peer: RemoteGateway, header: Moved | Received, now: float) -> None:
         if isinstance(header, Received):
-            self._mesh.resend(peer, header)
+            self._mesh.resend(peer, header, now)
             return
         if sender.topic_life != peer.life:
             self._begin_topics(sender, peer.life, now)

@@ -155,16 +155,17 @@ class LinkQueue:
 
 class NeighbourQueue:
     """Publications to one neighbour. `waiting`: in order, each with its route. `is_congested`: the link's queue for this
-    neighbour is full enough, so the publications wait here. `large_bytes`: of one frame that does not count in the limit."""
+    neighbour is full enough, so the publications wait here. `large_bytes`: of one frame that does not count in the limit.
+    `has_copies`: copies of earlier publications go first."""
 
-    __slots__ = ("bytes", "is_congested", "large_bytes", "link", "peer", "waiting", "was_slow")
+    __slots__ = ("bytes", "has_copies", "is_congested", "large_bytes", "link", "peer", "waiting", "was_slow")
 
     def __init__(self, link: LinkQueue, peer: str) -> None:
         self.link = link
         self.peer = peer
         self.waiting: list[tuple[MeshRoute, bytes]] = []
         self.bytes = self.large_bytes = 0
-        self.is_congested = False
+        self.is_congested = self.has_copies = False
         self.was_slow = False  # the log has named it
 
 

@@ -7,20 +7,24 @@ Frames on the former path come late, or never if that path has stalled for good.
                                      <--    RECEIVED: the numbers of the FORWARDs that it has
     the others, with their numbers   -->    takes each number once, by whichever path it comes first
 
-Nothing is acknowledged while a path stays, so the usual frame costs one entry in a dict.
+Nothing is acknowledged while a path stays, so the usual frame costs one entry in a dict. Copies of publications are made only when
+the link takes them, and one copy serves all nodes behind the same neighbour that lack it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from heapq import merge
 from math import inf
+from operator import itemgetter
 from typing import Final
 
 from msgspec import Struct
 
 from majula.gateway.mesh.peers import MeshRoute, RemoteGateway
+from majula.gateway.mesh.reordering import name_predecessors
 from majula.wire.frames import encode_frame, frame_body
-from majula.wire.mesh import COPY, After, Moved, Received, forward_frame
+from majula.wire.mesh import Moved, Received
 
 KEPT_BYTES: Final = 8 << 20
 """Twice what a link takes for a stalled neighbour. Further frames wait in the gateway, and simply take the new path."""
@@ -29,6 +33,7 @@ KEPT_S: Final = 20.0
 _ENTRY_BYTES: Final = 128  # the memory of a kept frame beside its bytes
 _REPEAT_S: Final = 0.2  # MOVED or its answer takes a former path if a node on the way is behind
 _SETTLING_S: Final = 1.0  # so may the frames that are sent within this time after a move
+_GATHER_S: Final = 0.1  # how long copies wait for the answers of other nodes, which may lack the same
 
 
 class _Kept:
@@ -47,6 +52,22 @@ class _Move(Struct):
     remote: RemoteGateway
     began_at: float
     due_at: float
+    names_publication: bool = False
+
+
+class _Gap(Struct):
+    """A node lacks the publications after this number. last_copy: the predecessor of its next copy; 0: none."""
+
+    after: int
+    last_copy: int = 0
+
+
+class Copy(Struct, frozen=True):
+    """A FORWARD with publications, to be sent again."""
+
+    sequence: int
+    destinations: tuple[str, ...]
+    body: bytes
 
 
 class Resending:
@@ -54,14 +75,16 @@ class Resending:
 
     Attributes:
         due_at: when to call `take_due`; inf: never.
+        copy_at: from when to call `take_copies`; inf: never. The caller resets it.
     """
 
     def __init__(self) -> None:
-        self.due_at = self._age_at = inf
+        self.due_at = self.copy_at = self._age_at = inf
         self.bytes = self.resent = 0
         self._kept: dict[RemoteGateway | MeshRoute, _Kept] = {}
         self._moves: dict[int, _Move] = {}  # by number, one for each gateway at most
         self._last_move = 0
+        self._gaps: dict[str, _Gap] = {}  # by node
 
     def keep(self, target: RemoteGateway | MeshRoute, sequence: int, forward: bytes) -> None:
         """This FORWARD is sent."""
@@ -93,10 +116,14 @@ class Resending:
         kept = self._kept.pop(remote, None)
         if kept is not None:
             self.bytes -= kept.bytes
+        if not remote.gateway:
+            self._gaps.pop(remote.node, None)
 
     def moved(self, remote: RemoteGateway, now: float) -> None:
         """The path to this gateway has moved. An answer to an earlier MOVED says nothing about the new path."""
         self._moves.pop(remote.move, None)
+        if not remote.gateway:
+            self._gaps.pop(remote.node, None)
         self._last_move += 1
         remote.move = self._last_move
         self._moves[remote.move] = _Move(remote, now, now)
@@ -120,13 +147,17 @@ class Resending:
                 del self._moves[number]
             elif now >= move.due_at:
                 move.due_at = now + _REPEAT_S
+                move.names_publication = last > 0
                 if has_frames:
                     due.append((remote, Moved(number, last)))
         self.due_at = min([self._age_at, *(move.due_at for move in self._moves.values())])
         return due
 
-    def take_missing(self, answerer: RemoteGateway, received: Received, *, is_ingress: bool) -> list[bytes]:
-        """The FORWARDs to send again because of this answer. is_ingress: it comes from the ingress gateway of its node."""
+    def take_missing(self, answerer: RemoteGateway, received: Received, now: float, *, is_ingress: bool) -> list[bytes]:
+        """The FORWARDs to send again because of this answer; publications follow by `take_copies`.
+
+        is_ingress: it comes from the ingress gateway of its node.
+        """
         move = self._moves.get(received.move)
         if move is None or not move.remote.is_open:
             return []
@@ -136,9 +167,35 @@ class Resending:
         del self._moves[received.move]
         missing = list(self._missing_unicasts(remote, received))
         if not remote.gateway:
-            missing += self._publications_after(max(received.publication, remote.publications_from), remote)
+            self._gaps[remote.node] = _Gap(max(received.publication, remote.publications_from))
+            do_others_answer = any(other.names_publication for other in self._moves.values())
+            self.copy_at = min(self.copy_at, now + _GATHER_S if do_others_answer else now)
         self.resent += len(missing)
         return missing
+
+    def nodes_with_gaps(self) -> Iterable[str]:
+        """The nodes that may lack publications."""
+        return self._gaps.keys()
+
+    def take_copies(self, nodes: Iterable[str], limit_bytes: int) -> list[Copy]:
+        """The next copies for these nodes with gaps, at least `limit_bytes` if they lack so much."""
+        gaps = {node: self._gaps[node] for node in nodes}
+        routes = [_lacked(target, kept, gaps) for target, kept in self._kept.items() if isinstance(target, MeshRoute)]
+        copies: list[Copy] = []
+        for sequence, destinations, forward in merge(*routes, key=itemgetter(0)):
+            # Copies follow each other, so that none waits for a frame that is no longer kept.
+            after = name_predecessors({node: gaps[node].last_copy for node in destinations})
+            copies.append(Copy(sequence, destinations, encode_frame(after) + frame_body(forward)))
+            for node in destinations:
+                gaps[node].after = gaps[node].last_copy = sequence
+            limit_bytes -= len(copies[-1].body)
+            if limit_bytes <= 0:
+                break
+        else:
+            for node in gaps:
+                del self._gaps[node]
+        self.resent += len(copies)
+        return copies
 
     # --- inside
 
@@ -147,18 +204,6 @@ class Resending:
             if received.lacks(sequence):
                 remote.last_resent = max(remote.last_resent, sequence)
                 yield forward
-
-    def _publications_after(self, first: int, ingress: RemoteGateway) -> Iterator[bytes]:
-        """Copies for only this node: the other destinations may have paths that work."""
-        found: dict[int, bytes] = {}
-        for target, kept in self._kept.items():
-            if isinstance(target, MeshRoute) and ingress.node in target.destinations:
-                found |= {sequence: forward for sequence, forward in kept.frames.items() if sequence > first}
-        predecessor = 0  # copies follow each other, so that none waits for a frame that is no longer kept
-        for sequence in sorted(found):
-            body = encode_frame(After(predecessor, {})) + frame_body(found[sequence])
-            yield forward_frame(flags=COPY, sequence=sequence, rest=ingress.rest, body=body)
-            predecessor = sequence
 
     def _last_publications(self) -> dict[str, int]:
         """The number of the newest kept publication to each node."""
@@ -197,3 +242,14 @@ class Resending:
         size = len(kept.frames.pop(sequence)) + _ENTRY_BYTES
         kept.bytes -= size
         self.bytes -= size
+
+
+def _lacked(route: MeshRoute, kept: _Kept, gaps: dict[str, _Gap]) -> Iterator[tuple[int, tuple[str, ...], bytes]]:
+    """The numbers of a route's kept FORWARDs that any of these nodes lacks, each with those nodes and the frame."""
+    after = {node: gaps[node].after for node in route.destinations if node in gaps}
+    if not after:
+        return
+    lowest = min(after.values())
+    for sequence, forward in kept.frames.items():
+        if sequence > lowest:
+            yield sequence, tuple(node for node, number in after.items() if sequence > number), forward

@@ -13,8 +13,8 @@ from majula.gateway.mesh import ingress, reordering, resending
 from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering
 from majula.wire.frames import TYPE_AT, frame_body, pack_frame
 from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
-from majula.wire.mesh import AFTER_TYPE, SEQUENCE_WINDOW, TOPIC, After, Received, encode_forward_header, forward_frame
-from tests.unit.gateway.mesh_world import Mesh
+from majula.wire.mesh import AFTER_TYPE, COPY, SEQUENCE_WINDOW, TOPIC, After, Received, encode_forward_header, forward_frame
+from tests.unit.gateway.mesh_world import LINK, Mesh
 
 
 class Paths(Mesh):
@@ -124,6 +124,106 @@ def test_copies_go_only_to_the_node_that_lacks_them(paths):
     paths.move(1)
     assert paths.received() == [1]
     assert not any("c" in header.destinations for _, _, header, _ in paths.forwards())
+
+
+class Fleet(Mesh):
+    """`a` publishes to members behind one hub. What it publishes in `stall` is lost with its path, and answers are `held`."""
+
+    def __init__(self):
+        super().__init__(8, via="hub")
+        for pair in list(self.hops):
+            self.connect(*pair, resends=True)
+        self.near, self.egress, self.held = self["a"].client("near"), self["a"].switches[0].mesh, []
+        self.members = {name: self[name].client("member") for name in "bcdefgh"}
+        for member in self.members.values():
+            member.send(Subscribe(0, "t"))
+
+    def stall(self, messages, heard_by=""):
+        def carry(sent):
+            for name in heard_by:
+                self.deliver(sent, name)
+
+        self.carries = carry
+        for message in messages:
+            self.near.publish("t", message)
+        self.carries = lambda sent: sent[0] == "a" or self.held.append(sent)
+
+    def move(self, **more):
+        for name in self.members:
+            self.connect("a", name, moves=self.hops["a", name].moves + 1, **more)
+        self.settle()
+
+    def answer(self, count):
+        for _ in range(count):
+            self.deliver(self.held.pop(0), "a")
+            self.settle()
+
+    def copies(self):
+        return ["".join(header.destinations) for _, forward, header, _ in self.forwards() if forward.flags == COPY]
+
+    def all_have(self, messages):
+        return all(member.messages() == messages for member in self.members.values())
+
+
+def test_one_copy_serves_all_nodes_behind_a_neighbour_that_lack_it():
+    fleet = Fleet()
+    fleet.stall([b"1"], heard_by="bc")
+    fleet.stall([b"2", b"3"])
+    fleet.move()
+    fleet.answer(7)
+    assert fleet.copies() == ["defgh", "bcdefgh", "bcdefgh"]
+    assert fleet.all_have([b"1", b"2", b"3"])
+
+
+def test_copies_do_not_wait_long_for_a_node_that_does_not_answer():
+    fleet = Fleet()
+    fleet.stall([b"1"])
+    fleet.move()
+    fleet.answer(6)
+    fleet.advance(0.1)
+    assert fleet.copies() == ["bcdefg"]
+    fleet.answer(1)
+    assert fleet.copies() == ["h"]
+    assert fleet.all_have([b"1"])
+
+
+@pytest.mark.parametrize("has_newer", [False, True])
+def test_copies_wait_for_a_congested_link_and_then_leave_first_and_in_portions(has_newer):
+    fleet, messages = Fleet(), [b"%1000d" % number for number in range(10)]
+    fleet.stall(messages)
+    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.move()
+    fleet.answer(7)
+    if has_newer:
+        messages.append(b"newer")
+        fleet.near.publish("t", b"newer")
+        fleet.connect("a", "h", gateways={"gateway:1": 1, "gateway:2": 1})  # all routes are planned anew
+    assert fleet.copies() == []
+    fleet.egress.congested(LINK, "hub", False, TOPIC)
+    portion = fleet.egress.take_batch(LINK, 2_000, fleet["a"].now)
+    assert len(portion) == 2
+    fleet.egress.put_back(LINK, portion)
+    fleet.settle()
+    assert fleet.copies() == 10 * ["bcdefgh"]
+    assert fleet.all_have(messages)
+
+
+@pytest.mark.parametrize("change", ["path", "node"])
+def test_copies_do_not_stay_behind_at_a_link_that_their_nodes_have_left(change):
+    fleet = Fleet()
+    fleet.stall([b"1"])
+    fleet.move()
+    fleet.is_blocked = True
+    fleet.answer(7)
+    fleet.egress.link_gone(LINK)
+    assert fleet.egress.under_way()
+    for name in fleet.members:
+        if change == "path":
+            fleet.connect("a", name, link="link:other")
+        else:
+            fleet.cut("a", name)
+    fleet.egress.take_batch("link:other", 1 << 20, fleet["a"].now)
+    assert not fleet.egress.under_way()
 
 
 def test_node_on_the_way_may_move_the_path_before_the_sender_knows(paths):
