@@ -7,8 +7,8 @@ Frames on the former path come late, or never if that path has stalled for good.
                                      <--    RECEIVED: the numbers of the FORWARDs that it has
     the others, with their numbers   -->    takes each number once, by whichever path it comes first
 
-Nothing is acknowledged while a path stays, so the usual frame costs one entry in a dict. Copies of publications are made only when
-the link takes them, and one copy serves all nodes behind the same neighbour that lack it.
+Nothing is acknowledged while a path stays, so the usual frame costs one entry in a dict. Copies of publications are made only
+when the link takes them, and one copy serves all nodes behind the same neighbour that lack it.
 """
 
 from __future__ import annotations
@@ -146,7 +146,7 @@ class Resending:
             if not remote.is_open or now >= move.began_at + (KEPT_S if has_frames else _SETTLING_S):
                 del self._moves[number]
             elif now >= move.due_at:
-                move.due_at = now + _REPEAT_S
+                move.due_at = now + max(_REPEAT_S, (now - move.began_at) / 2)  # each answer may have 2 KiB
                 move.names_publication = last > 0
                 if has_frames:
                     due.append((remote, Moved(number, last)))

@@ -471,6 +471,13 @@ def test_traffic_to_others_takes_no_numbers_of_a_node_and_its_numbers_never_repe
     assert number(5, "b") > after
 
 
+def test_move_onto_a_stalled_path_piles_up_few_questions(paths):
+    paths.stalled.add(1)
+    paths.move(1)
+    paths.advance(resending.KEPT_S)
+    assert 5 < len(paths.under_way[1]) < 15
+
+
 def test_unanswered_move_is_given_up(paths):
     paths.move(0)
     for _ in range(3):
