@@ -475,10 +475,10 @@ class Forwarder:
                 if peer is None:
                     route.drop = "split"
                     return
-                if header.role not in ("", roles.ROUTER) and not roles.has_traffic(header.role):
+                if header.receiver not in ("", roles.ROUTER) and not roles.has_traffic(header.receiver):
                     route.drop = "no_role"
                     return
-                route.deliver = header.role
+                route.deliver = header.receiver
                 continue
             next_hop = self.next_hop(source, node) or self._former_hop(source, node)
             if next_hop:

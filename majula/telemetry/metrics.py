@@ -291,7 +291,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "mesh_wrong_total": _count("Frames of other nodes that no gateway would send."),
         "mesh_late_total": _count("Frames of publications that were overtaken on their way and dropped."),
         "mesh_replayed_total": _count("Frames of other nodes that had arrived before."),
-        "mesh_former_lives_total": _count("Frames of other nodes' gateways from before their last restart."),
+        "mesh_former_lives_total": _count("Frames of other nodes from before their gateway's last restart, or this one's."),
         "mesh_denied_total": _count("Calls and publications of other nodes' clients that the policy denies."),
         "mesh_missing_messages_total": _count("Messages of other nodes that were lost on their way and reported by SLOW."),
         "mesh_stray_total": _count("Frames of unknown gateways of other nodes."),

@@ -76,7 +76,7 @@ class ForwardHeader(msgspec.Struct, array_like=True, frozen=True):
     """The part of a FORWARD's header that repeats.
 
     origin: the sending node. sender: the role there. life: the life of that role.
-    destinations: node ids. role: the receiving role; empty: the node's ingress gateway.
+    destinations: node ids. role: the receiving role, perhaps as `role_in_life`; empty: the node's ingress gateway.
     """
 
     origin: str
@@ -84,6 +84,16 @@ class ForwardHeader(msgspec.Struct, array_like=True, frozen=True):
     life: int
     destinations: tuple[str, ...]
     role: str = ""
+
+    @property
+    def receiver(self) -> str:
+        """The receiving role, without a life."""
+        return self.role.partition("#")[0]
+
+
+def role_in_life(role: str, life: int) -> str:
+    """The `role` of a FORWARD that no other life of this gateway may take: it would not know whether a copy has come before."""
+    return f"{role}#{life}"
 
 
 class Forward(msgspec.Struct, frozen=True):

@@ -65,6 +65,7 @@ from majula.wire.mesh import (
     decode_mark,
     decode_move,
     read_forward,
+    role_in_life,
 )
 from majula.wire.sizes import call_limit, too_large
 
@@ -171,15 +172,14 @@ class _Sender:
 
 
 class _KnownHeader:
-    """The decoded constant part of a header. `role`: the gateway here that it is for; empty: the ingress gateway."""
+    """The decoded constant part of a header."""
 
-    __slots__ = ("end", "life", "role", "sender")
+    __slots__ = ("end", "life", "sender")
 
-    def __init__(self, sender: _Sender, end: Role, life: int, role: Role) -> None:
+    def __init__(self, sender: _Sender, end: Role, life: int) -> None:
         self.sender = sender
         self.end = end
         self.life = life
-        self.role = role
 
 
 class MeshIngress:
@@ -188,6 +188,7 @@ class MeshIngress:
     def __init__(self, switch: Switch) -> None:
         self._node_id = switch.node_id
         self._role = switch.role
+        self._own_names = ("", switch.role, role_in_life(switch.role, switch.mesh.life))
         self._limits = switch.limits
         self._egress = switch.egress
         self._chores = switch.chores
@@ -305,6 +306,9 @@ class MeshIngress:
             if header.origin == self._node_id:
                 self._returned.receive(header, forward.sequence, chunk, find_frames(chunk, body, end), now)
                 return
+            if header.receiver == self._role and header.role not in self._own_names:
+                self._old += 1
+                return
             known = self._learn(forward.rest, header)
         sender = known.sender
         if forward.flags & TOPIC:
@@ -344,7 +348,7 @@ class MeshIngress:
 
     def _learn(self, rest: bytes, found: ForwardHeader) -> _KnownHeader:
         """Check the constant part of a header, and remember it."""
-        if not roles.is_gateway(found.sender) or found.role not in ("", self._role):
+        if not roles.is_gateway(found.sender) or found.role not in self._own_names:
             raise ProtocolError("this FORWARD has an invalid sender, or is not for this gateway")
         if not 0 < found.life < 1 << 63 or len(found.origin) > _NAME_CHARACTERS or len(found.sender) > _NAME_CHARACTERS:
             raise ProtocolError("this FORWARD has a sender with an invalid name or life")
@@ -358,7 +362,7 @@ class MeshIngress:
         if len(self._known) >= _KNOWN or self._known_bytes > _KNOWN_BYTES:
             self._known.clear()
             self._known_bytes = len(rest)
-        known = self._known[rest] = _KnownHeader(sender, end, found.life, found.role)
+        known = self._known[rest] = _KnownHeader(sender, end, found.life)
         return known
 
     def _forget_senders(self) -> None:

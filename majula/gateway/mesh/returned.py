@@ -54,9 +54,9 @@ class ReturnedForwards:
         if forward.sender != self._role or forward.life != self._mesh.life:
             return  # the gateway before this one had sent it, and its calls ended with it
         node = forward.destinations[0]
-        if not self._mesh.try_withdraw(node, forward.role, sequence, now):
+        if not self._mesh.try_withdraw(node, forward.receiver, sequence, now):
             return
-        peer = self._peers.get(far_role(node, forward.role))
+        peer = self._peers.get(far_role(node, forward.receiver))
         congested = f"a link on the way to node {node!r} is congested"
         for start, body, end in spans:
             if chunk[start + TYPE_AT] == ASK_TYPE:

@@ -119,7 +119,7 @@ class Mesh:
     def deliver(self, sent: Sent, to: str, role: str = "") -> None:
         """Give a FORWARD to a gateway of `to`, as its link does."""
         node = self.nodes[to]
-        at = role or sent[2].role or min(switch.role for switch in node.switches)
+        at = role or sent[2].receiver or min(switch.role for switch in node.switches)
         switch = next(switch for switch in node.switches if switch.role == at)
         chunk, spans = FrameReader(limit_bytes=1 << 30).feed(sent[3])
         switch.mesh_ingress.receive(chunk, spans, node.now)

@@ -38,6 +38,7 @@ class Node:
     limits: GatewayLimits = field(default_factory=GatewayLimits)
     now: float = 100.0
     node_id: str = "n1"
+    boot_epoch: int = 1
     policy: tuple[RemoteRule, ...] = ()
     settle_all: Callable[[], None] | None = None  # of a mesh that this node is part of
     changed: Callable[[str, dict[str, bytes | None]], None] | None = None  # likewise: a slice's keys, for the other nodes
@@ -116,7 +117,7 @@ class Node:
 
     def settings(self, number: int, *, policy: tuple[RemoteRule, ...] = ()) -> GatewaySettings:
         """Of a gateway."""
-        return GatewaySettings(port=number, limits=self.limits, boot_epoch=1, remote_policy=policy)
+        return GatewaySettings(port=number, limits=self.limits, boot_epoch=self.boot_epoch, remote_policy=policy)
 
     # --- Slices, one object for all: the role tells whose
 

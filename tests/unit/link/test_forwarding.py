@@ -26,6 +26,7 @@ from majula.wire.mesh import (
     encode_forward_header,
     forward_frame,
     read_forward,
+    role_in_life,
 )
 
 from .pair import hello, keys, send_queue
@@ -113,6 +114,12 @@ def frame(
 def read(found: bytes) -> tuple[Forward, bytes]:
     _, (span,) = FrameReader(limit_bytes=1 << 30).feed(found)
     return read_forward(found, span), found[span[1] : span[2]]
+
+
+def test_frame_for_one_life_of_a_gateway_reaches_that_gateway_unchanged() -> None:
+    node, call = Node("b", "a"), frame("a", "b", flags=CALL, role=role_in_life("gateway:18090", 5))
+    node.take("a", call)
+    assert node.delivered == {"gateway:18090": [call]}
 
 
 # --- at the origin

@@ -11,10 +11,12 @@ from msgspec.structs import replace
 
 from majula.gateway.mesh import ingress, reordering, resending
 from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering
+from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import TYPE_AT, frame_body, pack_frame
 from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
 from majula.wire.mesh import AFTER_TYPE, COPY, SEQUENCE_WINDOW, TOPIC, After, Received, encode_forward_header, forward_frame
 from tests.unit.gateway.mesh_world import LINK, Mesh
+from tests.unit.gateway.world import Node
 
 
 class Paths(Mesh):
@@ -23,8 +25,10 @@ class Paths(Mesh):
     def __init__(self, gateways=1):
         super().__init__(3, gateways)
         self.path, self.stalled, self.under_way = 0, set(), defaultdict(deque)
-        for pair in list(self.hops):
-            self.connect(*pair, resends=True)
+        for one, other in ("ab", "ac", "bc"):
+            self.cut(one, other)
+            self.connect(one, other, resends=True)
+            self.connect(other, one, resends=True)
         self.connect("a", "c", peer="b", link=self.hops["a", "b"].link)
         self.carries = self._take
         self.near, self.far = self["a"].client("near"), self["b"].client("far", gateways)
@@ -605,7 +609,7 @@ def test_original_that_comes_a_whole_stall_after_its_copy_is_dropped(paths):
 
 
 def enter_at(paths, role):
-    paths.deliver = lambda sent, to: Paths.deliver(paths, sent, to, sent[2].role or (role if to == "b" else ""))
+    paths.deliver = lambda sent, to: Paths.deliver(paths, sent, to, sent[2].receiver or (role if to == "b" else ""))
 
 
 def two_gateways():
@@ -624,6 +628,40 @@ def test_restart_of_a_gateway_that_is_not_the_ingress_loses_nothing():
     paths.publish(2)
     paths.resume(0)
     assert paths.received() == [1, 2]
+
+
+def test_call_that_has_run_by_its_copy_does_not_run_at_the_next_life_of_its_gateway(paths):
+    paths.near.send(Call(1, "f"), b"pay")
+    paths.move(1)
+    assert kinds(paths.far) == [Call]
+    restarted = paths.nodes["b"] = Node(1, GatewayLimits(), node_id="b", boot_epoch=2, now=paths["a"].now)
+    paths.connect("b", "a")
+    provider = restarted.client("far")
+    provider.send(Register(0, "f"))
+    paths.resume(0)
+    assert provider.frames() == []
+    assert restarted.switches[0].mesh_ingress.statistics()["mesh_former_lives_total"] > 0
+
+
+def test_older_node_is_not_told_for_which_life_a_call_is():
+    mesh = Mesh()
+    mesh["a"].client("near").send(Call(1, "whoami", provider="init", node="b"))
+    assert {header.role for _, _, header, _ in mesh.forwards()} == {"gateway:1"}
+
+
+def test_publication_that_has_come_as_a_copy_does_not_come_again_by_the_next_ingress():
+    paths = two_gateways()
+    paths.stalled.add(0)
+    paths.publish(1)
+    paths.move(1)
+    paths.advance(2.0)
+    assert paths.received() == [1]
+    enter_at(paths, "gateway:2")
+    paths.connect("a", "b", gateways={"gateway:2": 1})
+    paths.advance(1.0)
+    paths.resume(0)
+    paths.advance(MOVED_S)
+    assert paths.received() == []
 
 
 def test_former_ingress_delivers_before_the_new_one():
