@@ -45,7 +45,7 @@ class Numbering:
         if predecessor and is_common:
             sequence, after = predecessor + 1, None
         else:
-            sequence, after = self.count, name_predecessors({node: last.get(node, 0) for node in destinations})
+            sequence, after = self.count, self._after(destinations)
         for node in destinations:
             last[node] = sequence
         return sequence, after
@@ -54,17 +54,16 @@ class Numbering:
         """Earlier FORWARDs are not sent to this node again, so the next one must not wait for them."""
         self._last.pop(node, None)
 
-
-def name_predecessors(numbers: dict[str, int]) -> After:
-    """The AFTER for these predecessors, by destination."""
-    others = min(numbers.values())
-    if len(numbers) > NAMED_NODES:
-        usual, nodes = Counter(numbers.values()).most_common(1)[0]
-        if len(numbers) - nodes <= NAMED_NODES:
-            others = usual
-        else:  # too low a predecessor only hides a gap, but too high a one would make a node wait
-            numbers = dict(nlargest(NAMED_NODES, numbers.items(), key=itemgetter(1)))
-    return After(others, {node: number for node, number in numbers.items() if number != others})
+    def _after(self, destinations: tuple[str, ...]) -> After:
+        numbers = {node: self._last.get(node, 0) for node in destinations}
+        others = min(numbers.values())
+        if len(numbers) > NAMED_NODES:
+            usual, nodes = Counter(numbers.values()).most_common(1)[0]
+            if len(numbers) - nodes <= NAMED_NODES:
+                others = usual
+            else:  # too low a predecessor only hides a gap, but too high a one would make a node wait
+                numbers = dict(nlargest(NAMED_NODES, numbers.items(), key=itemgetter(1)))
+        return After(others, {node: number for node, number in numbers.items() if number != others})
 
 
 def read_predecessor(node: str, sequence: int, body: bytes) -> int:

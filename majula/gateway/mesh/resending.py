@@ -13,7 +13,7 @@ when the link takes them, and one copy serves all nodes behind the same neighbou
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from heapq import merge
 from math import inf
 from operator import itemgetter
@@ -22,18 +22,16 @@ from typing import Final
 from msgspec import Struct
 
 from majula.gateway.mesh.peers import MeshRoute, RemoteGateway
-from majula.gateway.mesh.reordering import name_predecessors
-from majula.wire.frames import encode_frame, frame_body
+from majula.wire.frames import frame_body
 from majula.wire.mesh import Moved, Received
 
-KEPT_BYTES: Final = 8 << 20
-"""Twice what a link takes for a stalled neighbour. Further frames wait in the gateway, and simply take the new path."""
+KEPT_BYTES: Final = 32 << 20
+"""A link takes 4 to 12 MiB for a stalled neighbour. The routes of its former and of its new path have their shares too."""
 KEPT_S: Final = 20.0
 """A frame is kept for so long, and at most twice as long. A link that has been silent for longer has usually ended."""
 _ENTRY_BYTES: Final = 128  # the memory of a kept frame beside its bytes
 _REPEAT_S: Final = 0.2  # MOVED or its answer takes a former path if a node on the way is behind
 _SETTLING_S: Final = 1.0  # so may the frames that are sent within this time after a move
-_GATHER_S: Final = 0.1  # how long copies wait for the answers of other nodes, which may lack the same
 
 
 class _Kept:
@@ -55,13 +53,6 @@ class _Move(Struct):
     names_publication: bool = False
 
 
-class _Gap(Struct):
-    """A node lacks the publications after this number. last_copy: the predecessor of its next copy; 0: none."""
-
-    after: int
-    last_copy: int = 0
-
-
 class Copy(Struct, frozen=True):
     """A FORWARD with publications, to be sent again."""
 
@@ -75,16 +66,15 @@ class Resending:
 
     Attributes:
         due_at: when to call `take_due`; inf: never.
-        copy_at: from when to call `take_copies`; inf: never. The caller resets it.
     """
 
     def __init__(self) -> None:
-        self.due_at = self.copy_at = self._age_at = inf
+        self.due_at = self._age_at = inf
         self.bytes = self.resent = 0
         self._kept: dict[RemoteGateway | MeshRoute, _Kept] = {}
         self._moves: dict[int, _Move] = {}  # by number, one for each gateway at most
         self._last_move = 0
-        self._gaps: dict[str, _Gap] = {}  # by node
+        self._gaps: dict[str, int] = {}  # node -> the number after which it lacks publications
 
     def keep(self, target: RemoteGateway | MeshRoute, sequence: int, forward: bytes) -> None:
         """This FORWARD is sent."""
@@ -153,7 +143,7 @@ class Resending:
         self.due_at = min([self._age_at, *(move.due_at for move in self._moves.values())])
         return due
 
-    def take_missing(self, answerer: RemoteGateway, received: Received, now: float, *, is_ingress: bool) -> list[bytes]:
+    def take_missing(self, answerer: RemoteGateway, received: Received, *, is_ingress: bool) -> list[bytes]:
         """The FORWARDs to send again because of this answer; publications follow by `take_copies`.
 
         is_ingress: it comes from the ingress gateway of its node.
@@ -167,13 +157,15 @@ class Resending:
         del self._moves[received.move]
         missing = list(self._missing_unicasts(remote, received))
         if not remote.gateway:
-            self._gaps[remote.node] = _Gap(max(received.publication, remote.publications_from))
-            do_others_answer = any(other.names_publication for other in self._moves.values())
-            self.copy_at = min(self.copy_at, now + _GATHER_S if do_others_answer else now)
+            self._gaps[remote.node] = max(received.publication, remote.publications_from)
         self.resent += len(missing)
         return missing
 
-    def nodes_with_gaps(self) -> Iterable[str]:
+    def asked_nodes(self) -> Iterator[str]:
+        """The nodes that have not said yet which publications they lack."""
+        return (move.remote.node for move in self._moves.values() if move.names_publication and move.remote.is_open)
+
+    def nodes_with_gaps(self) -> Collection[str]:
         """The nodes that may lack publications."""
         return self._gaps.keys()
 
@@ -183,11 +175,8 @@ class Resending:
         routes = [_lacked(target, kept, gaps) for target, kept in self._kept.items() if isinstance(target, MeshRoute)]
         copies: list[Copy] = []
         for sequence, destinations, forward in merge(*routes, key=itemgetter(0)):
-            # Copies follow each other, so that none waits for a frame that is no longer kept.
-            after = name_predecessors({node: gaps[node].last_copy for node in destinations})
-            copies.append(Copy(sequence, destinations, encode_frame(after) + frame_body(forward)))
-            for node in destinations:
-                gaps[node].after = gaps[node].last_copy = sequence
+            copies.append(Copy(sequence, destinations, frame_body(forward)))
+            self._gaps |= dict.fromkeys(destinations, sequence)
             limit_bytes -= len(copies[-1].body)
             if limit_bytes <= 0:
                 break
@@ -244,9 +233,9 @@ class Resending:
         self.bytes -= size
 
 
-def _lacked(route: MeshRoute, kept: _Kept, gaps: dict[str, _Gap]) -> Iterator[tuple[int, tuple[str, ...], bytes]]:
+def _lacked(route: MeshRoute, kept: _Kept, gaps: dict[str, int]) -> Iterator[tuple[int, tuple[str, ...], bytes]]:
     """The numbers of a route's kept FORWARDs that any of these nodes lacks, each with those nodes and the frame."""
-    after = {node: gaps[node].after for node in route.destinations if node in gaps}
+    after = {node: gaps[node] for node in route.destinations if node in gaps}
     if not after:
         return
     lowest = min(after.values())

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from majula.gateway.mesh import ingress, reordering, resending
 from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering
 from majula.gateway.settings import GatewayLimits
-from majula.wire.frames import TYPE_AT, frame_body, pack_frame
+from majula.wire.frames import TYPE_AT, frame_body, pack_frame, split_run
 from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
 from majula.wire.mesh import AFTER_TYPE, COPY, SEQUENCE_WINDOW, TOPIC, After, Received, encode_forward_header, forward_frame
 from tests.unit.gateway.mesh_world import LINK, Mesh
@@ -302,13 +302,45 @@ def test_gap_before_the_last_copy_is_given_up_soon(paths):
     assert kinds(paths.far) == [Publish, Slow]
 
 
-def test_copies_do_not_wait_for_frames_that_are_no_longer_kept(paths, monkeypatch):
+@pytest.mark.parametrize("does_resume", [True, False])
+def test_copies_wait_a_moment_for_originals_that_are_no_longer_kept(paths, monkeypatch, does_resume):
     monkeypatch.setattr(resending, "KEPT_BYTES", 2_000)
     paths.publish(*range(1, 30))
     paths.move(1)
-    received = paths.received()
+    if does_resume:
+        paths.resume(0)
+    paths.advance(MOVED_S)
+    received = [int(split_run(body)[0]) for header, body in paths.far.frames() if isinstance(header, Publish)]
     assert received == list(range(received[0], 30))
-    assert received[0] > 1
+    assert (received[0] == 1) == does_resume
+
+
+def test_all_that_a_stalled_link_and_its_gateway_hold_reaches_a_subscriber_that_keeps_up(paths):
+    for number in range(26):
+        if number == 12:
+            paths["a"].switches[0].mesh.congested(LINK, "b", True, TOPIC)
+        paths.near.publish("t", b"%1000000d" % number)
+    paths.stalled.add(1)
+    paths.move(1, peer="c")
+    received = []
+    while paths.under_way[1]:
+        paths.pass_one(1)
+        received += paths.received()
+    assert received == list(range(26))
+
+
+@pytest.mark.parametrize(("is_stalled", "waits_s"), [(False, 5.0), (True, 0.0)])
+def test_backlog_waits_only_for_a_while_and_not_for_a_stalled_node(is_stalled, waits_s):
+    fleet, backlog = Fleet(), [bytes(100_000)]
+    fleet.stall([b"1"])
+    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.stall(backlog)
+    fleet.connect("a", "h", is_stalled=is_stalled)
+    fleet.move(peer="other")
+    fleet.answer(6)
+    assert bool(fleet.copies()) == is_stalled
+    fleet.advance(waits_s)
+    assert fleet.members["b"].messages() == [b"1", *backlog]
 
 
 def test_path_that_keeps_dropping_delays_only_once(paths):
