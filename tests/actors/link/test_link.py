@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -137,3 +138,17 @@ async def test_a_node_that_drains_writes_what_waits_and_tells_its_peers(nodes: T
     nodes.a.kill("link:client")
     await nodes.a.recovered("link:client", drained)
     await nodes.up()
+
+
+async def test_a_node_that_drains_does_not_wait_for_a_peer_that_stalls(tmp_path: Path) -> None:
+    async with TwoNodes(tmp_path) as nodes:
+        await nodes.up()
+        with nodes.b.unsupervised():
+            stopped = nodes.b.kill("link:server", signal.SIGSTOP)
+            try:
+                nodes.a.tell_frames(frame("a", "b", bytes(1_000_000)), times=7)
+                await nodes.a.hears("router", link.Measured, lambda figures: figures.queue_bytes > 0)
+                nodes.a.act("link:client", Drain(600.0))
+                assert (await nodes.a.hears("router", link.Down)).reason == "draining"
+            finally:
+                nodes.b.resume(stopped)
