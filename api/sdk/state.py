@@ -150,10 +150,12 @@ class Reports:
             await within(context, finish(result, lambda error: _log.error("callback.failed reports", exc_info=error)))
 
     def slow(self, topic: str, dropped: int) -> None:
-        """Report dropped messages. topic: the subscription whose queue was full; empty: the gateway dropped them."""
+        """Report dropped messages. topic: the subscription whose queue was full; empty: a node dropped or lost them."""
         self.slow_notices += 1
         self.dropped += dropped
         reason = "this program does not take its messages fast enough"
+        if not topic:
+            reason += ", or they were lost between nodes"
         self.state(State("slow", reason=reason, dropped=dropped, topic=topic))
 
     def refusal(self, error: MajulaError, method: str, now: float) -> None:

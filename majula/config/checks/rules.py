@@ -158,7 +158,7 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
         if silence_s < 2 * heartbeat_s:
             problems.add(
                 places.mark("channels", at, "dead_after_s"),
-                f"a peer would be lost after {silence_s:g} s, less than two heartbeats of {heartbeat_s:g} s",
+                f"a peer would be lost after {silence_s:g} s, less than two heartbeats of {heartbeat_s:g} s: raise dead_after_s",
             )
         address, listeners = listens_at(channel), listeners_of[channel.transport]
         if address is not None:
@@ -467,6 +467,11 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
             found.add(
                 places.mark("channels", at, channel.protocol, "inactive_seconds"),
                 f"inactive_seconds shortens dead_after_s from {dead_after_s:g} s to {limit_s:g} s: set only dead_after_s",
+            )
+        elif limit_s and not channel.dead_after_s:
+            found.add(
+                places.mark("channels", at, channel.protocol, "inactive_seconds"),
+                f"with inactive_seconds, the link ends after {dead_after_s:g} s of silence: remove it to outlast stalls",
             )
     if config.mesh.auto_connect == "traffic" and not config.signaling_server.enabled and config.public is None:
         found.add(

@@ -114,7 +114,7 @@ def test_name_that_is_not_there_is_told_with_those_that_are(request_: ChannelCha
         ),
         (
             ChannelAddRequest("client", "h:1", options={"heartbeat_s": 5}),
-            ("channels[2]: a peer would be lost after 1 s, less than two heartbeats of 5 s",),
+            ("channels[2]: a peer would be lost after 1 s, less than two heartbeats of 5 s: raise dead_after_s",),
         ),
         (ChannelChangeRequest("in", {"listen_adr": 1}), None),
     ],

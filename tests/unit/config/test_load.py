@@ -162,6 +162,13 @@ def test_inactive_seconds_shortens_dead_after_s_only_if_given_and_with_a_warning
     assert any("shortens dead_after_s from 60 s to 10 s" in line for line in loaded.warnings) == (silence_s == 10)
 
 
+@pytest.mark.parametrize(("mesh", "is_warned"), [("{}", True), ("{dead_after_s: 5}", False)])
+def test_inactive_seconds_alone_gets_a_warning_that_the_link_outlasts_no_stall(files, mesh, is_warned):
+    channel = "{type: server, listen_addr: '127.0.0.1:9', tcp: {inactive_seconds: 60}}"
+    loaded = files.load(f"node_id: n\nmesh: {mesh}\nchannels: [{channel}]")
+    assert any("ends after 1 s of silence" in line for line in loaded.warnings) == is_warned
+
+
 # --- defaults
 
 
@@ -411,7 +418,7 @@ def test_all_problems_are_named_at_once_with_their_places(files: Files) -> None:
         ),
         (
             "channels: [{type: client, remote_addr: 'h:1', heartbeat_s: 1s}]",
-            "2:12: a peer would be lost after 1 s, less than two heartbeats of 1 s",
+            "2:12: a peer would be lost after 1 s, less than two heartbeats of 1 s: raise dead_after_s",
         ),
         ("mesh: {peers: [{id: n}]}", "2:21: 'n' is this node: list only other nodes as peers"),
         ("mesh: {peers: [{id: a}, {id: a}]}", "2:30: duplicate peer 'a'"),
