@@ -19,7 +19,7 @@ from majula.link.heartbeat import STALL_S
 from majula.link.settings import LinkSettings
 from majula.link.targets import Targets
 from majula.messages import link
-from majula.wire.mesh import STALL
+from majula.wire.mesh import INTERACTIVE, STALL
 
 from .pair import WALL_S, End, drain, hello, keys
 
@@ -115,6 +115,16 @@ def line():
 def test_silent_connection_stalls_after_a_second_and_ends_after_twenty(line):
     assert line.run(19.0) == both()
     assert line.run(1.0) == both("down")
+
+
+@pytest.mark.parametrize(("silent_s", "is_awaited"), [(0.0, True), (1.1, False)])
+def test_waiting_frames_hold_up_a_stop_unless_their_connection_is_stalled(silent_s, is_awaited):
+    line = Line()
+    line.cut()
+    line.run(silent_s)
+    (_, connection), _ = line.sockets[0]
+    connection.protocol.send_queue.try_put(b"frame", INTERACTIVE)
+    assert line.sides[0].can_write_more() == is_awaited
 
 
 def test_backoff_of_tcp_is_limited_only_during_a_stall(line):

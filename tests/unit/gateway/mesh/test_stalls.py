@@ -230,6 +230,68 @@ def test_copies_do_not_stay_behind_at_a_link_that_their_nodes_have_left(change):
     assert not fleet.egress.under_way()
 
 
+def test_further_answers_do_not_prolong_the_wait_of_copies():
+    fleet = Fleet()
+    fleet.stall([b"1"])
+    fleet.move()
+    for _ in range(2):
+        fleet.answer(1)
+        fleet.advance(0.06)
+    assert fleet.copies() == ["bc"]
+
+
+def test_publications_that_were_ready_wait_with_the_copies():
+    fleet = Fleet()
+    fleet.stall([b"1"])
+    fleet.move()
+    fleet.is_blocked = True
+    fleet.near.publish("t", b"2")
+    fleet.answer(1)
+    assert fleet.egress.take_batch(LINK, 1 << 20, fleet["a"].now) == []
+
+
+@pytest.mark.parametrize("other", [{"peer": "other"}, {"link": "link:other"}])
+def test_copies_do_not_wait_for_a_node_behind_another_neighbour(other):
+    fleet = Fleet()
+    fleet.stall([b"1"])
+    fleet.move()
+    fleet.connect("a", "h", **other)
+    fleet.answer(6)
+    assert fleet.copies() == ["bcdefg"]
+
+
+def test_copies_do_not_wait_for_a_node_that_has_gone():
+    fleet = Fleet()
+    fleet.stall([b"1"])
+    fleet.move()
+    fleet.answer(6)
+    fleet.cut("a", "h")
+    assert fleet.copies() == ["bcdefg"]
+
+
+def test_copies_that_have_not_left_wait_for_the_answer_to_the_next_move():
+    fleet = Fleet()
+    fleet.stall([b"1"])
+    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.move()
+    fleet.answer(7)
+    fleet.move()
+    fleet.egress.congested(LINK, "hub", False, TOPIC)
+    fleet.settle()
+    assert fleet.copies() == []
+    fleet.answer(7)
+    assert fleet.all_have([b"1"])
+
+
+def test_small_backlog_does_not_wait_for_answers():
+    fleet = Fleet()
+    fleet.stall([b"1"], heard_by="b")
+    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.stall([b"2"])
+    fleet.move(peer="other")
+    assert fleet.members["b"].messages() == [b"1", b"2"]
+
+
 def test_node_on_the_way_may_move_the_path_before_the_sender_knows(paths):
     paths.publish(1)
     paths.path = 1
