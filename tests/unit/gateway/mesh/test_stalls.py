@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import deque
 from itertools import product
 from random import Random
 
@@ -14,66 +14,10 @@ from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering
 from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import TYPE_AT, frame_body, pack_frame, split_run
 from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
-from majula.wire.mesh import AFTER_TYPE, COPY, SEQUENCE_WINDOW, TOPIC, After, Received, encode_forward_header, forward_frame
-from tests.unit.gateway.mesh_world import LINK, Mesh
+from majula.wire.mesh import AFTER_TYPE, SEQUENCE_WINDOW, TOPIC, After, Received, encode_forward_header, forward_frame
+from tests.unit.gateway.mesh.moving_paths import Paths
+from tests.unit.gateway.mesh_world import Mesh
 from tests.unit.gateway.world import Node
-
-
-class Paths(Mesh):
-    """Frames of `a` for `b` take the numbered `path`, which keeps them while it is `stalled`. `c` is behind `b`."""
-
-    def __init__(self, gateways=1):
-        super().__init__(3, gateways)
-        self.path, self.stalled, self.under_way = 0, set(), defaultdict(deque)
-        for one, other in ("ab", "ac", "bc"):
-            self.cut(one, other)
-            self.connect(one, other, resends=True)
-            self.connect(other, one, resends=True)
-        self.connect("a", "c", peer="b", link=self.hops["a", "b"].link)
-        self.carries = self._take
-        self.near, self.far = self["a"].client("near"), self["b"].client("far", gateways)
-        self.far.send(Subscribe(0, "t"))
-        self.far.send(Register(0, "f"))
-
-    def _take(self, sent):
-        name, _, header, _ = sent
-        if name != "a" or "b" not in header.destinations:
-            return True
-        if "c" in header.destinations:
-            self.deliver(sent, "c")
-        self.under_way[self.path].append(sent)
-        if self.path not in self.stalled:
-            self.deliver(self.under_way[self.path].pop(), "b")
-        return False
-
-    def move(self, path, **more):
-        self.path = path
-        self.connect("a", "b", moves=self.hops["a", "b"].moves + 1, **more)
-        self.settle()
-
-    def pass_one(self, path):
-        self.deliver(self.under_way[path].popleft(), "b")
-        self.settle()
-
-    def resume(self, path):
-        while self.under_way[path]:
-            self.pass_one(path)
-        self.stalled.discard(path)
-
-    def publish(self, *numbers):
-        for number in numbers:
-            self.near.publish("t", b"%d" % number)
-
-    def share(self, topic):
-        """Subscribe at both `b` and `c`, so that one FORWARD has two destinations."""
-        for client in (self.far, self["c"].client("sharing")):
-            client.send(Subscribe(0, topic))
-
-    def received(self):
-        return [int(message) for message in self.far.messages()]
-
-    def figure(self, name):
-        return self["a"].switches[0].mesh.statistics()[name]
 
 
 @pytest.fixture
@@ -128,168 +72,6 @@ def test_copies_go_only_to_the_node_that_lacks_them(paths):
     paths.move(1)
     assert paths.received() == [1]
     assert not any("c" in header.destinations for _, _, header, _ in paths.forwards())
-
-
-class Fleet(Mesh):
-    """`a` publishes to members behind one hub. What it publishes in `stall` is lost with its path, and answers are `held`."""
-
-    def __init__(self):
-        super().__init__(8, via="hub")
-        for pair in list(self.hops):
-            self.connect(*pair, resends=True)
-        self.near, self.egress, self.held = self["a"].client("near"), self["a"].switches[0].mesh, []
-        self.members = {name: self[name].client("member") for name in "bcdefgh"}
-        for member in self.members.values():
-            member.send(Subscribe(0, "t"))
-
-    def stall(self, messages, heard_by=""):
-        def carry(sent):
-            for name in heard_by:
-                self.deliver(sent, name)
-
-        self.carries = carry
-        for message in messages:
-            self.near.publish("t", message)
-        self.carries = lambda sent: sent[0] == "a" or self.held.append(sent)
-
-    def move(self, **more):
-        for name in self.members:
-            self.connect("a", name, moves=self.hops["a", name].moves + 1, **more)
-        self.settle()
-
-    def answer(self, count):
-        for _ in range(count):
-            self.deliver(self.held.pop(0), "a")
-            self.settle()
-
-    def copies(self):
-        return ["".join(header.destinations) for _, forward, header, _ in self.forwards() if forward.flags == COPY]
-
-    def all_have(self, messages):
-        return all(member.messages() == messages for member in self.members.values())
-
-
-def test_one_copy_serves_all_nodes_behind_a_neighbour_that_lack_it():
-    fleet = Fleet()
-    fleet.stall([b"1"], heard_by="bc")
-    fleet.stall([b"2", b"3"])
-    fleet.move()
-    fleet.answer(7)
-    assert fleet.copies() == ["defgh", "bcdefgh", "bcdefgh"]
-    assert fleet.all_have([b"1", b"2", b"3"])
-
-
-def test_copies_do_not_wait_long_for_a_node_that_does_not_answer():
-    fleet = Fleet()
-    fleet.stall([b"1"])
-    fleet.move()
-    fleet.answer(6)
-    fleet.advance(0.1)
-    assert fleet.copies() == ["bcdefg"]
-    fleet.answer(1)
-    assert fleet.copies() == ["h"]
-    assert fleet.all_have([b"1"])
-
-
-@pytest.mark.parametrize("has_newer", [False, True])
-def test_copies_wait_for_a_congested_link_and_then_leave_first_and_in_portions(has_newer):
-    fleet, messages = Fleet(), [b"%1000d" % number for number in range(10)]
-    fleet.stall(messages)
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
-    fleet.move()
-    fleet.answer(7)
-    if has_newer:
-        messages.append(b"newer")
-        fleet.near.publish("t", b"newer")
-        fleet.connect("a", "h", gateways={"gateway:1": 1, "gateway:2": 1})  # all routes are planned anew
-    assert fleet.copies() == []
-    fleet.egress.congested(LINK, "hub", False, TOPIC)
-    portion = fleet.egress.take_batch(LINK, 2_000, fleet["a"].now)
-    assert len(portion) == 2
-    fleet.egress.put_back(LINK, portion)
-    fleet.settle()
-    assert fleet.copies() == 10 * ["bcdefgh"]
-    assert fleet.all_have(messages)
-
-
-@pytest.mark.parametrize("change", ["path", "node"])
-def test_copies_do_not_stay_behind_at_a_link_that_their_nodes_have_left(change):
-    fleet = Fleet()
-    fleet.stall([b"1"])
-    fleet.move()
-    fleet.is_blocked = True
-    fleet.answer(7)
-    fleet.egress.link_gone(LINK)
-    assert fleet.egress.under_way()
-    for name in fleet.members:
-        if change == "path":
-            fleet.connect("a", name, link="link:other")
-        else:
-            fleet.cut("a", name)
-    fleet.egress.take_batch("link:other", 1 << 20, fleet["a"].now)
-    assert not fleet.egress.under_way()
-
-
-def test_further_answers_do_not_prolong_the_wait_of_copies():
-    fleet = Fleet()
-    fleet.stall([b"1"])
-    fleet.move()
-    for _ in range(2):
-        fleet.answer(1)
-        fleet.advance(0.06)
-    assert fleet.copies() == ["bc"]
-
-
-def test_publications_that_were_ready_wait_with_the_copies():
-    fleet = Fleet()
-    fleet.stall([b"1"])
-    fleet.move()
-    fleet.is_blocked = True
-    fleet.near.publish("t", b"2")
-    fleet.answer(1)
-    assert fleet.egress.take_batch(LINK, 1 << 20, fleet["a"].now) == []
-
-
-@pytest.mark.parametrize("other", [{"peer": "other"}, {"link": "link:other"}])
-def test_copies_do_not_wait_for_a_node_behind_another_neighbour(other):
-    fleet = Fleet()
-    fleet.stall([b"1"])
-    fleet.move()
-    fleet.connect("a", "h", **other)
-    fleet.answer(6)
-    assert fleet.copies() == ["bcdefg"]
-
-
-def test_copies_do_not_wait_for_a_node_that_has_gone():
-    fleet = Fleet()
-    fleet.stall([b"1"])
-    fleet.move()
-    fleet.answer(6)
-    fleet.cut("a", "h")
-    assert fleet.copies() == ["bcdefg"]
-
-
-def test_copies_that_have_not_left_wait_for_the_answer_to_the_next_move():
-    fleet = Fleet()
-    fleet.stall([b"1"])
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
-    fleet.move()
-    fleet.answer(7)
-    fleet.move()
-    fleet.egress.congested(LINK, "hub", False, TOPIC)
-    fleet.settle()
-    assert fleet.copies() == []
-    fleet.answer(7)
-    assert fleet.all_have([b"1"])
-
-
-def test_small_backlog_does_not_wait_for_answers():
-    fleet = Fleet()
-    fleet.stall([b"1"], heard_by="b")
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
-    fleet.stall([b"2"])
-    fleet.move(peer="other")
-    assert fleet.members["b"].messages() == [b"1", b"2"]
 
 
 def test_node_on_the_way_may_move_the_path_before_the_sender_knows(paths):
@@ -375,34 +157,6 @@ def test_copies_wait_a_moment_for_originals_that_are_no_longer_kept(paths, monke
     received = [int(split_run(body)[0]) for header, body in paths.far.frames() if isinstance(header, Publish)]
     assert received == list(range(received[0], 30))
     assert (received[0] == 1) == does_resume
-
-
-def test_all_that_a_stalled_link_and_its_gateway_hold_reaches_a_subscriber_that_keeps_up(paths):
-    for number in range(26):
-        if number == 12:
-            paths["a"].switches[0].mesh.congested(LINK, "b", True, TOPIC)
-        paths.near.publish("t", b"%1000000d" % number)
-    paths.stalled.add(1)
-    paths.move(1, peer="c")
-    received = []
-    while paths.under_way[1]:
-        paths.pass_one(1)
-        received += paths.received()
-    assert received == list(range(26))
-
-
-@pytest.mark.parametrize(("is_stalled", "waits_s"), [(False, 5.0), (True, 0.0)])
-def test_backlog_waits_only_for_a_while_and_not_for_a_stalled_node(is_stalled, waits_s):
-    fleet, backlog = Fleet(), [bytes(100_000)]
-    fleet.stall([b"1"])
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
-    fleet.stall(backlog)
-    fleet.connect("a", "h", is_stalled=is_stalled)
-    fleet.move(peer="other")
-    fleet.answer(6)
-    assert bool(fleet.copies()) == is_stalled
-    fleet.advance(waits_s)
-    assert fleet.members["b"].messages() == [b"1", *backlog]
 
 
 def test_path_that_keeps_dropping_delays_only_once(paths):
