@@ -491,6 +491,20 @@ def test_call_that_has_run_by_its_copy_does_not_run_at_the_next_life_of_its_gate
     assert restarted.switches[0].mesh_ingress.statistics()["mesh_former_lives_total"] > 0
 
 
+def test_restarted_node_does_not_wait_for_the_copies_of_a_move_before_its_restart(paths):
+    paths.publish(1)
+    paths.stalled.add(1)
+    paths.move(1)
+    restarted = paths.nodes["b"] = Node(1, GatewayLimits(), node_id="b", boot_epoch=2, now=paths["a"].now)
+    paths.connect("b", "a")
+    paths.connect("a", "b", boot_epoch=2)
+    paths.far = restarted.client("far")
+    paths.far.send(Subscribe(0, "t"))
+    paths.resume(1)
+    paths.publish(2)
+    assert paths.received() == [2]
+
+
 def test_older_node_is_not_told_for_which_life_a_call_is():
     mesh = Mesh()
     mesh["a"].client("near").send(Call(1, "whoami", provider="init", node="b"))
