@@ -47,8 +47,9 @@ def test_copies_wait_for_a_congested_link_and_then_leave_first_and_in_portions(h
     fleet.egress.congested(LINK, "hub", False, TOPIC)
     portion = fleet.egress.take_batch(LINK, 2_000, fleet["a"].now)
     assert len(portion) == 2
+    assert fleet.egress.take_batch(LINK, 2_000, fleet["a"].now) == []  # the link may be congested again
     fleet.egress.put_back(LINK, portion)
-    fleet.settle()
+    fleet.advance(0.01)
     assert fleet.copies() == 10 * ["bcdefgh"]
     assert fleet.all_have(messages)
 
@@ -149,6 +150,7 @@ def test_all_that_a_stalled_link_and_its_gateway_hold_reaches_a_subscriber_that_
     while paths.under_way[1]:
         paths.pass_one(1)
         received += paths.received()
+        paths.advance(0.01)
     assert received == list(range(26))
 
 
@@ -196,3 +198,15 @@ def test_stopping_gateway_waits_for_a_congested_link_unless_it_is_stalled(is_sta
     switch.mesh.congested(LINK, "b", True, TOPIC)
     paths.publish(1)
     assert switch.is_idle() == is_stalled
+
+
+def test_backlog_waits_anew_if_the_path_moves_while_copies_wait():
+    fleet = Fleet()
+    fleet.stall([b"1"])
+    fleet.move()
+    fleet.answer(1)
+    fleet.near.publish("t", bytes(100_000))
+    fleet.move()
+    fleet.forwards()
+    fleet.advance(1.0)
+    assert not any(forward.flags & TOPIC for _, forward, _, _ in fleet.forwards())
