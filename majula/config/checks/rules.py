@@ -156,9 +156,10 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
         heartbeat_s = channel.heartbeat_s or config.mesh.heartbeat_s
         silence_s = min(channel.silence_s(config.mesh), channel.options.inactive_seconds or math.inf)
         if silence_s < 2 * heartbeat_s:
+            key = "inactive_seconds" if silence_s == channel.options.inactive_seconds else "dead_after_s"
             problems.add(
                 places.mark("channels", at, "dead_after_s"),
-                f"a peer would be lost after {silence_s:g} s, less than two heartbeats of {heartbeat_s:g} s: raise dead_after_s",
+                f"a peer would be lost after {silence_s:g} s, less than two heartbeats of {heartbeat_s:g} s: raise {key}",
             )
         address, listeners = listens_at(channel), listeners_of[channel.transport]
         if address is not None:
