@@ -38,9 +38,9 @@ class Wire:
         self.cut, self.stalled = set(), set()
         self.under_way = deque()
 
-    def send(self, side, lane=INTERACTIVE, sender="gateway:1"):
+    def send(self, side, lane=INTERACTIVE, sender="gateway:1", body=b""):
         rest = encode_forward_header(ForwardHeader("a", sender, 1, ("b",)))
-        frame = forward_frame(flags=lane, sequence=1, rest=rest, body=b"")
+        frame = forward_frame(flags=lane, sequence=1, rest=rest, body=body)
         self.ends[side].protocol.send_queue.try_put(frame, lane, first_line(sender))
 
     def run(self, seconds):
@@ -97,6 +97,60 @@ def test_first_frame_on_a_dead_idle_connection_reveals_it_in_a_second(wire, cut,
     wire.send(0, lane, sender)
     wire.run(1.1)
     assert wire.states()[0] == "stalled"
+
+
+@pytest.mark.parametrize("delay_s", [0.0, 0.1])
+@pytest.mark.parametrize("pauses_s", [(10.0,), (1.0, 9.0), (0.04, 0.04, 0.04, 0.04, 0.84, 9.0)])
+def test_sparse_traffic_leaves_both_sides_idle(delay_s, pauses_s):
+    wire = Wire(delay_s=delay_s)
+    wire.run(12.0)
+    before = wire.packets
+    for pause_s in 30 * pauses_s:
+        wire.send(0)
+        wire.run(pause_s)
+        assert all(end.protocol.heartbeat.is_idle for end in wire.ends)
+    assert (wire.packets - before) / 30 <= 2 * len(pauses_s) + 4  # an answer to each frame, and the beats of a quiet connection
+    assert wire.states() == ("", "")
+
+
+@pytest.mark.parametrize("after_s", [0.04, 0.12, 0.22, 0.3, 1.0])
+def test_frame_that_follows_an_answered_one_reveals_a_cut_in_a_second_and_a_round_trip(after_s):
+    wire = Wire(delay_s=0.08)
+    wire.run(12.0)
+    wire.send(0)
+    wire.run(after_s)
+    wire.cut = {0}
+    wire.send(0)
+    wire.run(1.26)
+    assert wire.states()[0] == "stalled"
+
+
+def test_further_frames_do_not_postpone_the_stall(wire):
+    wire.cut = {0, 1}
+    wire.send(0)
+    wire.run(0.4)
+    wire.send(0)
+    wire.run(0.4)
+    wire.send(0, body=bytes(5_000))
+    wire.run(0.3)
+    assert wire.states()[0] == "stalled"
+
+
+def test_large_frame_wakes_the_connection(wire):
+    wire.send(0, body=bytes(5_000))
+    wire.run(1.0)
+    wire.cut = {0, 1}
+    wire.run(1.1)
+    assert wire.states() == ("stalled", "stalled")
+
+
+def test_peer_that_knows_no_probes_is_woken_by_any_frame():
+    wire = Wire(capabilities=("forward.1", "idle.1", "stall.1"))
+    wire.run(12.0)
+    wire.send(0)
+    wire.run(2.0)
+    assert wire.states() == ("", "")
+    assert not wire.ends[1].protocol.heartbeat.is_quiet
 
 
 @pytest.mark.parametrize(("cut", "code"), [({0, 1}, "silent"), (set(), "")])
