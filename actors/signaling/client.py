@@ -34,9 +34,9 @@ from majula.api.tls import verifying_context
 from majula.errors import NotFound, ProtocolError, Unavailable
 from majula.identity.trust import Trust
 from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
-from majula.link.dialing import REBOOT_S, STABLE_S, Backoff
+from majula.link.dialing import REBOOT_S, STABLE_S, Backoff, metered_pause_s
 from majula.link.handshake import CAPABILITIES, HANDSHAKE_S
-from majula.link.settings import SignalingClientSettings
+from majula.link.settings import METERED_S, SignalingClientSettings
 from majula.messages.link import Duplicated, Expelled, Registered
 from majula.nat.netcheck import IPV4_HOSTS, NONCE_BYTES, Endpoint, Netcheck, Reachability, ServerAddresses, is_ipv6
 from majula.nat.ways import usable
@@ -52,6 +52,7 @@ _CHECK_WAITS_S = (0.25, 0.25, 0.5, 0.5)
 _MOST_RTT_S = 4.0  # a longer one comes from a stall
 _ROUTINE_CHECKS = 15  # in a row; they ask only those addresses of the server that have answered
 _PING_S = 5.0
+_METERED_PING_S = METERED_S + 10.0  # of silence: the server's ping comes first
 _STALLED_S = 2.0  # of silence after a ping, beyond the round trip; then a second connection is dialed
 _REDIAL_S = 1.0  # between the beginnings of two such dials
 _PONG_S = 25.0  # longer than a stall that links outlast
@@ -251,6 +252,7 @@ class SignalingClient:
         loop = self._actor.loop
         backoff = self._backoff
         expected_until = -inf  # the server may only be restarting
+        failing_since = loop.time()
         while True:
             began_at = loop.time()
             is_copy = False  # another machine with this node's key was there first
@@ -276,9 +278,12 @@ class SignalingClient:
                 self._actor.event("signaling.unreachable", url=settings.url, reason=problem)
                 self._set_problem(problem)
             if open_s >= STABLE_S:
-                expected_until = loop.time() + REBOOT_S
+                failing_since = loop.time()
+                expected_until = failing_since + REBOOT_S
             is_expected = loop.time() < expected_until and not is_refused
             pause_s = backoff.slow() if is_copy else backoff.failed(open_s=open_s, is_expected=is_expected)
+            if settings.is_metered and is_refused:
+                pause_s = max(pause_s, metered_pause_s(loop.time() - failing_since, was_refused=True))
             await until_set(self._has_woken, pause_s)
             self._has_woken.clear()
 
@@ -379,7 +384,8 @@ class SignalingClient:
         own = websocket.get_extra_info("sockname", ("",))[0]
         sock = SignalingSocket(websocket)
         async with asyncio.timeout(HANDSHAKE_S):
-            self._server_id = (await sock.handshake(self._trust, is_node=True, server=settings.server)).node_id
+            hello = await sock.handshake(self._trust, is_node=True, server=settings.server, is_metered=settings.is_metered)
+            self._server_id = hello.node_id
             welcome = await self._welcome(sock)
         self.address = str(approach)
         self._proxied = None if approach.proxy is None else welcome
@@ -399,9 +405,11 @@ class SignalingClient:
         self._must_leave.clear()
         self._set_problem("")
         self._on_message(welcome)
-        ping_s = min(settings.heartbeat_s, _PING_S)
+        ping_s = _METERED_PING_S if settings.is_metered else min(settings.heartbeat_s, _PING_S)
         works = (self._read(sock), self._keep_checking(own), self._leave_when_told(), self._ping_after_sleep(sock))
-        await sock.run(*works, self._until_replaced(sock), ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S)
+        await sock.run(
+            *works, self._until_replaced(sock), ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S, is_metered=settings.is_metered
+        )
 
     async def _welcome(self, sock: SignalingSocket) -> Welcome:
         if not isinstance(welcome := await self._next(sock), Welcome):
@@ -466,11 +474,17 @@ class SignalingClient:
                 raise TimeoutError
 
     async def _keep_checking(self, own: str) -> None:
-        """Returns when the machine has lost the address from which the WebSocket was opened, or has another proxy."""
+        """Returns when the machine has lost the address from which the WebSocket was opened, or has another proxy.
+
+        A metered node lets its NAT forget the UDP port. It asks the server only when its addresses change, or a link needs them.
+        """
         for number in count():
-            is_routine = number % _ROUTINE_CHECKS != 0 and not self._is_check_due.is_set()
+            is_due = number == 0 or self._is_check_due.is_set()
             self._is_check_due.clear()
-            await self.check(is_routine=is_routine)
+            if not self._settings.is_metered:
+                await self.check(is_routine=not is_due and number % _ROUTINE_CHECKS != 0)
+            elif is_due or await asyncio.to_thread(self._local_addresses) != self.reachability.local:
+                await self.check()
             if (address := usable((own, self._port))) and address not in self.reachability.local:
                 return
             variables, unreadable = await asyncio.to_thread(self._read_variables)

@@ -218,6 +218,8 @@ class SignalingLinkActor(LinkActor):
             if endpoint := _began_at(sock):
                 ways.begin_direct(endpoint, connection.protocol.handshake.rtt_s, now)
             self._paths[number] = _Path(sock, connection, ways)
+            if self.settings.is_metered:
+                self._client.check_soon()
         path = self._paths.get(number)
         if path is not None and path.connection is connection and (connection.protocol.addresses or is_new):
             self._step(path, now)
@@ -387,6 +389,7 @@ class SignalingLinkActor(LinkActor):
     def _follow_heartbeat(self, path: _Path) -> None:
         heartbeat = path.connection.protocol.heartbeat
         _, silence_s = heartbeat.agreed
+        path.ways.is_metered = heartbeat.is_metered
         if path.ways.follow(silence_s, self._precise_time(), is_quiet=heartbeat.is_quiet and path.conversation.sender.is_done):
             self._arm_at(path.ways.next_deadline())
 

@@ -41,7 +41,7 @@ from majula.operations import rfc3339
 from majula.routing.duplicates import host_of, refusal_text
 from majula.signaling.approaches import OWN_PATH, PREFIX, VISITOR_HEADER, WEB_SOCKET
 from majula.signaling.operations import NODES, RegisteredAnswer, RegisteredLine, RegisteredRequest
-from majula.signaling.protocol import COPIES, FALLBACK, CopyRefused, Refusal, Welcome, encode
+from majula.signaling.protocol import COPIES, FALLBACK, METERED, CopyRefused, Refusal, Welcome, encode
 from majula.signaling.registry import Registration, Registry
 from majula.signaling.settings import SignalingSettings
 from majula.system.sockets import Ancillary, Server, bind_local, remove_stale, serve_local, tell_destinations
@@ -361,7 +361,9 @@ class SignalingActor(MajulaActor):
 
     async def _relay(self, sock: SignalingSocket, node: Registration) -> None:
         settings, reading = self._settings, self._read(sock, node)
-        await sock.run(reading, ping_s=settings.ping_interval_s, pong_s=settings.pong_wait_s, write_s=settings.write_timeout_s)
+        is_metered = sock.peer is not None and METERED in sock.peer.capabilities
+        ping_s = settings.metered_ping_s if is_metered else settings.ping_interval_s
+        await sock.run(reading, ping_s=ping_s, pong_s=settings.pong_wait_s, write_s=settings.write_timeout_s)
 
     async def _read(self, sock: SignalingSocket, node: Registration) -> None:
         while True:

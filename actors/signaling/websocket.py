@@ -62,9 +62,12 @@ class SignalingSocket:
         self.peer: HelloLink | None = None  # once the handshake has succeeded
         self.peer_issued_at = 0.0  # of the certificate in the handshake
 
-    async def handshake(self, trust: Trust, *, is_node: bool, server: KnownServer | None = None) -> HelloLink:
+    async def handshake(
+        self, trust: Trust, *, is_node: bool, server: KnownServer | None = None, is_metered: bool = False
+    ) -> HelloLink:
         """Returns the other end's HELLO. The caller limits the time."""
-        handshake = begin_handshake(trust, secrets.token_bytes(NONCE_BYTES), time.monotonic(), is_node=is_node, server=server)
+        nonce = secrets.token_bytes(NONCE_BYTES)
+        handshake = begin_handshake(trust, nonce, time.monotonic(), is_node=is_node, server=server, is_metered=is_metered)
         while True:
             while handshake.to_send:
                 await self._websocket.send_bytes(handshake.to_send.pop(0))
@@ -163,14 +166,18 @@ class SignalingSocket:
             with suppress(OSError):  # it has ended already
                 connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
 
-    async def run(self, *works: Awaitable[None], ping_s: float, pong_s: float, write_s: float) -> None:
+    async def run(self, *works: Awaitable[None], ping_s: float, pong_s: float, write_s: float, is_metered: bool = False) -> None:
         """Write and ping, until that or one of the works ends.
 
         Args:
             pong_s: the longest silence after a ping. Any message ends it, since the answer may wait behind relayed packets.
             write_s: the longest time to write what is queued.
+            is_metered: ping only after `ping_s` of silence.
         """
-        tasks = [asyncio.ensure_future(work) for work in (*works, self._write(write_s), self._ping(ping_s, pong_s))]
+        tasks = [
+            asyncio.ensure_future(work)
+            for work in (*works, self._write(write_s), self._ping(ping_s, pong_s, is_metered=is_metered))
+        ]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -196,13 +203,15 @@ class SignalingSocket:
                     self._queue_bytes -= len(message)
                     await self._websocket.send_bytes(message)
 
-    async def _ping(self, ping_s: float, pong_s: float) -> None:
+    async def _ping(self, ping_s: float, pong_s: float, *, is_metered: bool) -> None:
         ping_at = time.monotonic() + ping_s
         while True:
             await asyncio.sleep(min(ping_at, self._dead_at(pong_s)) - time.monotonic())
             now = time.monotonic()
             if now >= self._dead_at(pong_s):
                 raise TimeoutError("a ping was not answered")
+            if is_metered:
+                ping_at = max(ping_at, self._heard_at + ping_s)
             if now >= ping_at:
                 ping_at = now + ping_s
                 if self._pinged_at == inf:

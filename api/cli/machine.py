@@ -28,6 +28,11 @@ def _start_options(command: Callable[..., None]) -> Callable[..., None]:
     )
     @click.option("--compact", is_flag=True, help="Use fewer processes, for a small machine: sets `processes: compact`.")
     @click.option("--single", is_flag=True, help="Use one process, as always on Windows and macOS: sets `processes: single`.")
+    @click.option(
+        "--metered/--no-metered",
+        default=None,
+        help="Save data on a line that is paid by the byte, and notice a cut only after a minute: sets `mesh.metered`.",
+    )
     @click.option("--service", is_flag=True, help=_SERVICE_HELP)
     @click.option("--foreground", is_flag=True, help="Run the node in this process, as in a container.")
     @wraps(command)

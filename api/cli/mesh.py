@@ -91,7 +91,7 @@ def node_row(line: routing.NodeLine) -> tuple[object, ...]:
         line.next_hop,
         line.hops if has_route else "",
         milliseconds(line.cost) if has_route else "",
-        f"{line.load:.2f}" if line.is_reachable else "",
+        f"{line.load:.2f}" if line.is_reachable and (line.load or line.cpu >= 0) else "",
         share(line.cpu),
         milliseconds(line.lag_ms),
         size(line.queued_bytes) if line.queued_bytes >= 0 else "",

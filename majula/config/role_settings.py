@@ -117,6 +117,7 @@ def router(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
         max_links=mesh.max_links,
         advertise=mesh.advertise,
         max_nodes=mesh.max_nodes,
+        is_metered=mesh.metered,
     )
     # The router restarts if the way to authenticate changes: its announcements and those of other nodes are void then.
     yield Instance(roles.ROUTER, settings, digest(settings.identity) if settings.identity else "")
@@ -168,6 +169,7 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             boot_epoch=start.boot_epoch,
             remote_policy=remote_policy(config),
             stores=store_names(config),
+            is_metered=config.mesh.metered,
         )
         sockets = [name for name in (settings.http_socket, settings.native_socket, settings.native_tcp_socket) if name]
         hosts_links = role == names[0] and config.mesh.links_in == "gateway"
@@ -392,6 +394,7 @@ def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot
         heartbeat_s=channel.heartbeat_s,
         dead_after_s=_dead_after_s(channel.dead_after_s, config),
         is_strict=bool(channel.dead_after_s or options.inactive_seconds),
+        is_metered=config.mesh.metered,
         inactive_seconds=options.inactive_seconds,
         frame_size=options.frame_size,
         send_queue_size=options.send_queue_size,
@@ -418,6 +421,7 @@ def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> Li
         heartbeat_s=mesh.heartbeat_s,
         dead_after_s=_dead_after_s(mesh.dead_after_s, config),
         is_strict=bool(mesh.dead_after_s),
+        is_metered=mesh.metered,
         tls="off" if is_clear else "on",
         reports_traffic=mesh.auto_connect == "traffic",
         advertise=mesh.advertise,
@@ -448,6 +452,7 @@ def _signaling_link(config: NodeConfig, identity: IdentitySettings, boot_epoch: 
         ca_file=given.ca_file,
         server=KnownServer(given.peer_id, bytes.fromhex(given.key), tuple(identity.pins.items())),
         data_dir=config.data_dir,
+        is_metered=config.mesh.metered,
     )
     if not given.enabled:
         client = SignalingClientSettings(url="the relay of this node", udp_port=0, is_loopback=True, is_own=True)

@@ -74,6 +74,7 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     any rules everything but `admin`, `tunnel`, `proxy`, `serve` and `file`.
     unused_roles: roles that operations name, but which this configuration does not need.
     stores: the names of this node's stores.
+    is_metered: the node pays for each byte to other nodes.
     proxy_ca_file: the authorities for `https` services of mapped paths; empty: those of the system.
     token_issuers: whose signed tokens it accepts.
     """
@@ -100,3 +101,4 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     stores: tuple[str, ...] = ()
     proxy_ca_file: str = ""
     token_issuers: tuple[Issuer, ...] = ()
+    is_metered: bool = False

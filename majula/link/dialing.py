@@ -30,6 +30,9 @@ UNANSWERED_S: Final = 2.0
 REBOOT_S: Final = 120.0
 """How long after a stable connection a peer that cannot be reached is dialed after `QUICK_S` at most."""
 
+METERED_UNREACHABLE_S, METERED_REFUSED_S = 60.0, 300.0
+"""The longest pauses of a metered node. An attempt that is refused costs a whole handshake."""
+
 SLOW: Final = frozenset(("duplicate", DUPLICATE_KEY, "same_id", "wrong_peer", "version"))
 """Reasons for which an attempt soon after would fail likewise."""
 
@@ -80,6 +83,13 @@ class Backoff:
         return MOST_S * self._random.uniform(0.5, 1.0)
 
 
+def metered_pause_s(failing_s: float, *, was_refused: bool) -> float:
+    """The least pause of a metered node whose attempts have failed for so long."""
+    if failing_s < REBOOT_S:
+        return 0.0
+    return min(failing_s / 10, METERED_REFUSED_S if was_refused else METERED_UNREACHABLE_S)
+
+
 class _Slot:
     __slots__ = ("backoff", "began_at", "is_busy", "opened_at", "try_at")
 
@@ -99,9 +109,12 @@ class Dialer:
         random: draws the jitter of the pauses.
         stale_s: how long the peer may take a dead connection for alive, and so refuse the next one as a duplicate. It cannot
             tell a restarted dialer from a second one.
+        is_metered: the pauses grow with the length of a failure.
     """
 
-    def __init__(self, *, connections: int, random: Random, stale_s: float = 0.0) -> None:
+    def __init__(self, *, connections: int, random: Random, stale_s: float = 0.0, is_metered: bool = False) -> None:
+        self._is_metered = is_metered
+        self._failing_since = inf
         self._stale_s = stale_s
         self._duplicates = 0  # in a row
         self._expected_until = -inf
@@ -129,6 +142,7 @@ class Dialer:
         """Pause dialing while another link of this node is connected to the peer."""
         if self._is_covered and not is_covered:
             self._slots[0].try_at, self._duplicates = 0.0, 0
+            self._failing_since = inf
         self._is_covered = is_covered
 
     def hurry(self) -> None:
@@ -138,6 +152,7 @@ class Dialer:
     def woke(self) -> None:
         """The machine has slept; see `Backoff.woke`."""
         self._slots[0].backoff.woke()
+        self._failing_since = inf
         self.hurry()
 
     def router_restarted(self, now: float) -> None:
@@ -190,6 +205,9 @@ class Dialer:
         self._duplicates = self._duplicates + 1 if code == "duplicate" else 0
         if self._stale_s and self._duplicates:
             pause_s = min(pause_s, self._stale_s * self._duplicates)  # the peer may have slower heartbeats
+        if self._is_metered and number == 0:
+            self._failing_since = now if open_s >= STABLE_S else min(self._failing_since, now)
+            pause_s = max(pause_s, metered_pause_s(now - self._failing_since, was_refused=was_refused))
         slot.is_busy, slot.opened_at, slot.try_at = False, -1.0, now + pause_s
         if number == 0:
             self.reason, self._was_refused = reason, was_refused

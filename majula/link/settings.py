@@ -18,6 +18,10 @@ SIGNALING = "signaling"
 DEAD_AFTER_S = 1.0
 """The silence after which a peer is overdue, unless the configuration gives one."""
 
+METERED_S = 50.0
+"""The longest pause on a TCP connection of a metered node. A NAT is assumed to keep its mapping for a minute."""
+_METERED_UDP_S = 20.0  # those of UDP for 30 s
+
 
 class KnownServer(msgspec.Struct, frozen=True):
     """What a node knows of its signaling server; empty: nothing. pins: the keys of `mesh.peers`, which may list the server."""
@@ -42,6 +46,7 @@ class SignalingClientSettings(msgspec.Struct, frozen=True, kw_only=True):
     server: KnownServer = KnownServer()
     is_own: bool = False
     data_dir: str = ""
+    is_metered: bool = False
 
 
 class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,6 +63,7 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     connections: number of connections to one peer; those beyond the first carry the bulk lane.
     heartbeat_s: seconds between two heartbeats. dead_after_s: seconds of silence after which a peer is overdue.
     is_strict: the configuration gives that time, so the link ends then instead of stalling.
+    is_metered: this node pays for each byte.
     inactive_seconds: an upper limit of `dead_after_s`; 0: no limit.
     frame_size: the pieces into which long frames are cut on a slow path. A fast path gets longer ones.
     send_queue_size: frames that may wait for one peer before it counts as congested.
@@ -85,6 +91,7 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     heartbeat_s: float = 0.33
     dead_after_s: float = DEAD_AFTER_S
     is_strict: bool = False
+    is_metered: bool = False
     inactive_seconds: float = 0.0
     frame_size: int = 4096
     send_queue_size: int = 1_000
@@ -102,3 +109,10 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     def silence_s(self) -> float:
         """Seconds of silence after which a peer is overdue."""
         return min(self.dead_after_s, self.inactive_seconds or inf)
+
+    @property
+    def metered_s(self) -> float:
+        """Seconds between the heartbeats of a quiet link; 0: this node is not metered. A direct way has probes of its own."""
+        if not self.is_metered:
+            return 0.0
+        return _METERED_UDP_S if self.protocol == "kcp" and self.type != "signaling" else METERED_S

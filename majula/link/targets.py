@@ -39,11 +39,12 @@ class Targets:
         channel: its name.
         connections: how many to keep open to each peer.
         random: draws the jitter of the pauses between attempts.
-        stale_s: see `Dialer`.
+        stale_s, is_metered: see `Dialer`.
     """
 
-    def __init__(self, channel: str, *, connections: int, random: Random, stale_s: float = 0.0) -> None:
+    def __init__(self, channel: str, *, connections: int, random: Random, stale_s: float = 0.0, is_metered: bool = False) -> None:
         self._stale_s = stale_s
+        self._is_metered = is_metered
         self._channel = channel
         self._connections = connections
         self._random = random
@@ -58,7 +59,7 @@ class Targets:
         dialer = (
             known.dialer
             if known is not None
-            else Dialer(connections=self._connections, random=self._random, stale_s=self._stale_s)
+            else Dialer(connections=self._connections, random=self._random, stale_s=self._stale_s, is_metered=self._is_metered)
         )
         target = self._targets[peer] = Target(dialer, addresses, peer)
         if known is not None:

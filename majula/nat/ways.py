@@ -18,7 +18,8 @@ An end whose UDP is blocked leaves the NAT of the other alone: if its network ha
 A direct way *rests* while its link is quiet and everything sent is acknowledged: it is probed seldom. Traffic, or a heartbeat or
 probe that waits for its answer, ends the rest, and silence counts from then. So a way that fails is left before the link is lost.
 
-While a link is relayed, a search begins after 5 s, then after twice as long each time, up to 5 minutes.
+While a link is relayed, a search begins after 5 s, then after twice as long each time, up to 5 minutes; on a metered link up
+to an hour.
 
 A link that has begun without the server (`locating`) is direct from its start.
 """
@@ -55,7 +56,7 @@ _HOLD_S: Final = 1.0  # the end that was asked probes this much later: its answe
 _OPENER_TTLS: Final = (2, 2, 3, 4)
 _FORGOTTEN_S: Final = 32.0  # Linux keeps a connection without replies for 30 s after its last datagram
 _UNCHECKED: Final = Reachability()
-_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 5.0, 300.0
+_FIRST_PAUSE_S, _LONGEST_PAUSE_S, _METERED_PAUSE_S = 5.0, 300.0, 3_600.0
 # A peer may name anybody's address, and begin any number of searches. So probes to candidates have a budget.
 _BUDGET, _BUDGET_PER_S = 160.0, 1.0
 _RESERVE: Final = 16  # of the budget, for triggered probes: only they reach a peer whose NAT changes the port
@@ -82,6 +83,7 @@ class Ways:
         self.direct: Endpoint | None = None
         """The candidate in use; None: the way is `relayed`."""
         self.silence_s = silence_s
+        self.is_metered = False
         self._conversation, self._key, self._own, self._allows_loopback = conversation, key, own, allows_loopback
         self._theirs: Addresses | None = None
         self._named: list[Endpoint] = []  # by the peer's frame
@@ -226,7 +228,7 @@ class Ways:
         if is_due:
             self._awaits_answer = True
             self._search_at = inf if self.way == "direct" else now + self._pause_s
-            self._pause_s = min(2 * self._pause_s, _LONGEST_PAUSE_S)
+            self._pause_s = min(2 * self._pause_s, _METERED_PAUSE_S if self.is_metered else _LONGEST_PAUSE_S)
         elif not self._owes_frame:
             return None
         self._owes_frame = False

@@ -299,6 +299,7 @@ class Announcer:
             settings.advertise,
             settings.version,
             stalled=stalled,
+            is_metered=settings.is_metered,
         ).with_streams(self._streams)
         self._announce_next(LINKS, encode_links(state), now)
         return True
@@ -359,9 +360,9 @@ class Announcer:
 
     def _announce_next(self, stream: int, payload: bytes, now: float) -> None:
         self._sequences[stream] += 1
-        self._announce(stream, self._sequences[stream], payload)
-        self._flooding.stored((self._node_id, stream), now)
+        is_routine = self._announce(stream, self._sequences[stream], payload)
+        self._flooding.stored((self._node_id, stream), now, is_routine=is_routine)
 
-    def _announce(self, stream: int, sequence: int, payload: bytes, *, floor: int = 0, asks: tuple[str, ...] = ()) -> None:
+    def _announce(self, stream: int, sequence: int, payload: bytes, *, floor: int = 0, asks: tuple[str, ...] = ()) -> bool:
         announcement = Announcement(self._node_id, self.epoch, stream, sequence, payload, floor, asks)
-        self._origins.put_own(announcement, announce(announcement, self._sign))
+        return self._origins.put_own(announcement, announce(announcement, self._sign))

@@ -146,6 +146,7 @@ class Session:
         "_wants",
         "has_offered",
         "is_begun",
+        "is_metered",
         "is_urgent",
         "offering",
         "own_number",
@@ -164,6 +165,8 @@ class Session:
         self.peer_number = 0
         self.is_begun = False
         self.has_offered = False
+        self.is_metered = False
+        """One end of the connection pays for each byte."""
         self.is_urgent = True
         """Somebody waits for the next message. The sender resets it."""
         self.sent = self.received = self.resent = 0

@@ -4,6 +4,8 @@ Each neighbour offers the positions of all announcements that it holds (`anti_en
 each stream from one neighbour at a time. So a node that joins through several links receives the database once. Later
 changes are pushed to every neighbour that is not known to have them.
 
+A metered link is spared the *routine* announcements: figures of load, and costs if the neighbour has no other link to choose.
+
 Some parts of a log can still be missing: one in between, or its beginning, which only the node that wrote it can declare
 obsolete. Such gaps are found within seconds, and requested again, from another neighbour if there is one.
 """
@@ -65,7 +67,7 @@ class Flooding:
         """Every neighbour has offered what it holds, and no request is open."""
         return not self._asked and all(session.has_offered for session in self._sessions.values())
 
-    def stored(self, key: Key, now: float, *, of: str = "", is_urgent: bool = False) -> None:
+    def stored(self, key: Key, now: float, *, of: str = "", is_urgent: bool = False, is_routine: bool = False) -> None:
         """A new announcement is in the database. It came from neighbour `of`, or, if that is empty, from this node. Send it to
         all others."""
         position = self._origins.position(key)
@@ -88,7 +90,7 @@ class Flooding:
             elif asked[0] == of:
                 self._asked[key] = (of, now + WANT_S)
         for peer, session in self._sessions.items():
-            if peer != of:
+            if peer != of and not (is_routine and session.is_metered and self._can_do_without(peer, key)):
                 session.push(key, now, is_urgent=is_urgent, neighbours=len(self._sessions))
                 self._note_deadline(session)
 
@@ -215,6 +217,11 @@ class Flooding:
         }
 
     # --- inside
+
+    def _can_do_without(self, peer: str, key: Key) -> bool:
+        """A neighbour with one link needs no costs. If it gets another, the offers there bring them."""
+        origin = self._origins.get(peer)
+        return key[1] == LOAD or (origin is not None and origin.links is not None and len(origin.links.all_adjacencies()) == 1)
 
     def _note_deadline(self, session: Session) -> None:
         self._due_at = min(self._due_at, session.next_deadline())

@@ -2,6 +2,8 @@
 
 Only a recent report without a problem makes a node `healthy`. Ages are measured by this node's monotonic clock. An idle node
 reports seldom, so a listing may ping it: without an answer, its report counts only as long as that of a busy node.
+
+Only changes of health cross a metered link. So the report of a node behind one has no age, and counts until a ping is missed.
 """
 
 from __future__ import annotations
@@ -15,6 +17,8 @@ from majula.routing.operations import Health
 
 # A report that arrives together with the path to its node comes from a neighbour's database, and may have any age.
 SYNCHRONIZE_S: Final = 0.5
+# An open console lists the nodes every few seconds, and each ping costs a metered line some 400 bytes.
+METERED_PING_S: Final = 60.0
 
 _NO_REPORT: Final[tuple[Health, str]] = ("unknown", "it has not reported yet")
 
@@ -34,6 +38,8 @@ def health_of(core: RouterCore, node: str, now: float, *, has_missed_ping: bool 
         if has_missed_ping and waited_s > silence_s:  # as when its router ends again after each start
             return "silent", f"its router does not answer, and has not reported for {waited_s:.0f} s"
         return _NO_REPORT
+    if is_behind_meter(core, node):
+        return ("silent", "it has not answered a ping") if has_missed_ping else _judge(origin.load, 0.0, silence_s)
     if not has_missed_ping:
         silence_s = MISSED_REPORTS * idle_repeat_s(nodes=len(core.reach.rows))
     health, reason = _judge(origin.load, now - origin.load_at, silence_s)
@@ -44,9 +50,19 @@ def health_of(core: RouterCore, node: str, now: float, *, has_missed_ping: bool 
 
 def worth_a_ping(core: RouterCore, now: float) -> list[str]:
     """The nodes behind others, whose round trip is not known, and the neighbours whose report is old."""
-    reported_since = now - _silence_s(core)
-    origins = ((node, hop, core.origins.get(node)) for node, hop in core.reach.rows.items() if not hop.is_stalled)
-    return [node for node, hop, origin in origins if hop.hops > 1 or (origin is not None and origin.load_at < reported_since)]
+    return [node for node, hop in core.reach.rows.items() if not hop.is_stalled and _is_worth_a_ping(core, node, hop.hops, now)]
+
+
+def is_behind_meter(core: RouterCore, node: str) -> bool:
+    """Whether the path to a node has a metered link, so that its figures are not kept current here."""
+    return any(map(core.is_metered, core.reach.topology.route(node)))
+
+
+def _is_worth_a_ping(core: RouterCore, node: str, hops: int, now: float) -> bool:
+    origin = core.origins.get(node)
+    if origin is not None and is_behind_meter(core, node):
+        return not origin.answered_at or now >= origin.answered_at + METERED_PING_S
+    return hops > 1 or (origin is not None and origin.load_at < now - _silence_s(core))
 
 
 def _silence_s(core: RouterCore) -> float:

@@ -87,7 +87,8 @@ class NodeLine(msgspec.Struct, frozen=True):
     the link to it; negative where it is no neighbour. next_hop: the neighbour over whom it is reached. boot_epoch: which start of
     it. since: RFC 3339, when it became reachable, or unreachable. addresses: where it takes links. load: 0 (idle) to 1 and more.
     cpu: the use of its processors, 0 to 1; cpu, lag_ms, queued_bytes, calls are told by it once a second at most; negative where
-    nothing was told. health: `healthy` by a recent report of the node; `degraded`; `silent`: reachable, but its reports have
+    nothing was told, as behind a metered link.
+    health: `healthy` by a recent report of the node; `degraded`; `silent`: reachable, but its reports have
     stopped; `unknown`; `unreachable`. reason: why it is not healthy. way: `direct`, or `relayed` by other nodes or the signaling
     server. certificate_expires: RFC 3339; empty: it has none. last_seen: RFC 3339, when a path last led to it; empty: never.
     neighbours: the nodes with which it has a link; empty in a mesh of more than 64 reachable nodes.

@@ -25,7 +25,7 @@ from msgspec import Struct
 from majula.identity.verdicts import Introduction, Rejected
 from majula.rates import Bucket
 from majula.routing.announcements import LINKS, LOAD, NOWHERE, STATE, Announcement, Key, Position, is_signed, read
-from majula.routing.link_state import LinkState, Load, decode_links, decode_load
+from majula.routing.link_state import LinkState, Load, decode_links, decode_load, is_same_but_costs, is_same_health
 
 Recognise = Callable[[bytes], Introduction | Rejected]
 Verify = Callable[[bytes, bytes, bytes], bool]
@@ -50,9 +50,10 @@ def never_revives(version: str) -> bool:
 
 
 class Accepted(Struct, frozen=True):
-    """The announcement is new, and is held now."""
+    """The announcement is new, and is held now. is_routine: it changes only figures of load, or costs."""
 
     announcement: Announcement
+    is_routine: bool = False
 
 
 class NotAccepted(Struct, frozen=True):
@@ -77,6 +78,7 @@ class Origin:
     """What is held of one node. `log`: its STATE as (sequence, bytes), in order, all of `log_epoch`."""
 
     __slots__ = (
+        "answered_at",
         "flaps",
         "introduction",
         "late",
@@ -96,6 +98,8 @@ class Origin:
         self.links: LinkState | None = None
         self.load: Load | None = None
         self.load_at = 0.0
+        self.answered_at = 0.0
+        """When its router has last answered a ping."""
         self.latest: dict[int, tuple[Position, bytes]] = {}
         # A list, because thousands of nodes have one entry each, and even an empty deque takes 760 bytes.
         self.log: list[tuple[int, bytes]] = []
@@ -109,6 +113,20 @@ class Origin:
             return (self.log_epoch, self.log_top)
         found = self.latest.get(stream)
         return found[0] if found is not None else NOWHERE
+
+    def put_links(self, position: Position, blob: bytes, links: LinkState) -> bool:
+        """Hold new LINKS. Returns whether they are routine."""
+        is_routine = self.links is not None and position[0] == self.position(LINKS)[0] and is_same_but_costs(self.links, links)
+        self.latest[LINKS] = (position, blob)
+        self.links = links
+        return is_routine
+
+    def put_load(self, position: Position, blob: bytes, load: Load) -> bool:
+        """Hold a new LOAD. Returns whether it is routine."""
+        is_routine = self.load is not None and position[0] == self.position(LOAD)[0] and is_same_health(self.load, load)
+        self.latest[LOAD] = (position, blob)
+        self.load = load
+        return is_routine
 
     @property
     def lacks_beginning(self) -> bool:
@@ -211,15 +229,18 @@ class Origins:
         begin = position[1] + 1 if position[0] == epoch else first
         return [((epoch, sequence), blob) for sequence, blob in origin.log[max(begin - first, 0) :]], first
 
-    def put_own(self, announcement: Announcement, blob: bytes) -> None:
-        """Store an announcement of this node."""
+    def put_own(self, announcement: Announcement, blob: bytes) -> bool:
+        """Store an announcement of this node. Returns whether it is routine."""
         own = self._origins.setdefault(self.node_id, Origin())
         if announcement.stream == STATE:
             own.append(announcement, blob)
-        else:
+        elif announcement.stream == LINKS and (links := decode_links(announcement.payload)):
+            return own.put_links(announcement.position, blob, links)
+        elif announcement.stream == LOAD and (load := decode_load(announcement.payload)):
+            return own.put_load(announcement.position, blob, load)
+        else:  # beyond the limits of its kind; the neighbours will say so
             own.latest[announcement.stream] = (announcement.position, blob)
-            if announcement.stream == LINKS:
-                own.links = decode_links(announcement.payload)
+        return False
 
     def take(self, blob: bytes, now: float, *, starts: Mapping[str, int] = NO_STARTS) -> Verdict:
         """Check and store an announcement from a neighbour. starts: for STATE, by node, the first sequence that the neighbour
@@ -246,10 +267,8 @@ class Origins:
             return self._refuse("unsound", announcement)
         if not is_signed(blob, origin.introduction.key, self._verify):
             return self._refuse("wrong_signature", announcement)
-        origin.latest[LOAD] = (announcement.position, blob)
-        origin.load = load
         origin.load_at = now
-        return Accepted(announcement)
+        return Accepted(announcement, origin.put_load(announcement.position, blob, load))
 
     def is_of_predecessor(self, announcement: Announcement, blob: bytes) -> bool:
         """Whether these are the LINKS of a machine that was certified for this node's id before this one."""
@@ -385,11 +404,11 @@ class Origins:
             self._links_bytes += origin.links_bytes
             self._late[announcement.origin] = None
             return NotAccepted("late", announcement)
-        origin.introduction, origin.links = introduction, state
+        origin.introduction = introduction
         self._links_bytes -= origin.links_bytes
-        origin.latest[LINKS] = (announcement.position, blob)
+        is_routine = origin.put_links(announcement.position, blob, state)
         self._links_bytes += origin.links_bytes
-        return Accepted(announcement)
+        return Accepted(announcement, is_routine)
 
     def _take_state(self, announcement: Announcement, blob: bytes, origin: Origin, starts: int) -> Verdict:
         held = origin.position(STATE)

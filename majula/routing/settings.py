@@ -42,6 +42,8 @@ class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
     has_signaling: bool = False
     public_node: str = ""
     """The signaling server, if the channel `public` leads to it too; empty: there is none."""
+    is_metered: bool = False
+    """Whether this node pays for each byte."""
     max_links: int = 64
     """How many nodes it dials by itself."""
     advertise: tuple[str, ...] = ()

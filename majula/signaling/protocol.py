@@ -25,6 +25,8 @@ from majula.wire.mesh import LINK_VERSION, HelloLink, Proof, decode_link_header
 CAPABILITY: Final = "signaling.1"
 COPIES: Final = "copies.1"
 """Capability of nodes that understand `CopyRefused`."""
+METERED: Final = "metered.1"
+"""Named only by a node that pays for each byte. The server pings it seldom."""
 FALLBACK: Final = "fallback.1"
 """Capability of nodes that leave a relayed link to the server's own node as soon as their channel works."""
 NAMES: Final = 1_024
@@ -157,12 +159,13 @@ class _TrustInServer:
         return trust.verify_proof(hello, proof, transcript, is_dialer=is_dialer, known=known, now_wall_s=now_wall_s)
 
 
-def begin_handshake(trust: Trust, nonce: bytes, now: float, *, is_node: bool, server: KnownServer | None = None) -> Handshake:
+def begin_handshake(
+    trust: Trust, nonce: bytes, now: float, *, is_node: bool, server: KnownServer | None = None, is_metered: bool = False
+) -> Handshake:
     """The handshake of a node, or of the server."""
     keys = trust.keys
-    hello = HelloLink(
-        LINK_VERSION, (CAPABILITY, COPIES, FALLBACK), trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES)
-    )
+    capabilities = (CAPABILITY, COPIES, FALLBACK, *([METERED] if is_metered else []))
+    hello = HelloLink(LINK_VERSION, capabilities, trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES))
     verifier = _TrustInServer(trust, server or KnownServer()) if is_node else trust
     return Handshake(LocalSide(hello, is_node, certificate=_BINDING), verifier, dict, now=now)
 

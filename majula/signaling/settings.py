@@ -7,6 +7,7 @@ from ipaddress import ip_address
 import msgspec
 
 from majula.identity.settings import IdentitySettings
+from majula.link.settings import METERED_S
 
 
 class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,6 +31,11 @@ class SignalingSettings(msgspec.Struct, frozen=True, kw_only=True):
     has_joining_port: bool = False
     former: tuple[tuple[str, int], ...] = ()
     """Host and joining port of further listeners, for the former addresses of a public node."""
+
+    @property
+    def metered_ping_s(self) -> float:
+        """Seconds between two pings of a metered node. Its answer must come within `ping_interval_s + read_timeout_s`."""
+        return min(max(self.ping_interval_s, METERED_S), self.ping_interval_s + self.read_timeout_s / 2)
 
     @property
     def hosts(self) -> tuple[str, ...]:

@@ -316,7 +316,9 @@ class Beat(Header, frozen=True, array_like=True, tag=37):
     received BEAT, 0: none.
     held_us: its age. clock_ms: milliseconds since 1970. received: BEATs received on this link. interval_ms, dead_after_ms: the
     sender's settings; 0: unknown. is_idle: the sender has no traffic, and needs no frequent BEATs. is_probe: the receiver is to
-    send a BEAT at once. is_strict: the sender ends the connection after `dead_after_ms`, in spite of the capability `stall.1`."""
+    send a BEAT at once. is_strict: the sender ends the connection after `dead_after_ms`, in spite of the capability `stall.1`.
+    metered_ms: the sender pays for each byte, and asks for this interval while both are idle; 0: it does not; None: it does not
+    know this field."""
 
     number: int
     sent_us: int
@@ -329,6 +331,7 @@ class Beat(Header, frozen=True, array_like=True, tag=37):
     is_idle: bool = False
     is_probe: bool = False
     is_strict: bool = False
+    metered_ms: int | None = None
 
 
 class Routing(Header, frozen=True, array_like=True, tag=38):

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import time
 
 import pytest
 from aiohttp import WSMessage, WSMsgType
@@ -33,6 +34,17 @@ async def test_silence_after_a_ping_ends_the_connection_also_while_a_write_is_st
     sock = SignalingSocket(StuckWebSocket())
     with pytest.raises(TimeoutError, match="a ping was not answered"):
         await sock.run(sock.receive(), ping_s=0.01, pong_s=0.01, write_s=30)
+
+
+@pytest.mark.parametrize("is_metered", [True, False])
+async def test_metered_end_sends_no_ping_while_it_hears_the_other(is_metered):
+    sock = SignalingSocket(StuckWebSocket())
+    sock._heard_at = time.monotonic() + 3_600
+    pinging = asyncio.create_task(sock._ping(0.0, 60.0, is_metered=is_metered))
+    for _ in range(10):
+        await asyncio.sleep(0)
+    pinging.cancel()
+    assert sock._owes_ping != is_metered
 
 
 class BusyWebSocket(FakeWebSocket):

@@ -49,6 +49,11 @@ def as_single(text: bytes) -> bytes:
     return _changed(text, {"processes": "single"})
 
 
+def as_metered(text: bytes, *, is_metered: bool) -> bytes:
+    was_metered = (given_values(text).get("mesh") or {}).get("metered")
+    return _changed(text, {"mesh": {"metered": is_metered}}) if is_metered or was_metered else text
+
+
 def as_public(text: bytes, address: str) -> bytes:
     """The node that others join at `address`, HOST:PORT."""
     public = Public(address=address)

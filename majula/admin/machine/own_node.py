@@ -51,6 +51,7 @@ class Options(msgspec.Struct, frozen=True):
     """Where the invite is read from."""
     compact: bool = False
     single: bool = False
+    metered: bool | None = None
     service: bool = False
     foreground: bool = False
     disable: bool = False
@@ -105,7 +106,7 @@ class OwnNode:
         return f"To begin anew, put its files aside:\n  {files.AND_THEN.join(['majula down', *moves])}"
 
     def text_with(self, name: str | None) -> bytes:
-        """The file with this name, and with the port and the processes of the options."""
+        """The file with this name, and with what the options set."""
         if self.certificate:
             certified = read_certificate(self.certificate).node_id
             if name not in (None, certified):
@@ -121,6 +122,8 @@ class OwnNode:
             text = machine_file.as_compact(text)
         elif self._options.single:
             text = machine_file.as_single(text)
+        if self._options.metered is not None:
+            text = machine_file.as_metered(text, is_metered=self._options.metered)
         return text if self._options.port is None else machine_file.with_port(text, self._options.port)
 
     def check(self, text: bytes) -> NodeConfig:

@@ -394,6 +394,14 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     ] = ()
     heartbeat_s: Annotated[float, meta("Default of `heartbeat_s` of channels.", "duration", ge=0.01, le=60)] = 0.33
     dead_after_s: Annotated[float, meta("Default of `dead_after_s` of channels; 0: not set.", "duration", ge=0, le=600)] = 0.0
+    metered: Annotated[
+        bool,
+        meta(
+            "This node pays for each byte. It sends little more than keeps its connections through a NAT, and its neighbours"
+            " spare it the routine reports of other nodes. A cut of its line is then noticed after a minute.",
+            applies="restart",
+        ),
+    ] = False
     links_in: Annotated[
         Literal["tunnel", "process", "gateway"],
         meta(

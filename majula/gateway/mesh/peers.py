@@ -27,7 +27,7 @@ from majula.wire.mesh import BULK, INTERACTIVE, Mark
 
 # A gateway stands for many clients and reads as fast as it can: its queue has four times the size of a client's.
 _PEER_QUEUE_FACTOR = 4
-_MARK_S = 1.0
+_MARK_S, _METERED_MARK_S = 1.0, 60.0
 # Unreachable nodes whose totals are kept. The oldest is forgotten.
 _NODES_AWAY = 16_384
 
@@ -194,20 +194,25 @@ class PublicationCounts:
     is repeated after the path has lost a link. A node that got fewer tells its subscribers.
 
     While a node cannot be reached, messages for it are counted as long as the router remembers its subscriptions.
+
+    Args:
+        is_metered: a MARK is worth no packet of its own. It goes with the next message, or alone after a minute.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_metered: bool = False) -> None:
+        self._is_metered = is_metered
+        self._postponed: dict[str, float] = {}  # node -> when its MARK goes alone
         self.mark_at = inf
         """When to call `take_due`; inf: never."""
         self._totals: dict[str, int] = {}  # by node, without the uncounted messages of the routes
         self._uncounted: dict[MeshRoute, None] = {}
+        self._unmarked: dict[MeshRoute, None] = {}  # with messages since the last `take_due`
         self._lost: set[str] = set()  # nodes whose path has lost a link since their last MARK
 
     def add(self, route: MeshRoute, now: float) -> None:
         """This route has got its first message since the last call of `add_totals`."""
-        self._uncounted[route] = None
-        if self.mark_at == inf:
-            self.mark_at = now + _MARK_S
+        self._uncounted[route] = self._unmarked[route] = None
+        self.mark_at = min(self.mark_at, now + _MARK_S)
 
     def add_totals(self) -> None:
         """Add the published messages to the totals of the nodes."""
@@ -233,15 +238,23 @@ class PublicationCounts:
         """The nodes that get a MARK now."""
         if now < self.mark_at:
             return set()
-        self.mark_at = inf
-        nodes: set[str] = set()
-        for route in self._uncounted:
-            nodes.update(route.destinations)
-        nodes |= self._lost
-        self._lost.clear()
+        nodes, self._lost = self._lost, set()
+        for route in self._unmarked:
+            if self._is_metered:
+                route.is_new = True
+                for node in route.destinations:
+                    self._postponed.setdefault(node, now + _METERED_MARK_S)
+            else:
+                nodes.update(route.destinations)
+        self._unmarked.clear()
+        nodes.update(node for node, due_at in self._postponed.items() if now >= due_at)
+        self._postponed = {node: due_at for node, due_at in self._postponed.items() if node not in nodes}
+        self.mark_at = min(self._postponed.values(), default=inf)
         self.add_totals()
         return nodes
 
     def mark(self, destinations: tuple[str, ...]) -> bytes:
         """The MARK frame for these nodes."""
+        for node in destinations if self._postponed else ():
+            self._postponed.pop(node, None)
         return encode_frame(Mark({node: self._totals.get(node, 0) for node in destinations}))

@@ -23,6 +23,7 @@ from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_RE
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
 from tests.cluster.rigs.homes import JOIN, Home, public_address
+from tests.patience import PATIENCE_S, POLL_S
 
 
 def altered(invite: str, **fields: str) -> str:
@@ -67,6 +68,27 @@ def test_single_node_is_left_alone_by_another_up_and_can_join_later(home: Home, 
     home.run(refusal.splitlines()[-1])
     assert "used already" in home.refusal(invite).reason
     assert not home.file.exists()
+
+
+def await_heartbeat(machine: Home, peer: str, seconds: tuple[float, float]) -> None:
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        lines = json.loads(machine.run(f"majula links --peer {peer} --json"))["links"]
+        if [(line["heartbeat_s"], line["dead_after_s"]) for line in lines] == [seconds]:
+            return
+        assert time.monotonic() < deadline, lines
+        time.sleep(POLL_S)
+
+
+def test_metered_member_has_the_long_times_at_both_ends_until_it_takes_that_back(home: Home, vps: Home) -> None:
+    assert "saver is linked to vps" in home.run(f"{JOIN} --single --metered", vps.invite("saver"))
+    await_heartbeat(vps, "saver", (50, 60))
+    await_heartbeat(home, "vps", (50, 60))
+    assert "is up already" in home.run("majula up")
+    nodes = json.loads(vps.run("majula nodes --json"))["nodes"]
+    assert [line["cpu"] for line in nodes if line["node"] == "saver"] == [-1]
+    home.run("majula up --no-metered")
+    await_heartbeat(vps, "saver", (0.33, 1))
 
 
 def test_refused_join_can_be_repeated_with_the_same_invite(home: Home, vps: Home, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -45,11 +45,15 @@ class Mesh:
         via: str = "",
         limits: GatewayLimits | None = None,
         policy: tuple[RemoteRule, ...] = (),
+        is_metered: bool = False,
     ) -> None:
         names = "abcdefgh"[:nodes]
         self.via = via
         self.nodes = {
-            name: Node(gateways, limits or GatewayLimits(), node_id=name, policy=policy, settle_all=self.settle) for name in names
+            name: Node(
+                gateways, limits or GatewayLimits(), node_id=name, policy=policy, settle_all=self.settle, is_metered=is_metered
+            )
+            for name in names
         }
         for name, node in self.nodes.items():
             node.changed = self._changed(name)

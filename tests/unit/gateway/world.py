@@ -40,6 +40,7 @@ class Node:
     node_id: str = "n1"
     boot_epoch: int = 1
     policy: tuple[RemoteRule, ...] = ()
+    is_metered: bool = False
     settle_all: Callable[[], None] | None = None  # of a mesh that this node is part of
     changed: Callable[[str, dict[str, bytes | None]], None] | None = None  # likewise: a slice's keys, for the other nodes
 
@@ -117,7 +118,9 @@ class Node:
 
     def settings(self, number: int, *, policy: tuple[RemoteRule, ...] = ()) -> GatewaySettings:
         """Of a gateway."""
-        return GatewaySettings(port=number, limits=self.limits, boot_epoch=self.boot_epoch, remote_policy=policy)
+        return GatewaySettings(
+            port=number, limits=self.limits, boot_epoch=self.boot_epoch, remote_policy=policy, is_metered=self.is_metered
+        )
 
     # --- Slices, one object for all: the role tells whose
 

@@ -59,6 +59,7 @@ class End:
         certificate: bytes = b"",
         known: Mapping[str, bytes] | None = None,
         now: float = 0.0,
+        metered_s: float = 0.0,
     ) -> None:
         known = {} if known is None else known
         self.name = name
@@ -71,6 +72,7 @@ class End:
             silence_s=1.0,
             message_bytes=1 << 20,
             now=now,
+            metered_s=metered_s,
         )
         self.frames: list[tuple[bytes, Span]] = []
 

@@ -23,9 +23,9 @@ STEP_S = 0.02
 class Wire:
     """Two ends, driven as the link actor drives them. Side 0 dials."""
 
-    def __init__(self, *, delay_s=0.0, capabilities=CAPABILITIES):
+    def __init__(self, *, delay_s=0.0, capabilities=CAPABILITIES, metered_s=0.0):
         self.ends = (
-            End("a", is_dialer=True, says=hello("a", capabilities=capabilities)),
+            End("a", is_dialer=True, says=hello("a", capabilities=capabilities), metered_s=metered_s),
             End("b", is_dialer=False, says=hello("b", capabilities=CAPABILITIES)),
         )
         self.pair = Pair(*self.ends)

@@ -169,6 +169,13 @@ def test_searches_go_on_without_end_and_begin_anew_with_another_address():
     assert run(a, 1_000, 1_010)[0] == [1_000, 1_005]
 
 
+def test_searches_of_a_metered_link_become_hourly():
+    a, _ = ends()
+    a.is_metered = True
+    searches, _ = run(a, 0, 13_000)
+    assert [later - earlier for earlier, later in pairwise(searches)][-3:] == [2_560, 3_600, 3_600]
+
+
 def test_forged_and_reflected_datagrams_change_nothing():
     a, b = ends()
     own, probe = a.take_probes(0)[0][1], b.take_probes(0)[0][1]
