@@ -37,7 +37,7 @@ Read in this order:
 - `javascript`  the JavaScript client beside nats.js, over WebSocket; `javascript_player.mjs` is each side of a case.
 - `users`       5,000 users with signed tokens connect, and return after a restart; `users_player.mjs` plays them.
 - `before`      an earlier commit beside this checkout and the peers, in one run; each `turn` measures some of its `rows`.
-- `idlelink`   the bytes that an idle link sends.
+- `idlelink`    the bytes that an idle link sends; `readings/` those of a device with sparse readings, beside Mosquitto.
 - `sleep`       how soon links return after a suspend; run it as `python -m benchmarks.sleep`.
 - `compact`     what `processes: compact` and `single` save on an idle linked node, and their speed.
 - `start`, `idle`, `idlemesh`, `memory`   how soon a node serves, what it costs idle, alone or linked, whether it grows.

@@ -1,6 +1,7 @@
 """What does a link send that nobody uses? `python -m benchmarks idlelink`: whole IP packets in both directions; needs root.
 
-Each case is a pair of nodes with TLS and default settings. All run side by side in a network namespace, where nftables counts.
+The first table, `links`, has pairs of nodes with TLS and default settings, side by side in a network namespace. The second has
+real members that send one reading each 10 s, beside a bridge of Mosquitto. nftables counts.
 """
 
 from __future__ import annotations
@@ -12,16 +13,21 @@ import os
 import socket
 import time
 from contextlib import ExitStack
+from pathlib import Path
 
 import msgspec
 
 import majula
 from benchmarks import linked_nodes, machine, node, report, targets, tunnel
+from benchmarks.readings import cases, network, table
+from benchmarks.readings.measure import measure
 from benchmarks.scope import Scope, StartFailed, wait_until
 from tests.netns.needs import missing
 from tests.netns.space import Space, enter
 
-_MONTH_S = 30 * 86_400
+_LINKS = "links"
+_LINKS_S, _LINKS_SETTLE_S = 60.0, 10.0
+_READINGS_S, _READINGS_SETTLE_S = 300.0, 60.0  # a member's periodic traffic has periods of minutes
 _PATIENCE_S = 30.0
 _CASES = [(protocol, use) for use in ("nothing", "tunnel connection", "Raft group") for protocol in ("tcp", "kcp")]
 
@@ -35,38 +41,76 @@ class Sample(msgspec.Struct, frozen=True):
 
 
 class IdleLinkRun(msgspec.Struct, kw_only=True):
-    """One run of `python -m benchmarks idlelink`."""
+    """One run of `python -m benchmarks idlelink`. seconds, samples: of the first table. readings: the second."""
 
     benchmark: str = "idlelink"
     machine: machine.Machine
     began: str
     seconds: float
     samples: list[Sample]
+    readings: table.Readings | None = None
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--secs", type=float, default=60.0, help="how long to count (default 60)")
-    parser.add_argument("--settle", type=float, default=10.0, help="seconds after the start that are not counted (default 10)")
+    names = [_LINKS, *cases.CASES]
+    parser.add_argument(
+        "--cases", nargs="+", choices=names, default=names, metavar="CASE", help=f"of {', '.join(names)} (default: all)"
+    )
+    parser.add_argument("--secs", type=float, help=f"how long to count (default {_LINKS_S:g} for links, else {_READINGS_S:g})")
+    parser.add_argument(
+        "--settle",
+        type=float,
+        help=f"seconds after the start that are not counted (default {_LINKS_SETTLE_S:g} for links, else {_READINGS_SETTLE_S:g})",
+    )
+    parser.add_argument(
+        "--others",
+        type=_others,
+        default=table.OTHERS_OF_TARGETS,
+        help=f"ordinary members beside the server and the device (default {table.OTHERS_OF_TARGETS})",
+    )
+    parser.add_argument("--capture", type=Path, metavar="FOLDER", help="write the packets of each device to FOLDER/CASE.pcap")
 
 
 def run(arguments: argparse.Namespace) -> None:
     if lack := missing():
         raise StartFailed(lack)
-    began = report.now()
+    record = IdleLinkRun(machine=machine.describe(), began=report.now(), seconds=arguments.secs or _LINKS_S, samples=[])
+    if names := [name for name in cases.CASES if name in arguments.cases]:
+        record.readings = measure(
+            names,
+            others=arguments.others,
+            settle_s=_READINGS_SETTLE_S if arguments.settle is None else arguments.settle,
+            count_s=arguments.secs or _READINGS_S,
+            captures=arguments.capture,
+            pin=arguments.pin,
+        )
+    if _LINKS in arguments.cases:
+        settle_s = _LINKS_SETTLE_S if arguments.settle is None else arguments.settle
+        record.samples = _measure_links(settle_s, record.seconds, arguments.pin)
+    path = arguments.out or report.RESULTS / f"idlelink-{record.began}.json"
+    report.write(record, path)
+    print(f"\n{render(record)}\nRecord: {path}")
+    if record.readings and (problems := table.problems(record.readings)):
+        raise StartFailed("\n".join(problems))
+
+
+def _others(text: str) -> int:
+    if not 0 <= int(text) < network.MAX_MEMBERS:
+        raise argparse.ArgumentTypeError(f"{text} is not from 0 to {network.MAX_MEMBERS - 1}")
+    return int(text)
+
+
+def _measure_links(settle_s: float, count_s: float, pin: frozenset[int] | None) -> list[Sample]:
     with ExitStack() as stack:
         space = stack.enter_context(Space())
         stack.callback(enter, os.getppid())  # back to where this process began
         enter(space.pid)
-        pairs = [_start(stack, stack.enter_context(Scope(pinned_cores=arguments.pin)), *case) for case in _CASES]
-        time.sleep(arguments.settle)
-        counts = _count(space, [port for port, _ in pairs], arguments.secs)
+        pairs = [_start(stack, stack.enter_context(Scope(pinned_cores=pin)), *case) for case in _CASES]
+        time.sleep(settle_s)
+        counts = _count(space, [port for port, _ in pairs], count_s)
         if not all(asyncio.run(_has_healthy_peer(first)) for _, first in pairs):
             raise StartFailed("a pair of nodes is not linked and healthy")
-    samples = [Sample(protocol, use, count / arguments.secs) for (protocol, use), count in zip(_CASES, counts, strict=True)]
-    record = IdleLinkRun(machine=machine.describe(), began=began, seconds=arguments.secs, samples=samples)
-    path = arguments.out or report.RESULTS / f"idlelink-{record.began}.json"
-    report.write(record, path)
-    print(f"\n{render(record)}\nRecord: {path}")
+    return [Sample(protocol, use, count / count_s) for (protocol, use), count in zip(_CASES, counts, strict=True)]
 
 
 def _start(stack: ExitStack, scope: Scope, protocol: str, use: str) -> tuple[int, node.Node]:
@@ -101,9 +145,16 @@ def _count(space: Space, ports: list[int], seconds: float) -> list[int]:
 
 
 def render(record: IdleLinkRun) -> str:
+    tables = [_render_links(record)] if record.samples else []
+    if record.readings:
+        tables.append(table.render(record.readings))
+    return "\n".join(tables)
+
+
+def _render_links(record: IdleLinkRun) -> str:
     rows = []
     for sample in record.samples:
-        title, gb = f"{sample.protocol}, {sample.use}: {sample.bytes_per_s:.0f} B/s", sample.bytes_per_s * _MONTH_S / 1e9
+        title, gb = f"{sample.protocol}, {sample.use}: {sample.bytes_per_s:.0f} B/s", sample.bytes_per_s * table.MONTH_S / 1e9
         if sample.use == "Raft group":  # its heartbeats are traffic, so it has no target
             rows.append([title, f"{gb:.2f} GB", "-", "-", ""])
         else:
