@@ -37,10 +37,10 @@ def told(heard, kind):
     return [order.message for order in heard if isinstance(order, effects.SendToRole) and isinstance(order.message, kind)]
 
 
-def test_idle_node_reports_twice_a_minute_stays_healthy_and_wakes_no_link():
+def test_idle_node_reports_once_a_minute_stays_healthy_and_wakes_no_link():
     made = settled()
     heard = listen(made.nodes["n1"])
-    assert idle(made, 130) == 4
+    assert idle(made, 130) == 2
     assert health(made) == "healthy"
     assert {message.is_routine for message in told(heard, link.Transmit)} == {True}
 
