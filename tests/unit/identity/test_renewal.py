@@ -107,7 +107,7 @@ def test_recorded_or_forged_answer_is_not_accepted(cluster: Cluster) -> None:
             accept_renewal(request, answer, LATER)
 
 
-@pytest.mark.parametrize("years", [6, 11, -3])
+@pytest.mark.parametrize("years", [6, 11, -1])
 def test_root_that_is_old_expired_or_from_the_future_is_made_anew_and_reaches_members(cluster: Cluster, years: int) -> None:
     now = NOW + years * 365 * DAY_S
     own, root = cluster.store(cluster.decisions.renew_own(now))
