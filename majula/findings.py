@@ -232,6 +232,12 @@ CERTIFICATE_NOT_RENEWED: Final = _declare(
     "The node's certificate is due and its renewal fails, or it has expired.",
     "Make the authority reachable, and compare the clocks of both machines.",
 )
+CLOCK_DIFFERS: Final = _declare(
+    "clock_differs",
+    "warning",
+    "The clock of a node with a certificate is not set, or is over five minutes behind a peer's or off the authority's.",
+    "Compare `date` on both machines and set the wrong clock, best by NTP.",
+)
 MEMBERS_NOT_RENEWING: Final = _declare(
     "members_not_renewing",
     "warning",

@@ -21,7 +21,7 @@ ROLE_TROUBLE = ("role_down", "role_silent", "role_quarantined")
 DISK_TROUBLE = ("disk_full", "disk_nearly_full")
 _CONSEQUENCES = (
     *("degraded", "unknown", "not listed", "no list of nodes", "node_not_serving", "role_down", "role_silent"),
-    *("no_link", "signaling_unreachable", "certificate_not_renewed", "members_not_renewing"),
+    *("no_link", "signaling_unreachable", "certificate_not_renewed", "members_not_renewing", "clock_differs"),
     *("raft_members_missing", "raft_not_working", "raft_no_leader", "tunnel_failing", "proxy_down", "bridge_failing"),
     "election_no_holder",
 )
@@ -43,6 +43,7 @@ _NEEDED_ONLY_BY = {
     "proxy_manager": ("proxy",),
     "tunnel_failing": ("tcp", "udp"),
     "audit_not_stored": (),
+    "clock_differs": (),
     **dict.fromkeys(DISK_TROUBLE, _ON_DISK),
 }
 """The features that need a kind of role, or that a code concerns. Every feature needs all other roles."""
