@@ -34,7 +34,8 @@ from majula.datadir import load_file, store_file
 from majula.errors import MajulaError
 from majula.findings import Finding
 from majula.identity.address_operations import ANNOUNCE, AnnounceAnswer, AnnounceRequest
-from majula.identity.certificate import issuer_node_of
+from majula.identity.certificate import issuer_node_of, validity
+from majula.identity.clocks import PeerClocks
 from majula.identity.decisions import Decision, IdentityDecisions
 from majula.identity.files import KNOWN as KNOWN_FILE
 from majula.identity.files import (
@@ -79,11 +80,12 @@ from majula.identity.removals import Removal
 from majula.identity.renewal import RenewalSchedule
 from majula.identity.settings import IdentityRoleSettings
 from majula.messages.base import Address, Message, Role
-from majula.messages.link import Forgotten, Seen, TrustApplied
+from majula.messages.link import ClockHeard, Forgotten, Seen, TrustApplied
 from majula.messages.operations import Caller
 from majula.operations import Operation
 from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
 from majula.storage import not_stored
+from majula.system import clock
 from majula.tables import Changed, Effect, TableExchange
 
 A = TypeVar("A")
@@ -178,6 +180,8 @@ class IdentityActor(MajulaActor):
             self._trust_sender.applied(message, sender)
         elif isinstance(message, Seen):
             self._keys_changed(self._known.seen(message.node_id, message.key, message.address, time.time()))
+        elif isinstance(message, ClockHeard) and self._schedule is not None:
+            self._clocks.heard(message.node_id, message.lead_s, clock.now())
 
     def on_writable(self, target: Address) -> None:
         self._carry_out(self._tables.writable(target, self.loop.time()))
@@ -186,7 +190,7 @@ class IdentityActor(MajulaActor):
         now = max(deadline, self.loop.time())
         if now >= self._check_at:
             self._check_at = now + CHECK_S
-            if self._schedule is not None and (event := self._schedule.expiry_event(time.time())):
+            if self._schedule is not None and (event := self._schedule.expiry_event(self._time())):
                 self.event(event.name, **event.fields)
         self._carry_out(self._tables.timer(now))
 
@@ -203,8 +207,10 @@ class IdentityActor(MajulaActor):
         }
 
     def findings(self) -> Iterator[Finding]:
-        if self._schedule is not None and (problem := self._schedule.problem(time.time())):
+        if self._schedule is not None and (problem := self._schedule.problem(self._time())):
             yield findings.CERTIFICATE_NOT_RENEWED(problem)
+        if self._schedule is not None and (warning := self._clock_warning(self._schedule)):
+            yield findings.CLOCK_DIFFERS(warning)
         if self._removals.problem:
             yield findings.REMOVALS_NOT_STORED(self._removals.problem)
         if warning := self._decisions.members_warning(time.time()):
@@ -318,13 +324,25 @@ class IdentityActor(MajulaActor):
         trust = self._identity.trust
         schedule = RenewalSchedule(trust.certificate, trust.authority, longest_s=config.certificate_s if is_authority else inf)
         self._schedule = schedule
+        issuer = "" if is_authority else issuer_node_of(trust.certificate)
+        self._clocks = PeerClocks(issuer, is_authority=is_authority, now=clock.now())
+        renewal_time = partial(self._renewal_time, schedule)
         if is_authority:
             renew = partial(self._renew_as_authority, schedule)
-            await renew_if_due(self, schedule, renew)  # before the node is ready
+            await renew_if_due(self, schedule, renew, renewal_time)  # before the node is ready
         else:
             client = AuthorityClient(config.node_id, self._identity.keys, self._requests, config.signaling_url, config.data_dir)
             renew = partial(self._renew_as_member, schedule, client)
-        self.spawn(keep_renewing(self, schedule, renew), name="renewal")
+        self.spawn(keep_renewing(self, schedule, renew, renewal_time), name="renewal")
+
+    def _time(self) -> float:
+        return self._clocks.time(clock.now(), time.time())
+
+    def _renewal_time(self, schedule: RenewalSchedule) -> float:
+        return self._clocks.renewal_time(schedule.issued_at, self._removals.reachable, clock.now(), time.time())
+
+    def _clock_warning(self, schedule: RenewalSchedule) -> str:
+        return self._clocks.warning(schedule.issued_at, self._removals.reachable, clock.now(), time.time())
 
     async def _renew_as_authority(self, schedule: RenewalSchedule) -> None:
         async with self._turn_unless_stalled():
@@ -333,7 +351,9 @@ class IdentityActor(MajulaActor):
         await asyncio.gather(self._register_file.wait(), self._use_certificates(schedule, *decision.answer))
 
     async def _renew_as_member(self, schedule: RenewalSchedule, client: AuthorityClient) -> None:
-        await self._use_certificates(schedule, *await client.renew(schedule.certificate, schedule.authority))
+        certificate, root = await client.renew(schedule.certificate, schedule.authority)
+        self._clocks.renewed(issuer_node_of(certificate), validity(certificate)[0], clock.now())
+        await self._use_certificates(schedule, certificate, root)
 
     async def _use_certificates(self, schedule: RenewalSchedule, certificate: bytes, root: bytes) -> None:
         schedule.renewed(certificate, root)
@@ -352,7 +372,7 @@ class IdentityActor(MajulaActor):
             return {}
         return {
             "certificate_expiry_seconds": self._schedule.expires_at,
-            "renewal_failing": int(bool(self._schedule.problem(time.time()))),
+            "renewal_failing": int(bool(self._schedule.problem(self._time()))),
         }
 
     # --- known keys

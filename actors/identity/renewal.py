@@ -36,17 +36,19 @@ _CLOCK_S: Final = 5.0  # timers stand still while a laptop sleeps, and do not no
 _ANSWER_S: Final = 15.0  # through a proxy and port 443 it takes four round trips
 _SEARCHED: Final = 32  # nodes in one attempt
 
+Renew = Callable[[], Awaitable[None]]
 
-async def keep_renewing(actor: MajulaActor, schedule: RenewalSchedule, renew: Callable[[], Awaitable[None]]) -> None:
-    """Call `renew` whenever the schedule says so."""
+
+async def keep_renewing(actor: MajulaActor, schedule: RenewalSchedule, renew: Renew, renewal_time: Callable[[], float]) -> None:
+    """Call `renew` whenever the schedule says so. renewal_time: see `PeerClocks.renewal_time`."""
     while True:
-        wait_s = await renew_if_due(actor, schedule, renew)
+        wait_s = await renew_if_due(actor, schedule, renew, renewal_time)
         await asyncio.sleep(wait_s)
 
 
-async def renew_if_due(actor: MajulaActor, schedule: RenewalSchedule, renew: Callable[[], Awaitable[None]]) -> float:
+async def renew_if_due(actor: MajulaActor, schedule: RenewalSchedule, renew: Renew, renewal_time: Callable[[], float]) -> float:
     """Make one attempt if it is due, and report its result. Returns the seconds until the next call."""
-    if wait_s := schedule.due_in_s(time.time()):
+    if wait_s := schedule.due_in_s(renewal_time()):
         return min(wait_s, _CLOCK_S)
     try:
         await renew()
@@ -55,7 +57,7 @@ async def renew_if_due(actor: MajulaActor, schedule: RenewalSchedule, renew: Cal
             actor.event("node.renewal_failed", reason=schedule.failure, expires=rfc3339(schedule.expires_at))
     else:
         actor.event("node.certificate_renewed", expires=rfc3339(schedule.expires_at))
-    return schedule.pause_s(time.time())
+    return schedule.pause_s(renewal_time())
 
 
 class AuthorityClient:

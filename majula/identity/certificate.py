@@ -25,7 +25,7 @@ from majula.identity.settings import NODE_S
 CERTIFICATE_BYTES: Final = 8_192
 """The longest accepted certificate; ours have some 400 bytes."""
 SKEW_S: Final = 300.0
-"""Tolerance for the start of a certificate, because clocks differ."""
+"""By how much two clocks may differ and both count as right."""
 AUTHORITY_S: Final = 10 * 365 * 86_400.0
 
 _URN: Final = "urn:majula:node:"
@@ -150,7 +150,9 @@ def read_certificate(data: bytes) -> NodeCertificate:
 
 
 def check(data: bytes, authority: bytes, *, node_id: str, key: bytes, now_wall_s: float) -> NodeCertificate:
-    """Verify that this certificate is valid now, was issued by this authority, and belongs to this id and key.
+    """Verify that this certificate has not expired, was issued by this authority, and belongs to this id and key.
+
+    Its start is not checked. The authority dates no certificate ahead, so one from the future shows only that a clock is wrong.
 
     Args:
         data, authority: DER; `data` may be anything.
@@ -166,8 +168,6 @@ def check(data: bytes, authority: bytes, *, node_id: str, key: bytes, now_wall_s
         raise CertificateError("wrong_certificate", "the certificate names another node")
     if found.key != key:
         raise CertificateError("wrong_certificate", "the certificate has another key")
-    if now_wall_s < found.not_before - SKEW_S:
-        raise CertificateError("certificate_expired", "the certificate is not valid yet: look at the clocks")
     if now_wall_s >= found.expires_at:
         raise CertificateError("certificate_expired", "the certificate has expired: `majula status` on its node says why")
     issued = issuer.not_valid_after_utc.timestamp()
@@ -176,13 +176,16 @@ def check(data: bytes, authority: bytes, *, node_id: str, key: bytes, now_wall_s
     return found
 
 
-def check_issued(data: bytes, authority: bytes, *, node_id: str, key: bytes, now_wall_s: float) -> None:
+def check_issued(
+    data: bytes, authority: bytes, *, node_id: str, key: bytes, now_wall_s: float, may_be_behind: bool = False
+) -> None:
     """Verify a certificate that the authority has just issued, as `check` does.
 
-    If its dates do not hold, the code is `wrong_clock`.
+    If its dates do not hold, the code is `wrong_clock`. may_be_behind: it may begin after `now_wall_s`.
     """
     found = read_certificate(data)
-    if not found.not_before - SKEW_S <= now_wall_s < found.expires_at:
+    is_behind = now_wall_s < found.not_before - SKEW_S
+    if now_wall_s >= found.expires_at or (is_behind and not may_be_behind):
         here, there = (f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC" for at in (now_wall_s, found.not_before))
         raise CertificateError("wrong_clock", f"this machine's clock says {here}, the authority's {there}: set the wrong one")
     check(data, authority, node_id=node_id, key=key, now_wall_s=now_wall_s)

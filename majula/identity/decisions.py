@@ -8,8 +8,9 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
-from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound, Unauthorized
+from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound, Unauthorized, Unavailable
 from majula.identity.certificate import issue, issuer_node_of, make_authority, read_certificate, to_pem
+from majula.identity.clocks import EARLIEST_S, REPEATED_S
 from majula.identity.invites import INVITE_BYTES, Invitation, answer_mac, invite_key, invite_name, make_invite, write_invitation
 from majula.identity.keys import fingerprint
 from majula.identity.known import IdentityEvent, KnownKeys
@@ -46,7 +47,6 @@ GUESSES: Final = 10
 GUESSES_S: Final = 60.0
 """An address may send so many wrong invites within so many seconds."""
 _ADDRESSES: Final = 10_000
-_REPEATED_S: Final = 3_600.0
 _NAMED: Final = 5
 _LISTED: Final = 1_000
 
@@ -215,6 +215,7 @@ class IdentityDecisions:
     def invite(self, request: InviteRequest, now_wall_s: float, who: str = "") -> Decision[InviteAnswer]:
         """Make an invite. who: its maker, as in `Caller`."""
         authority = self._require_authority(invite_command(request.node_id, request.uses))
+        self._require_clock(now_wall_s)
         only_name = "" if "*" in request.node_id else request.node_id
         if only_name and request.uses > 1:
             raise InvalidRequest(f"only one node can be called {only_name}: give either a name or a number of uses")
@@ -254,6 +255,7 @@ class IdentityDecisions:
     ) -> Decision[JoinAnswer]:
         """Certify a node that presents an invite. right: a right that the chosen name has, and that the invite does not give."""
         authority = self._require_authority()
+        self._require_clock(now_wall_s)
         expires_at = int(now_wall_s) + self._certificate_s
         try:
             register = authority.register.joined(request, now_wall_s=now_wall_s, expires_at=expires_at)
@@ -285,9 +287,10 @@ class IdentityDecisions:
             raise Unauthorized("the signature is not that of the key", reason="wrong_signature")
         self._refuse_removed_key(request.node_id, request.key)
         member = authority.register.renewing(request.node_id, request.key)
+        self._require_clock(now_wall_s)
         # A repeated request gets the same dates again, so that replays write neither to the disk nor to the audit.
         last_issued_at = member.expires_at - self._certificate_s
-        is_repeated = 0 <= now_wall_s - last_issued_at < min(self._certificate_s / 4, _REPEATED_S)
+        is_repeated = 0 <= now_wall_s - last_issued_at < min(self._certificate_s / 4, REPEATED_S)
         issued_at = last_issued_at if is_repeated else int(now_wall_s)
         certificate = to_pem(self._issue(request.node_id, request.key, issued_at)).decode()
         answer = renew_answer(request, authority.keys, certificate, to_pem(authority.certificate).decode())
@@ -303,6 +306,7 @@ class IdentityDecisions:
         A root that is due is made anew with the same key and name, so both roots verify the same certificates.
         """
         authority = self._require_authority()
+        self._require_clock(now_wall_s)
         root = authority.certificate
         if not due_in_s(root, now_wall_s):
             root = make_authority(authority.keys, serial=self._random_bytes(16), now_wall_s=now_wall_s)
@@ -396,6 +400,11 @@ class IdentityDecisions:
         else:
             problem = f"{self._node_id} is only a member: use the address of the authority {self._issuer}".rstrip()
         raise Conflict(problem, reason="not_authority")
+
+    def _require_clock(self, now_wall_s: float) -> None:
+        """A clock that was never set would issue what has expired already, and would let expired invites work again."""
+        if now_wall_s < EARLIEST_S:
+            raise Unavailable(f"the clock of the authority {self._node_id} is not set: set it there", reason="wrong_clock")
 
     def _count_guess(self, address: str, now_wall_s: float) -> None:
         """Limit wrong invites. A valid invite is accepted all the same."""

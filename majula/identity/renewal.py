@@ -41,8 +41,8 @@ class RenewalSchedule:
         """Record that these certificates are in use."""
         self.certificate = certificate
         self.authority = authority
-        not_before, self.expires_at = validity(certificate)
-        self._life_s = self.expires_at - not_before
+        self.issued_at, self.expires_at = validity(certificate)
+        self._life_s = self.expires_at - self.issued_at
         self.failure = ""
         self._backoff_s = 0.0
 
@@ -118,14 +118,15 @@ def accept_renewal(request: RenewRequest, answer: RenewAnswer, now_wall_s: float
     """Verify an answer. Returns the certificates of the node and of the authority, DER.
 
     Raises:
-        CertificateError: it is not the authority's answer to this request, or the clocks differ too much.
+        CertificateError: it is not the authority's answer to this request, or the certificate has expired by this clock.
     """
     signed = _ANSWER + _digests(request, answer.certificate, answer.authority)
     if not verify(bytes.fromhex(request.authority), signed, bytes.fromhex(answer.signature)):
         raise CertificateError("wrong_authority", "the answer is not from this mesh's authority")
     certificate = from_pem(answer.certificate.encode())
     authority = from_pem(answer.authority.encode())
-    check_issued(certificate, authority, node_id=request.node_id, key=bytes.fromhex(request.key), now_wall_s=now_wall_s)
+    key = bytes.fromhex(request.key)
+    check_issued(certificate, authority, node_id=request.node_id, key=key, now_wall_s=now_wall_s, may_be_behind=True)
     return certificate, authority
 
 

@@ -18,13 +18,14 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
 
-from majula.identity.certificate import CertificateError, NodeCertificate, check
+from majula.identity.certificate import CertificateError, NodeCertificate, check, issuer_node_of, validity
 from majula.identity.keys import KEY_BYTES, SIGNATURE_BYTES, NodeKeys, derive, fingerprint, is_node_id, verify
 from majula.identity.settings import Mode
 from majula.identity.verdicts import KEY_REMOVED, Accepted, Introduction, Rejected
@@ -96,6 +97,7 @@ class Trust:
     Attributes:
         removed: the keys that the authority has removed.
         forgotten: key that an operator has forgotten -> until when announcements do not bring it back, seconds since 1970.
+        on_clock: called with the id and the `clock_ms` of each peer that has proven its certificate.
     """
 
     def __init__(
@@ -118,6 +120,7 @@ class Trust:
         self.authority = authority
         self.removed: frozenset[bytes] = frozenset()
         self.forgotten: Mapping[bytes, float] = {}
+        self.on_clock: Callable[[str, int], None] = lambda node_id, clock_ms: None
 
     def apply(self, change: TrustChanged) -> None:
         """Go by this from now on. The caller then asks `refusal` about the nodes that it has accepted before."""
@@ -134,6 +137,15 @@ class Trust:
             return Rejected(KEY_REMOVED, f"{node_id} was removed from the mesh: it needs a new data_dir and a new invite")
         verdict = _same(key, self.pins.get(node_id, key), f"set its key in mesh.peers of {self.node_id} to {key.hex()}")
         return verdict if isinstance(verdict, Rejected) else None
+
+    def expiry_time(self, node_id: str, now_wall_s: float) -> float:
+        """The time by which a peer's certificate is judged: the later of the clock and the start of our own certificate.
+
+        That start is only the authority's word, so it does not count against the authority. If its clock was years ahead and is
+        right again, this node must still link to it and learn that.
+        """
+        issued_at, issuer = _issue_of(self.certificate)
+        return now_wall_s if node_id == issuer else max(now_wall_s, issued_at)
 
     # --- inside a connection
 
@@ -163,7 +175,10 @@ class Trust:
             return Rejected("malformed", "the node id is malformed")
         signed = (_DIALER if is_dialer else _LISTENER) + transcript
         claim = _IdentityClaim(hello.node_id, hello.key, proof.mode, signed, proof.signature, proof.mac, proof.certificate)
-        return self._verify(claim, self._link_key, known, now_wall_s)
+        verdict = self._verify(claim, self._link_key, known, now_wall_s)
+        if isinstance(verdict, Accepted) and self.mode == "authority":
+            self.on_clock(hello.node_id, hello.clock_ms)
+        return verdict
 
     # --- in announcements
 
@@ -231,8 +246,9 @@ class Trust:
                     return Rejected("unknown_node", f"no key is configured for {node_id}: add it to mesh.peers")
                 verdict = Accepted(is_new=False)
             case "authority":
+                judged_at = self.expiry_time(node_id, now_wall_s)
                 try:
-                    found = check(claim.certificate, self.authority, node_id=node_id, key=key, now_wall_s=now_wall_s)
+                    found = check(claim.certificate, self.authority, node_id=node_id, key=key, now_wall_s=judged_at)
                 except CertificateError as error:
                     return Rejected(error.code, error.message)
                 verdict = Accepted(is_new=False, expires_at=found.expires_at, issued_at=found.not_before)
@@ -242,6 +258,15 @@ class Trust:
 
     def _mac(self, key: bytes, signed: bytes) -> bytes:
         return hmac.digest(key, signed, hashlib.sha256) if self.mode == "token" else b""
+
+
+@lru_cache(maxsize=4)  # a link asks for each of its peers each second
+def _issue_of(certificate: bytes) -> tuple[float, str]:
+    """When this node's certificate was issued, and by which node."""
+    try:
+        return validity(certificate)[0], issuer_node_of(certificate)
+    except CertificateError:  # it has none
+        return 0.0, ""
 
 
 def _two_modes(own: Mode, other: str) -> str:

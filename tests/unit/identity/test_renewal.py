@@ -11,7 +11,7 @@ from typing import TypeVar
 import pytest
 from msgspec.structs import replace
 
-from majula.errors import NotFound, Unauthorized
+from majula.errors import NotFound, Unauthorized, Unavailable
 from majula.identity.certificate import CertificateError, check, issuer_node_of, read_certificate
 from majula.identity.decisions import Decision, IdentityDecisions
 from majula.identity.files import REGISTER, init_authority, load_authority, load_identity, store_register
@@ -115,6 +115,26 @@ def test_root_that_is_old_expired_or_from_the_future_is_made_anew_and_reaches_me
     assert RenewalSchedule(own, cluster.first[1]).due_in_s(now) == 0
     assert RenewalSchedule(*cluster.renew(now)).due_in_s(now) == 45 * DAY_S
     check(cluster.first[0], root, node_id="ann", key=ANN.public, now_wall_s=NOW)
+
+
+def test_member_takes_a_certificate_that_has_not_begun_by_its_clock_but_no_expired_one(cluster: Cluster) -> None:
+    request = cluster.request()
+    answer = cluster.decisions.renew(request, LATER).answer
+    assert read_certificate(accept_renewal(request, answer, 30.0)[0]).not_before == LATER
+    with pytest.raises(CertificateError, match="set the wrong one"):
+        accept_renewal(request, answer, LATER + 90 * DAY_S)
+
+
+def test_authority_whose_clock_is_not_set_issues_nothing(cluster: Cluster) -> None:
+    decisions, joining = cluster.decisions, join_request(cluster.invite(), "eve", EVE, bytes(32))
+    for attempt in (
+        lambda: decisions.renew(cluster.request(), 30.0),
+        lambda: decisions.renew_own(30.0),
+        lambda: decisions.join(joining, "", 30.0),
+        lambda: decisions.invite(InviteRequest(), 30.0),
+    ):
+        with pytest.raises(Unavailable, match="the clock of the authority vps is not set"):
+            attempt()
 
 
 def test_members_of_a_former_version_renew_once_confirmed_and_expired_ones_only_by_name(cluster: Cluster) -> None:

@@ -222,6 +222,25 @@ def test_certificate_that_has_not_begun_by_this_clock_is_taken(now: float) -> No
     assert refused_with(certificate("ann", ANN, at=NOW + DAY_S), now=now) == ""
 
 
+def test_clock_in_1970_refuses_a_certificate_that_ended_before_its_own_began() -> None:
+    assert refused_with(certificate("ann", ANN, at=NOW - 90 * DAY_S), now=30.0) == "certificate_expired"
+
+
+def test_own_certificate_from_the_future_does_not_count_against_its_issuer() -> None:
+    ahead = issue(AUTHORITY, ROOT, node_id="bob", key=BOB.public, serial=bytes(16), now_wall_s=2 * NOW, issuer_node="ann")
+    assert code(Meeting(certified("bob", BOB, ahead)).of(certified("ann", ANN).prove(HERE, is_dialer=True))) == ""
+
+
+def test_clock_in_1970_refuses_a_removed_key_and_hears_only_the_clocks_of_accepted_peers() -> None:
+    bob, heard = certified("bob", BOB), []
+    bob.on_clock = lambda node_id, _: heard.append(node_id)
+    proof = certified("ann", ANN).prove(HERE, is_dialer=True)
+    assert code(Meeting(bob).of(proof, now=30.0)) == ""
+    bob.removed = frozenset([ANN.public])
+    assert code(Meeting(bob).of(proof, now=30.0)) == "key_removed"
+    assert heard == ["ann"]
+
+
 def test_certificate_of_another_node_is_refused() -> None:
     assert refused_with(certificate("carl", ANN)) == "wrong_certificate"
 
