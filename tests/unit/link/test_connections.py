@@ -320,6 +320,13 @@ def test_link_ends_ten_minutes_after_the_last_certificate_of_its_key(server: Ser
     assert hung(server.connections.take_effects()) == [connection]
 
 
+def test_open_link_expires_by_the_time_that_the_trust_names(server: Server) -> None:
+    connection, _, _ = server.accept(has_authority=True)
+    server.connections.expiry_time = lambda node_id, wall_s: WALL_S + 2 * DAY_S
+    server.connections.on_second(0.0, 30.0)
+    assert hung(server.connections.take_effects()) == [connection]
+
+
 @pytest.mark.parametrize(("peers", "late_s", "silence_s"), [(11, 0.1, 10.0), (11, 0.01, 1.0), (10, 5.0, 1.0)])
 def test_hub_that_lags_asks_for_patience_for_a_minute(peers: int, late_s: float, silence_s: float) -> None:
     server = Server()
