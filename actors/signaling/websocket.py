@@ -67,7 +67,10 @@ class SignalingSocket:
     ) -> HelloLink:
         """Returns the other end's HELLO. The caller limits the time."""
         nonce = secrets.token_bytes(NONCE_BYTES)
-        handshake = begin_handshake(trust, nonce, time.monotonic(), is_node=is_node, server=server, is_metered=is_metered)
+        clock_ms = 0 if is_node else round(1e3 * time.time())
+        handshake = begin_handshake(
+            trust, nonce, time.monotonic(), is_node=is_node, server=server, is_metered=is_metered, clock_ms=clock_ms
+        )
         while True:
             while handshake.to_send:
                 await self._websocket.send_bytes(handshake.to_send.pop(0))

@@ -155,19 +155,28 @@ class _TrustInServer:
             trust = Trust(node_id=trust.node_id, keys=trust.keys, mode="pinned", pins={hello.node_id: key})
             proof = replace(proof, mode="pinned")
         elif not server.node_id:
+            if trust.mode == "authority":  # any server will do, but one with a certificate of the mesh tells the time
+                trust.verify_proof(hello, proof, transcript, is_dialer=is_dialer, known=known, now_wall_s=now_wall_s)
             return Accepted(is_new=False)
         return trust.verify_proof(hello, proof, transcript, is_dialer=is_dialer, known=known, now_wall_s=now_wall_s)
 
 
 def begin_handshake(
-    trust: Trust, nonce: bytes, now: float, *, is_node: bool, server: KnownServer | None = None, is_metered: bool = False
+    trust: Trust,
+    nonce: bytes,
+    now: float,
+    *,
+    is_node: bool,
+    server: KnownServer | None = None,
+    is_metered: bool = False,
+    clock_ms: int = 0,
 ) -> Handshake:
-    """The handshake of a node, or of the server."""
+    """The handshake of a node, or of the server. clock_ms: tells a node whose certificate has expired that it must renew."""
     keys = trust.keys
     capabilities = (CAPABILITY, COPIES, FALLBACK, *([METERED] if is_metered else []))
     hello = HelloLink(LINK_VERSION, capabilities, trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES))
     verifier = _TrustInServer(trust, server or KnownServer()) if is_node else trust
-    return Handshake(LocalSide(hello, is_node, certificate=_BINDING), verifier, dict, now=now)
+    return Handshake(LocalSide(replace(hello, clock_ms=clock_ms), is_node, certificate=_BINDING), verifier, dict, now=now)
 
 
 def continue_handshake(handshake: Handshake, frame: bytes, now: float, now_wall_s: float) -> None:
