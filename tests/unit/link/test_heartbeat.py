@@ -102,6 +102,12 @@ def test_clock_offset_is_the_peers_clock_less_ours() -> None:
     assert b.statistics().clock_offset_ms == pytest.approx(-5_000.0, abs=25.0)
 
 
+def test_clock_offset_of_decades_is_told_as_it_is() -> None:
+    a, b = new_heartbeat(), new_heartbeat()
+    exchange(a, b, delay_s=0.02, beats=2, clock_ms=1_800_000_000_000)
+    assert a.statistics().clock_offset_ms == pytest.approx(1.8e12)
+
+
 Times = tuple[float, float]
 """Seconds between beats, and of silence, as one side is set."""
 
@@ -201,7 +207,7 @@ def test_whatever_numbers_a_peer_sends_what_is_known_stays_within_bounds(beats: 
     found = heartbeat.statistics()
     assert 0.0 <= found.loss <= 1.0
     assert 0.0 <= found.rtt_ms <= 86_400_000.0
-    assert abs(found.clock_offset_ms) <= 86_400_000.0
+    assert abs(found.clock_offset_ms) <= 200 * 365 * 86_400_000.0
     assert heartbeat.beat(100.0, 0) is not None
 
 
