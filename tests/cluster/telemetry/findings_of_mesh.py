@@ -64,9 +64,9 @@ class Cluster:
         self._port, link_port = free_ports(2)
         self._link = f"127.0.0.1:{link_port}"
 
-    def authority(self):
+    def authority(self, **options):
         channels, public = [{"type": "server", "listen_addr": self._link}], {"address": f"127.0.0.1:{self._port}"}
-        return self._stage.node("vps", mesh={"auth": "authority"}, channels=channels, public=public, **self._options)
+        return self._stage.node("vps", mesh={"auth": "authority"}, channels=channels, public=public, **self._options, **options)
 
     def member(self, name, **options):
         signaling = {"enabled": True, "url": f"ws://127.0.0.1:{self._port}/ws", "udp_port": self._port, "reconnect_interval": 0.5}
@@ -105,6 +105,20 @@ async def authority_is_off_for_fifty_days(stage):
     clock.set(50 * DAY_S)
     yield
     await start_again(vps)
+
+
+@scene(Expected(findings.CLOCK_DIFFERS, "identity", "clock is 2 days behind that of the authority vps"))
+async def clock_of_a_member_is_two_days_behind(stage):
+    clock, cluster = fake_clock(stage), Cluster(stage)
+    home, vps = cluster.member("home", environment=clock.environment), cluster.authority()
+    await cluster.found(vps, home)
+    await stage.start(home)
+    await home.until_said("node.joined")
+    yield
+    clock.set(-2 * DAY_S)
+    await home.kill("identity")  # its successor learns the authority's clock from the open link
+    yield
+    clock.set(0)
 
 
 @scene(Expected(findings.ADDRESS_NOT_FOLLOWED, "identity", "keeps the former address"))
