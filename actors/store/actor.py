@@ -18,6 +18,7 @@ from majula.actors.store.capture import Capture
 from majula.actors.store.fetches import Fetches
 from majula.actors.store.forward import Forwarder
 from majula.actors.store.functions import StoreFunctions
+from majula.actors.store.handover import Handover
 from majula.actors.store.jetstream import JetStreamEngine
 from majula.actors.store.other_engine import OtherEngine
 from majula.actors.store.retry import Retry
@@ -76,6 +77,7 @@ class StoreActor(MajulaActor):
         self._unread_reported = 0
         self._unread_reported_at = -inf
         self._forwarder: Forwarder | None = None
+        self._handover = Handover(self.node_id, config.own_stores)
         self._engine = self._start_engine()
         self._other_engine = OtherEngine(Path(config.data_dir, "stores"), self._store, self._engine)
         self.spawn(self._other_engine.look(), name="store.other_engine")
@@ -129,8 +131,9 @@ class StoreActor(MajulaActor):
 
     async def _offer(self) -> None:
         client = self._client = await connect_own(self, self._config.socket, on_state=self._on_state, concurrency=_CALLS)
+        self._handover.connected(client)
         handlers: dict[Verb, Callable[[Encoded], Awaitable[object]]] = {
-            "append": self._handler(declared.AppendRequest, self._functions.append),
+            "append": self._handler(declared.AppendRequest, self._append),
             "fetch": self._handler(FetchRequest, self._fetch),
             "settle": self._handler(declared.SettleRequest, self._functions.settle),
             "forget": self._handler(declared.ForgetRequest, self._functions.forget),
@@ -177,16 +180,16 @@ class StoreActor(MajulaActor):
 
         return handle
 
+    async def _append(self, request: declared.AppendRequest) -> object:
+        return await self._functions.append(request, self._handover.source_of(current_call()))
+
     async def _fetch(self, request: FetchRequest) -> object:
         call = current_call()
         request = msgspec.structs.replace(request, wait_s=min(request.wait_s, max(0.0, call.remaining_s - _ANSWER_S)))
         return await self._fetches.fetch(request, call.headers.get(declared.FETCH_HEADER, ""))
 
     async def _bury(self, message: NewMessage) -> None:
-        if self._client is None:
-            raise Unavailable("the store is not connected to its gateway yet")
-        function = declared.function_of(self._store.name + declared.DEAD, "append")
-        await self._client.call(function, declared.AppendRequest([message]), timeout_s=_BURY_S)
+        await self._handover.append(self._store.name + declared.DEAD, [message], _BURY_S)
 
     async def _bury_forwarded(self, consumer: str, delivery: Delivery) -> None:
         await self._functions.bury(consumer, delivery)
@@ -254,7 +257,7 @@ class StoreActor(MajulaActor):
             raise Unavailable(f"no node offers the store {request.name} just now: see `majula store list`", retry_after_s=1.0)
 
         async def append(messages: list[NewMessage]) -> None:
-            await client.call(function, declared.AppendRequest(messages), timeout_s=_REVIVE_S)
+            await self._handover.append(request.name, messages, _REVIVE_S)
 
         retry = Retry(self._engine, append, is_log=offers.is_log(providers[0]), message_bytes=self._config.message_bytes)
         try:

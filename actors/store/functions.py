@@ -53,12 +53,20 @@ class StoreFunctions:
         self._called_early: dict[str, None] = {}  # workers whose call may have overtaken their fetch
         self.appended = self.delivered = self.redelivered = self.dead_letters = 0
 
-    async def append(self, request: AppendRequest) -> AppendAnswer:
-        """Append messages. Nothing is stored if one message is invalid."""
+    async def append(self, request: AppendRequest, source_node: str | None = "") -> AppendAnswer:
+        """Append messages. Nothing is stored if one message is invalid.
+
+        Args:
+            source_node: the proven node of the caller. None: the caller is a store of this node, and names that of each message.
+        """
         for message in request.messages:
             if message.delay_s:
                 self._settings.check_delay(message.delay_s)
-        sequences = await self.store([records.record_of(message, self.record_bytes) for message in request.messages])
+        batch = [
+            records.record_of(message, self.record_bytes, message.source_node if source_node is None else source_node)
+            for message in request.messages
+        ]
+        sequences = await self.store(batch)
         self.appended += len(sequences)
         return AppendAnswer(sequences)
 

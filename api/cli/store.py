@@ -208,7 +208,7 @@ def consume(
 ) -> None:
     """Print the messages of NAME as CONSUMER, until Ctrl-C.
 
-    A message is done once it is printed, so a queue deletes it.
+    A message is done once it is printed, so a queue deletes it. A forwarded message has its node before its topic.
     """
 
     async def run() -> None:
@@ -238,12 +238,14 @@ def _print_message(options: NodeOptions, message: majula.StoredMessage) -> None:
     if options.as_json:
         print_json(_as_json(message) | {"attempt": message.attempt}, is_line=True)
     else:
-        click.echo(f"{message.sequence}  {printable(message.topic)}  {printable(_payload_text(message.payload))}")
+        source = f"{printable(message.source_node)}  " if message.source_stored_at else ""
+        click.echo(f"{message.sequence}  {source}{printable(message.topic)}  {printable(_payload_text(message.payload))}")
 
 
 def _as_json(message: majula.StoredMessage) -> dict[str, object]:
     line = {"sequence": message.sequence, "topic": message.topic, "payload": _payload_json(message.payload)}
-    return line | {"headers": message.headers, "id": message.id, "stored_at": message.stored_at}
+    line |= {"headers": message.headers, "id": message.id, "stored_at": message.stored_at}
+    return line | {"source_node": message.source_node, "source_stored_at": message.source_stored_at}
 
 
 def _payload_json(payload: object) -> object:
@@ -299,7 +301,7 @@ def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
 
 
 def _print_filled_columns(rows: list[dict[str, object]]) -> None:
-    """Print the table without its empty columns. Only dead letters and delayed messages fill all columns."""
+    """Print the table without its empty columns. Some are only for dead letters, delayed or forwarded messages."""
     columns = {}
     for name in rows[0]:
         cells = [row[name] for row in rows]
@@ -315,6 +317,8 @@ def _row_of(message: majula.StoredMessage, *, is_dead: bool) -> dict[str, object
         "sequence": message.sequence,
         "stored": rfc3339(message.stored_at),
         "due": rfc3339(message.due_at),
+        "from": message.source_node,
+        "stored there": rfc3339(message.source_stored_at),
         "topic": message.topic,
         "id": _cut(letter.get("Majula-Id", "") if letter else message.id),
         "consumer": _cut(letter.get("Majula-Consumer", "")),

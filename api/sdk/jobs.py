@@ -30,6 +30,9 @@ class StoredMessage(msgspec.Struct, frozen=True):
     alone: two of its workers fell silent, so it may have killed them. `consume` runs no other message beside it.
     failures: its earlier deliveries that count against the store's `attempts`.
     is_last_attempt: a failure now makes it a dead letter. Always false from a node of version 0.3.
+    source_node: the node whose program or `forward` has appended it. The mesh proves it, and no sender can set it. Empty for a
+    captured message, and for one that a node of version 0.3 has stored.
+    source_stored_at: when the store that has forwarded it got it, by the clock of that node; 0: it was not forwarded.
     """
 
     topic: str
@@ -44,6 +47,8 @@ class StoredMessage(msgspec.Struct, frozen=True):
     alone: bool = False
     failures: int = 0
     is_last_attempt: bool = False
+    source_node: str = ""
+    source_stored_at: float = 0.0
 
     @overload
     def payload_as(self, type: type[T]) -> T: ...
@@ -79,6 +84,8 @@ class Fetched(list[StoredMessage]):
                 one.alone,
                 max(one.attempt - 1, 0) if one.failures is None else one.failures,
                 one.is_last_attempt,
+                one.source_node,
+                one.source_stored_at,
             )
             for one in answer.messages
         ]

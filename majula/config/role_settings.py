@@ -22,7 +22,7 @@ from majula.config.moving import former_listeners
 from majula.config.nats import bridge_settings, connection_settings
 from majula.config.schema.node import Channel, Gateway, NodeConfig, Tls
 from majula.config.schema.signaling_server import ServerNode, server_of, server_settings
-from majula.config.stores import store_names, with_dead_letters
+from majula.config.stores import own_targets, store_names, with_dead_letters
 from majula.config.values import split_address, split_ports
 from majula.election.core import ElectionSettings
 from majula.gateway.settings import GatewayLimits, GatewaySettings
@@ -212,6 +212,7 @@ def raft_groups(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
 
 
 def stores(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
+    names = store_names(config)
     for store in with_dead_letters(config.stores):
         needs_nats = store.engine == "nats" or store.forward
         settings = StoreRoleSettings(
@@ -220,6 +221,7 @@ def stores(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             socket=own_socket(config),
             message_bytes=min(entry.limits.message_bytes for entry in config.majula_servers),
             has_links=has_links(config),
+            own_stores=own_targets(store, names),
             nats=connection_settings(config.nats) if config.nats and needs_nats else None,
         )
         yield Instance(roles.STORES + store.name, settings, digest(settings))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 import msgspec
 
@@ -59,6 +59,12 @@ def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
 def store_names(config: NodeConfig) -> tuple[str, ...]:
     """The names of the node's stores, with its queues of dead letters."""
     return tuple(store.name for store in with_dead_letters(config.stores))
+
+
+def own_targets(store: StoreSettings, names: Collection[str]) -> tuple[str, ...]:
+    """The stores to which this one appends at its own node. names: all stores of the node."""
+    partner = store.name.removesuffix(DEAD) if store.name.endswith(DEAD) else store.name + DEAD
+    return tuple(name for name in (partner, store.forward) if name in names)
 
 
 def with_dead_letters(entries: tuple[Store, ...]) -> tuple[StoreSettings, ...]:

@@ -44,6 +44,9 @@ class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The engine's mark, which tells messages apart that get the same sequence after a restore. 0: stored by 0.2."""
     delay_s: float = 0  # as an integer it takes one byte
     repeat_key: str = ""
+    source_node: str = ""
+    source_stored_at: float = 0
+    """See `FetchedMessage` for both. Earlier versions skip the fields at the end, so the format of the file is the same."""
 
 
 class Delivery(msgspec.Struct, frozen=True, gc=False):

@@ -16,18 +16,22 @@ import msgspec
 from majula.nats.headers import read_headers
 from majula.store.engine import Record
 from majula.store.streams import subject_of
-from majula.wire.headers import JSON, MSGPACK, RAW, Encoding
+from majula.wire.headers import JSON, MSGPACK, NAME_BYTES, RAW, Encoding
 
 _ID: Final = "Nats-Msg-Id"
 _OWN_ID: Final = "Majula-Message-Id"
 """The id of a record whose `repeat_key` is in `_ID`."""
+_SOURCE_NODE: Final = "Majula-Source-Node"
+_SOURCE_STORED_AT: Final = "Majula-Source-Stored-At"
 _CONTENT_TYPE: Final = "Content-Type"
 _ESCAPED: Final = "Majula-Headers"
 """A JSON map of the headers that NATS would change, refuse or obey."""
 
 _CONTENT_TYPES: Final = {RAW: "application/octet-stream", MSGPACK: "application/msgpack", JSON: "application/json"}
 _ENCODINGS: Final = {name: encoding for encoding, name in _CONTENT_TYPES.items()}
-_RESERVED: Final = frozenset({_CONTENT_TYPE.lower(), _ESCAPED.lower(), _OWN_ID.lower(), "status", "description"})
+_FIELDS: Final = (_ID, _OWN_ID, _CONTENT_TYPE, _SOURCE_NODE, _SOURCE_STORED_AT)
+_RESERVED: Final = frozenset(name.lower() for name in (*_FIELDS, _ESCAPED, "status", "description"))
+_TIME: Final = re.compile(r"[0-9]{1,10}\.[0-9]{3}")
 # Server 2.9 finds its own headers by searching the whole block for their names, so no value may contain this either.
 _SERVERS: Final = "Nats-"
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.-]+")
@@ -43,6 +47,10 @@ def headers_of(record: Record) -> dict[str, str]:
         headers[_ID], headers[_OWN_ID] = _quoted(record.repeat_key), _quoted(record.id)
     elif record.id:
         headers[_ID] = _quoted(record.id)
+    if record.source_node:
+        headers[_SOURCE_NODE] = _quoted(record.source_node)
+    if record.source_stored_at:
+        headers[_SOURCE_STORED_AT] = f"{record.source_stored_at:.3f}"
     escaped = {}
     for name, value in (record.headers or {}).items():
         if _is_plain(name, value):
@@ -56,12 +64,15 @@ def headers_of(record: Record) -> dict[str, str]:
 
 def record_of(store: str, subject: str, headers: Mapping[str, str], data: bytes, mark: int) -> Record:
     """The record in a NATS message, which any NATS client may have published."""
-    own = {name: value for name, value in headers.items() if name not in (_ID, _OWN_ID, _CONTENT_TYPE)}
+    own = {name: value for name, value in headers.items() if name not in _FIELDS}
     if _ESCAPED in own:
         own.update(_unescaped(own.pop(_ESCAPED)))
     encoding = _encoding_of(headers.get(_CONTENT_TYPE, _CONTENT_TYPES[JSON]), data)
     id = unquote(headers.get(_OWN_ID, headers.get(_ID, "")))
-    return Record(subject.removeprefix(subject_of(store, "")), encoding, data, own or None, id, mark)
+    topic = subject.removeprefix(subject_of(store, ""))
+    node = unquote(headers.get(_SOURCE_NODE, ""))[:NAME_BYTES]
+    time = _TIME.fullmatch(headers.get(_SOURCE_STORED_AT, ""))
+    return Record(topic, encoding, data, own or None, id, mark, source_node=node, source_stored_at=float(time[0]) if time else 0)
 
 
 def stored_record(store: str, message: Mapping[str, Any]) -> Record:
@@ -71,12 +82,12 @@ def stored_record(store: str, message: Mapping[str, Any]) -> Record:
 
 
 def size_of(record: Record) -> int:
-    """The bytes of topic, data, headers and id in the answer of a fetch."""
+    """The bytes of topic, data, headers, id and source in the answer of a fetch."""
     size = len(record.data)
     if record.encoding == JSON:  # as msgpack, `0.5,` has nine bytes
         with suppress(OverflowError, RecursionError):  # it stays bytes
             size = max(size, len(msgspec.msgpack.encode(msgspec.json.decode(record.data))))
-    return size + len(msgspec.msgpack.encode((record.topic, record.headers, record.id)))
+    return size + len(msgspec.msgpack.encode((record.topic, record.headers, record.id))) + len(record.source_node.encode())
 
 
 def _mark_of(timestamp: str) -> int:

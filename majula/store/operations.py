@@ -35,6 +35,8 @@ LONGEST_DELAY_S: Final = 366 * 86_400.0
 """The longest delay of an append."""
 LONGEST_RETRY_S: Final = 86_400
 """The longest delay of a `settle`."""
+LATEST_TIME: Final = 1e10
+"""The latest time that a sender may state, in seconds since 1970. Every client can show it as a date."""
 ERROR_CHARACTERS: Final = 1_000
 """How many characters of its error a dead letter keeps."""
 
@@ -75,7 +77,8 @@ class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     topic: a literal topic without blanks and empty levels. payload: any value. data: bytes instead of a value; base64 in JSON.
     headers: strings for the application. id: within two minutes, a message with the same id is not stored again; empty: none.
     delay_s: no consumer gets it before so many seconds have passed; only in a queue on SQLite. repeat_key: it takes the place of
-    `id` in the search for a repetition, and is not delivered.
+    `id` in the search for a repetition, and is not delivered. at: set by `forward`, and delivered as `source_stored_at`; the id
+    of such a message repeats only ids from the same node. source_node: ignored, unless another store of the same node sets it.
     """
 
     topic: str
@@ -85,6 +88,8 @@ class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     id: str = ""
     delay_s: Annotated[float, msgspec.Meta(ge=0, le=LONGEST_DELAY_S)] = 0.0
     repeat_key: str = ""
+    at: Annotated[float, msgspec.Meta(ge=0, le=LATEST_TIME)] | None = None
+    source_node: str = ""
 
 
 class AppendRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -131,6 +136,8 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     since 1970. alone: two of its workers fell silent, so it may have killed them; the answer has no other message, and the worker
     should run no other beside it. due_at: in a `peek`, when a delayed message is first delivered; else 0. failures: earlier
     deliveries that count against it; a node of version 0.3 does not say. is_last_attempt: a `retry` would make it a dead letter.
+    source_node: the node whose program or `forward` has appended it, as the mesh has proven; empty: unknown. source_stored_at:
+    when the store that has forwarded it got it, by the clock of that node; 0: it was not forwarded.
     A `peek` has no attempts and receipts.
     """
 
@@ -147,6 +154,8 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     due_at: float = 0.0
     failures: int | None = None
     is_last_attempt: bool = False
+    source_node: str = ""
+    source_stored_at: float = 0.0
 
 
 class FetchAnswer(msgspec.Struct, frozen=True):

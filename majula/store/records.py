@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from hashlib import blake2s
 from typing import Final
 
@@ -20,7 +21,7 @@ from majula.wire.values import decode_value, encode_value
 ID_BYTES: Final = 128
 
 _FRAMING_BYTES: Final = 400
-"""What the answer of a fetch adds to a record at most: the names of fields, numbers and the receipt."""
+"""What the answer of a fetch adds to a record at most: the names of fields, numbers, the receipt and the source."""
 _DEAD_BYTES: Final = 600
 """What a dead letter adds to its message at most: its id, four headers, and the start of an error."""
 _ERROR_BYTES: Final = 150
@@ -33,6 +34,9 @@ FOR: Final = "Majula-For"
 """The header of a dead letter that has returned to a log: the consumer that is to get it. The others have had it."""
 OMITTED: Final = "Majula-Omitted"
 """In a `peek`, the only header of a message that is too large for the answer: the bytes of its data."""
+
+_OF_NODE: Final = "\n"
+"""The start of a key that counts for one node only. No id of a node has this character."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -48,8 +52,8 @@ def fetch_limits(limit: int, message_bytes: int) -> tuple[int, int]:
     return limit, message_bytes - limit * _FRAMING_BYTES
 
 
-def record_of(message: NewMessage, limit_bytes: int) -> Record:
-    """The record of an appended message.
+def record_of(message: NewMessage, limit_bytes: int, source_node: str = "") -> Record:
+    """The record of an appended message. source_node: where it is proven to come from; what the message says does not count.
 
     Raises:
         InvalidRequest, TooLarge
@@ -65,9 +69,29 @@ def record_of(message: NewMessage, limit_bytes: int) -> Record:
         raise TooLarge(
             f"the message has {size} bytes with topic, headers and id; a store takes {limit_bytes}", limit_bytes=limit_bytes
         )
-    if message.delay_s or message.repeat_key:  # they are not delivered, so they do not count
-        return msgspec.structs.replace(record, delay_s=message.delay_s, repeat_key=message.repeat_key)
-    return record
+    # These do not count: they are not delivered, or are part of `_FRAMING_BYTES`.
+    return msgspec.structs.replace(
+        record,
+        delay_s=message.delay_s or 0,
+        repeat_key=_repeat_key(message, source_node),
+        source_node=source_node,
+        source_stored_at=message.at or 0,
+    )
+
+
+def _repeat_key(message: NewMessage, source_node: str) -> str:
+    """The key of a forwarded message has its node, so that no other node can make it look like a repetition."""
+    key = message.repeat_key or message.id
+    if key and (message.at is not None or key.startswith(_OF_NODE)):
+        return f"{_OF_NODE}{source_node}{_OF_NODE}{key}"
+    return message.repeat_key
+
+
+def moved(record: Record, headers: dict[str, str] | None, id: str) -> NewMessage:
+    """A record for another store, with its source."""
+    payload, data = _payload_and_data(record.encoding, record.data)
+    at = record.source_stored_at or None
+    return NewMessage(record.topic, payload, data, headers, id, at=at, source_node=record.source_node)
 
 
 def message_of(topic: str, encoding: Encoding, data: bytes, headers: dict[str, str] | None, id: str) -> NewMessage:
@@ -118,6 +142,8 @@ def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
         due_at,
         failures,
         is_last,
+        record.source_node,
+        record.source_stored_at,
     )
 
 
@@ -141,7 +167,12 @@ def omitted(delivery: Delivery) -> FetchedMessage:
     """What a `peek` shows of a message that is too large for it."""
     record = delivery.record
     headers = {OMITTED: str(len(record.data))}
-    return FetchedMessage(delivery.sequence, 0, "", record.topic[:256], headers=headers, stored_at=delivery.stored_at)
+    return fetched(msgspec.structs.replace(delivery, record=_without_data(record, headers)))
+
+
+def _without_data(record: Record, headers: dict[str, str]) -> Record:
+    encoding, data = encode_value(None)
+    return msgspec.structs.replace(record, topic=record.topic[:256], encoding=encoding, data=data, headers=headers, id="")
 
 
 def dead_letter(consumer: str, delivery: Delivery, *, is_short: bool = False) -> NewMessage:
@@ -149,7 +180,7 @@ def dead_letter(consumer: str, delivery: Delivery, *, is_short: bool = False) ->
     record = delivery.record
     own = {name: value for name, value in (record.headers or {}).items() if name not in (ID, PART, FOR)}
     headers = own | _dead_headers(consumer, delivery, is_short=is_short) | ({ID: record.id} if record.id else {})
-    return message_of(record.topic, record.encoding, record.data, headers, _key_of(consumer, delivery))
+    return moved(record, headers, _key_of(consumer, delivery))
 
 
 def dead_parts(consumer: str, delivery: Delivery, part_bytes: int) -> list[NewMessage]:
@@ -160,8 +191,9 @@ def dead_parts(consumer: str, delivery: Delivery, part_bytes: int) -> list[NewMe
     key = _key_of(consumer, delivery)
     starts = range(0, len(whole), part_bytes)
     places = [f"{number}/{len(starts)}" for number in range(1, len(starts) + 1)]
+    part = partial(msgspec.structs.replace, record, topic="part", encoding=RAW)
     return [
-        NewMessage("part", None, whole[start : start + part_bytes], headers | {PART: place}, f"{key}.{place}")
+        moved(part(data=whole[start : start + part_bytes]), headers | {PART: place}, f"{key}.{place}")
         for start, place in zip(starts, places, strict=True)
     ]
 
@@ -198,5 +230,4 @@ def revived(letter: Delivery, *, is_log: bool) -> NewMessage:
             headers.pop(name, None)
         if is_log:  # else its other consumers would get the message again
             headers[FOR] = consumer
-    message = message_of(record.topic, record.encoding, record.data, headers or None, id)
-    return msgspec.structs.replace(message, repeat_key=_key_of("revived", letter))
+    return msgspec.structs.replace(moved(record, headers or None, id), repeat_key=_key_of("revived", letter))

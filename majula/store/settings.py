@@ -61,6 +61,8 @@ class StoreRoleSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The largest message of the gateway with the lowest limit."""
     has_links: bool = False
     """Other nodes may offer the same store."""
+    own_stores: tuple[str, ...] = ()
+    """Those of the stores to which it appends that it must reach at its own node."""
     nats: NatsSettings | None = None
     """How the role connects to NATS; None: the store needs no connection."""
 

@@ -12,13 +12,13 @@ const SHOW = { label: "Messages" };
 
 const time = (seconds) => (seconds ? new Date(seconds * 1000).toISOString() : "");
 
-function rowOf(store, { sequence, stored_at, due_at, topic, id, payload, data, headers }) {
+function rowOf(store, { sequence, stored_at, due_at, source_node, topic, id, payload, data, headers }) {
   const letter = store.endsWith("-dead") && headers?.["Majula-Consumer"] && {
     id: headers["Majula-Id"], consumer: headers["Majula-Consumer"], attempts: headers["Majula-Attempts"], last_error: headers["Majula-Error"],
   };
   const omitted = (payload ?? data ?? null) === null && headers?.["Majula-Omitted"];
   const text = payloadText(omitted ? `(${omitted} bytes, too large to show)` : typeof data === "string" ? { base64: data } : payload ?? null, SHOWN_CHARACTERS);
-  return { store, sequence, stored: time(stored_at), due: time(due_at), topic, id, payload: text, ...letter };
+  return { store, sequence, stored: time(stored_at), due: time(due_at), from: source_node, topic, id, payload: text, ...letter };
 }
 
 // Large messages make a page shorter, so only another request tells whether there are more.
@@ -43,7 +43,7 @@ function Messages({ node, store, act }) {
     if (isWanted) readPage(node, store, starts.at(-1)).then(show, (failed) => show({ error: failed }));
     return () => { isWanted = false; };
   }, [starts, line?.messages, line?.last_sequence, line?.delayed, error && answer]);
-  const columns = "sequence stored due topic id consumer attempts last_error payload".split(" ").filter((name) => rows.some((row) => row[name]));
+  const columns = "sequence stored due from topic id consumer attempts last_error payload".split(" ").filter((name) => rows.some((row) => row[name]));
   const isDead = store.endsWith("-dead");
   return html`<section aria-label="Messages" class="messages" aria-busy=${!isRead}>
     <header><h2 title="majula store peek">${isDead ? "Dead letters in" : "Messages of"} ${store} <small>${line && number(line.messages)}</small></h2></header>

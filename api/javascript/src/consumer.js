@@ -374,6 +374,8 @@ function deliveryOf(fetched) {
     failures: fetched.failures ?? attempt - 1, // an older node sends neither this nor the next
     isLastAttempt: fetched.is_last_attempt ?? false,
     storedAt: new Date(fetched.stored_at * 1000),
+    sourceNode: fetched.source_node ?? "",
+    sourceStoredAt: fetched.source_stored_at ? new Date(fetched.source_stored_at * 1000) : null,
     alone,
   };
   return { message, receipt };

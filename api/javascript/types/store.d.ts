@@ -145,6 +145,10 @@ export interface StoredMessage<T = any> {
   readonly isLastAttempt: boolean;
   /** When it was appended. */
   readonly storedAt: Date;
+  /** The node whose program or `forward` has appended it. The mesh proves it, and no sender can set it. Empty if it is unknown. */
+  readonly sourceNode: string;
+  /** When the store that has forwarded it got it, by the clock of that node. Null if it was not forwarded. */
+  readonly sourceStoredAt: Date | null;
   /** Its workers fell silent twice, so it may have killed them. The client runs no other message beside it. */
   readonly alone: boolean;
 }

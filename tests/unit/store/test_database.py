@@ -318,31 +318,31 @@ def unread(store):
 
 def test_log_counts_each_message_that_it_deletes_before_a_consumer_has_finished_it(open_store):
     store = open_store(kind="log", max_bytes=10_000)
-    store.append(*[bytes(983)] * 10)
+    store.append(*[bytes(981)] * 10)
     store.settle(store.fetch(4)[:2])  # 3 and 4 stay with a worker
     store.fetch(1, "other")
     store.ask(lambda tables: tables.forget("other"))
-    store.append(*[bytes(983)] * 2)
+    store.append(*[bytes(981)] * 2)
     assert unread(store) == 0
     for _ in range(5):
-        store.append(bytes(983))
+        store.append(bytes(981))
     assert (unread(store), store.fetch()[0].sequence) == (5, 8)
 
 
 def test_log_counts_for_its_slowest_consumer(open_store):
     store = open_store(kind="log", max_bytes=10_000)
     store.fetch(consumer="idle")
-    store.append(*[bytes(983)] * 10)
+    store.append(*[bytes(981)] * 10)
     store.settle(store.fetch())
-    store.append(*[bytes(983)] * 3)
+    store.append(*[bytes(981)] * 3)
     assert unread(store) == 3
 
 
 def test_message_that_two_consumers_have_missed_counts_once(open_store):
     store = open_store(kind="log", max_bytes=10_000)
-    store.append(*[bytes(983)] * 10)
+    store.append(*[bytes(981)] * 10)
     store.fetch(2), store.fetch(3, "other")
-    store.append(*[bytes(983)] * 4)
+    store.append(*[bytes(981)] * 4)
     assert unread(store) == 4
 
 
@@ -357,9 +357,9 @@ def test_without_a_consumer_only_a_queue_loses_what_expires(open_store, kind, lo
 
 def test_batch_that_the_forwarder_holds_is_not_lost_with_its_rows(open_store):
     store = open_store(kind="log", max_bytes=10_000, forward="central")
-    store.append(*[bytes(983)] * 10)
+    store.append(*[bytes(981)] * 10)
     store.fetch(3, "forward")
-    store.append(*[bytes(983)] * 5)
+    store.append(*[bytes(981)] * 5)
     assert unread(store) == 2
 
 
