@@ -460,8 +460,8 @@ CAPTURE_LOSING: Final = _declare(
 FORWARD_FAILING: Final = _declare(
     "forward_failing",
     "problem",
-    "A store cannot forward its messages to JetStream, and keeps them.",
-    "Check the NATS server, and that a node offers the target as a store.",
+    "A store cannot forward its messages, and keeps them. An outage of a store of the mesh counts after five minutes.",
+    "Remove the cause that the text names. Check the link or the NATS server, and that a node offers the target as a store.",
 )
 BRIDGE_FAILING: Final = _declare(
     "bridge_failing",

@@ -16,7 +16,8 @@ from majula.actors.io.nats import NatsConnection
 from majula.actors.io.own_client import connect_own
 from majula.actors.store.capture import Capture
 from majula.actors.store.fetches import Fetches
-from majula.actors.store.forward import Forwarder
+from majula.actors.store.forward import Forwarder, Target
+from majula.actors.store.forward_targets import MeshTarget, StreamTarget
 from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.handover import Handover
 from majula.actors.store.jetstream import JetStreamEngine
@@ -96,9 +97,14 @@ class StoreActor(MajulaActor):
         engine = SqliteEngine(folder / f"{self._store.name}.sqlite3", self._store, entry)
         self.spawn(engine.run(), name="store.sqlite")
         if self._store.forward:
-            self._forwarder = Forwarder(self._store, engine, self._connect_nats(), self._bury_forwarded)
+            self._forwarder = Forwarder(self._store, engine, self._target(), self._bury_forwarded)
             self.spawn(self._forwarder.run(), name="store.forward")
         return engine
+
+    def _target(self) -> Target:
+        if self._config.nats is not None:
+            return StreamTarget(self._store.forward, self._connect_nats())
+        return MeshTarget(self._store.forward, self._handover, has_links=self._config.has_links)
 
     def _connect_nats(self) -> NatsConnection:
         assert self._config.nats is not None

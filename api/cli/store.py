@@ -66,7 +66,12 @@ def _name(text: str) -> str:
 @click.option(
     "--capture", multiple=True, metavar="PATTERN", help="Also store what is published to these topics. May be repeated."
 )
-@click.option("--forward", type=_name, metavar="STREAM", help="Move the messages on to this store in JetStream.")
+@click.option(
+    "--forward",
+    type=_name,
+    metavar="STORE",
+    help="Move the messages on to this store of the mesh, or of JetStream if the node has the section `nats`.",
+)
 @DRY_RUN
 @mesh_options
 def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> None:

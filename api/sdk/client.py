@@ -529,7 +529,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             attempts: failures before a message is a dead letter; 0: no limit. Default: 5.
             replicas: copies in JetStream. Default: 3.
             capture: topics and patterns whose publications are stored too.
-            forward: the store in JetStream to which the messages move on; empty: none.
+            forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its steps.
         Raises:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
 
@@ -27,7 +27,11 @@ def check_stores(config: NodeConfig, places: Places, problems: Problems) -> None
     if config.stores and all(entry.native.unix == "off" for entry in config.majula_servers):
         problems.add(places.mark("stores"), "stores need the Unix socket of a gateway: remove one 'unix: off'")
     names: set[str] = set()
+    targets = {store.name: store.forward for store in config.stores} if config.nats is None else {}
     for at, store in enumerate(config.stores):
+        if circle := _circle_of(store.name, targets):
+            problem = f"its messages would go round for ever ({' to '.join(circle)}): forward to a store with another name"
+            problems.add(places.mark("stores", at, "forward"), problem)
         if store.name in names:
             problems.add(places.mark("stores", at, "name"), f"duplicate store {quote(store.name)}")
         names.add(store.name)
@@ -37,9 +41,17 @@ def check_stores(config: NodeConfig, places: Places, problems: Problems) -> None
             problems.add(places.mark("stores", at, "attempts"), "a store of dead letters has none of its own: remove 'attempts'")
 
 
+def _circle_of(name: str, targets: Mapping[str, str]) -> list[str]:
+    """The stores by which `forward` leads back to this one; empty: it does not."""
+    path = [name]
+    while (target := targets.get(path[-1])) and target not in path:
+        path.append(target)
+    return [*path, name] if target == name else []
+
+
 def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
-    if not has_nats and (store.engine == "nats" or store.forward):
-        yield "forward" if store.forward else "engine", "this store needs the section 'nats', which names the servers"
+    if not has_nats and store.engine == "nats":
+        yield "engine", "this store needs the section 'nats', which names the servers"
     if store.forward and store.engine != "sqlite":
         yield "forward", "only a store with engine: sqlite forwards"
     if 0 < store.max_age_s < 0.1:

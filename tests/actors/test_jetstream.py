@@ -14,6 +14,7 @@ import pytest
 
 from majula.actors.io.nats import NatsConnection
 from majula.actors.store.forward import Forwarder
+from majula.actors.store.forward_targets import StreamTarget
 from majula.actors.store.jetstream import JetStreamEngine
 from majula.actors.store.jetstream_api import StreamApi
 from majula.actors.store.sqlite import SqliteEngine
@@ -64,7 +65,7 @@ async def connection(servers):
 @pytest.fixture(autouse=True)
 def long_wait_of_forwarders(monkeypatch):
     """The end of a waiting fetch must not be what clears a problem or moves a message."""
-    monkeypatch.setattr("majula.actors.store.forward._WAIT_S", 600)
+    monkeypatch.setattr("majula.actors.store.forward_targets._IDLE_S", 600)
 
 
 @pytest.fixture
@@ -315,7 +316,7 @@ class Outbox:
     def __init__(self, path, target, connection, **settings):
         self.settings = StoreSettings(name="outbox", forward=target, **settings)
         self.engine = SqliteEngine(path, self.settings)
-        self.forwarder = Forwarder(self.settings, self.engine, connection, self._bury)
+        self.forwarder = Forwarder(self.settings, self.engine, StreamTarget(target, connection), self._bury)
         self.dead = None
         self._tasks = []
 

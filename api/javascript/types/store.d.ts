@@ -89,7 +89,7 @@ export interface CreateStoreOptions extends WaitOptions {
   replicas?: number | undefined;
   /** Topics and patterns whose publications are stored too. */
   capture?: readonly string[] | undefined;
-  /** The store in JetStream to which the messages move on. */
+  /** The store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`. */
   forward?: string | undefined;
   /** The node that offers the store. Default: this client's. Workers at several nodes give the same, unless the engine is `nats`. */
   node?: string | undefined;

@@ -39,5 +39,11 @@ class Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         meta("Topics and patterns whose publications are appended, without confirmation. They must not overlap."),
     ] = ()
     forward: Annotated[
-        str, meta("With `engine: sqlite`: the store in JetStream to which all messages are passed on.", "store", shown="none")
+        str,
+        meta(
+            "With `engine: sqlite`: the store of the mesh to which all messages are passed on. If this node has the section "
+            "`nats`, it is a store in JetStream.",
+            "store",
+            shown="none",
+        ),
     ] = ""
