@@ -94,7 +94,8 @@ class StoreActor(MajulaActor):
         if self._store.engine == "nats":
             return JetStreamEngine(self._store, self._connect_nats(), folder / f"{self._store.name}.stream.json")
         entry = store_entry(Path(self._config.data_dir), self._store.name)
-        engine = SqliteEngine(folder / f"{self._store.name}.sqlite3", self._store, entry)
+        forwards_in_mesh = bool(self._store.forward) and self._config.nats is None
+        engine = SqliteEngine(folder / f"{self._store.name}.sqlite3", self._store, entry, spares_disk=forwards_in_mesh)
         self.spawn(engine.run(), name="store.sqlite")
         if self._store.forward:
             self._forwarder = Forwarder(self._store, engine, self._target(), self._bury_forwarded)

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
@@ -17,13 +18,14 @@ from majula.inventory import Entry
 from majula.store.database import Database, Request
 from majula.store.engine import Contents, Delivery, Record, Settling
 from majula.store.operations import BackupAnswer, Start
-from majula.store.settings import StoreSettings
+from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.tables import Tables
 from majula.system import clock
 
 T = TypeVar("T")
 
 _TIDY_S: Final = 1.0
+_DEFER_S: Final = 30.0
 _STALLED_S: Final = 10.0
 # What may wait for the disk.
 _WAITING_BYTES: Final = 64 << 20
@@ -49,10 +51,19 @@ async def _until(deadline: float, event: asyncio.Event | None) -> AsyncIterator[
 
 
 class SqliteEngine:
-    """An `Engine` that keeps a store in an SQLite file. It needs a task for `run`. The arguments are those of `Database`."""
+    """An `Engine` that keeps a store in an SQLite file. It needs a task for `run`.
 
-    def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None) -> None:
+    Args:
+        path, settings, entry: as for `Database`.
+        spares_disk: the progress of the forwarder and the chores share the commit of the next append, or wait for `_DEFER_S`.
+            That halves the writes to an SD card. After a crash, the last confirmed batch may be forwarded again.
+    """
+
+    def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None, *, spares_disk: bool = False) -> None:
         self._path = path
+        self._spares_disk = spares_disk
+        self._deferring_until = -inf
+        self._has_deferred_settle = False
         self._loop = asyncio.get_running_loop()
         self._database = Database(path, settings, entry)
         self._thread = DiskThread(f"store:{settings.name}")
@@ -102,7 +113,11 @@ class SqliteEngine:
         if self._is_closed:
             return
         batch = {answer: request for request, answer in self._waiting if not answer.cancelled()}
-        commit = partial(self._commit, list(batch.values()), self._must_tidy)
+        may_defer = self._spares_disk and self._loop.time() < self._deferring_until
+        if not may_defer:
+            self._deferring_until = self._loop.time() + _DEFER_S
+            self._has_deferred_settle = False
+        commit = partial(self._commit, list(batch.values()), tidies=self._must_tidy, may_defer=may_defer)
         self._waiting, self._waiting_bytes = [], 0
         self._must_tidy = False
         self._busy_since = self._loop.time()
@@ -123,13 +138,13 @@ class SqliteEngine:
         if self._waiting or self._must_tidy:
             self._begin_commit()
 
-    def _commit(self, requests: list[Request], tidies: bool) -> list[Any]:
+    def _commit(self, requests: list[Request], *, tidies: bool, may_defer: bool) -> list[Any]:
         """Commit the requests together with the due chores. It runs in the store's thread."""
         chores: list[Request] = [Tables.skip_downtime]
         if tidies:
             self._database.tidy(clock.now())
             chores.append(Tables.expire)
-        return self._database.commit([*chores, *requests], clock.now(), time.time())[len(chores) :]
+        return self._database.commit([*chores, *requests], clock.now(), time.time(), may_defer=may_defer)[len(chores) :]
 
     async def _between_commits(self, function: Callable[[float, float], T]) -> T:
         """Call a function in the thread, with the steady clock and the wall clock."""
@@ -137,7 +152,7 @@ class SqliteEngine:
             raise Unavailable("the store is stopping", retry_after_s=1.0)
         return await self._thread.submit(lambda: function(clock.now(), time.time()))
 
-    async def _ask(self, request: Callable[[Tables], T], size_bytes: int = 0) -> T:
+    async def _ask(self, request: Callable[[Tables], T], size_bytes: int = 0, *, may_defer: bool = False) -> T:
         if self._is_closed:
             raise Unavailable("the store is stopping", retry_after_s=1.0)
         if self._waiting_bytes > _WAITING_BYTES or len(self._waiting) >= _WAITING_REQUESTS:
@@ -145,6 +160,8 @@ class SqliteEngine:
         answer: asyncio.Future[T | MajulaError] = self._loop.create_future()
         self._waiting.append((request, answer))
         self._waiting_bytes += size_bytes
+        if not may_defer:
+            self._deferring_until = -inf
         self._schedule_commit()
         result = await answer
         if isinstance(result, MajulaError):
@@ -171,7 +188,8 @@ class SqliteEngine:
             return worker_calls is not None and worker_calls.is_set()
 
         deadline = self._loop.time() + wait_s
-        deliveries, _ = await self._ask(request)
+        ask = partial(self._ask, request, may_defer=consumer == FORWARDER)
+        deliveries, _ = await ask()
         if deliveries or not wait_s or is_called():
             return deliveries
         # The idle workers of a consumer wait in line, so that a message wakes one of them.
@@ -184,7 +202,7 @@ class SqliteEngine:
         try:
             while not is_called():
                 written = self._written
-                deliveries, due_in_s = await self._ask(request)
+                deliveries, due_in_s = await ask()
                 if deliveries or self._loop.time() >= deadline:
                     break
                 with suppress(TimeoutError):
@@ -197,11 +215,16 @@ class SqliteEngine:
     async def settle(
         self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = ""
     ) -> list[Delivery]:
-        return await self._ask(lambda tables: tables.settle(consumer, receipts, how, delay_s, error), sum(map(len, receipts)))
+        def request(tables: Tables) -> list[Delivery]:
+            return tables.settle(consumer, receipts, how, delay_s, error)
+
+        may_defer = consumer == FORWARDER and not self._has_deferred_settle  # so a crash repeats no whole backlog
+        self._has_deferred_settle |= may_defer
+        return await self._ask(request, sum(map(len, receipts)), may_defer=may_defer)
 
     async def reclaim(self, consumer: str) -> None:
         """End the leases of a consumer whose only worker has restarted."""
-        await self._ask(lambda tables: tables.reclaim(consumer))
+        await self._ask(lambda tables: tables.reclaim(consumer), may_defer=True)
 
     async def peek(self, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
         return await self._ask(lambda tables: tables.peek(start, limit, limit_bytes))
@@ -224,7 +247,7 @@ class SqliteEngine:
         await self._ask(lambda tables: tables.forget(consumer))
 
     async def contents(self) -> Contents:
-        return await self._ask(Tables.contents)
+        return await self._ask(Tables.contents, may_defer=True)
 
     async def accept_loss(self) -> str:
         self._salvages += 1
@@ -238,7 +261,7 @@ class SqliteEngine:
 
         With a sequence and its mark it identifies a message.
         """
-        return await self._ask(lambda tables: tables.totals.file_id)
+        return await self._ask(lambda tables: tables.totals.file_id, may_defer=True)
 
     async def close(self) -> None:
         if self._is_closed:
@@ -250,6 +273,6 @@ class SqliteEngine:
         for _, answer in self._waiting:
             if not answer.cancelled():
                 answer.set_result(Unavailable("the store is stopping", retry_after_s=1.0))
-        closed = self._thread.submit(self._database.close)
+        closed = self._thread.submit(lambda: self._database.finish(clock.now(), time.time()))
         self._thread.close()
         await closed

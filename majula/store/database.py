@@ -57,18 +57,19 @@ class Database:
         failure = self._failure or (self._file.no_room() if self._file.is_full else None)
         return "" if failure is None else failure.message
 
-    def commit(self, requests: Sequence[Request], now: float, wall: float) -> list[Any]:
+    def commit(self, requests: Sequence[Request], now: float, wall: float, *, may_defer: bool = False) -> list[Any]:
         """The result or MajulaError of each request. What they have changed is on disk.
 
         Args:
             now: seconds by a clock that does not jump.
             wall: seconds since 1970.
+            may_defer: the changes may wait for the next commit without this flag. Later requests see them; a crash undoes them.
         """
         if isinstance(self._failure, Damaged) and self._file.stamp() == self._stamp:
             return [self._failure] * len(requests)
         had_reserve = not self._file.is_full
         try:
-            results = self._transact(requests, now, wall)
+            results = self._transact(requests, now, wall, may_defer=may_defer)
         except Damaged as error:
             failure: MajulaError = error
         except FAILURES as error:
@@ -147,6 +148,12 @@ class Database:
             except FAILURES as error:
                 self._fail(self._file.explain(error))
 
+    def finish(self, now: float, wall: float) -> None:
+        """Commit what is deferred, and close the file."""
+        if self._open is not None and self._open[0].in_transaction:
+            self.commit([], now, wall)
+        self.close()
+
     def close(self) -> None:
         """Close the file; an open transaction is rolled back."""
         self._open = self._copy = None
@@ -161,10 +168,11 @@ class Database:
         self._stamp = self._file.stamp()
         self._failure = failure
 
-    def _transact(self, requests: Sequence[Request], now: float, wall: float) -> list[Any]:
+    def _transact(self, requests: Sequence[Request], now: float, wall: float, *, may_defer: bool) -> list[Any]:
         connection, tables = self._open or self._open_file(now, wall)
         tables.set_time(now + self._ahead_s, wall)
-        connection.execute("BEGIN")
+        if not connection.in_transaction:
+            connection.execute("BEGIN")
         results = []
         for request in requests:
             try:
@@ -172,8 +180,9 @@ class Database:
             except MajulaError as error:
                 results.append(error)
         has_written = tables.save()
-        self._file.commit()
-        self._saved_at = tables.totals.file_id, tables.totals.clock
+        if not (may_defer and self._file.may_stay_open()):
+            self._file.commit()
+            self._saved_at = tables.totals.file_id, tables.totals.clock
         self.writes += has_written
         self._messages = tables.totals.messages
         self._lost = tables.totals.lost

@@ -274,6 +274,14 @@ class StoreFile:
         if self.path.stat().st_ino != self._inode:
             raise OSError(0, "it was replaced while it was open")
 
+    def may_stay_open(self) -> bool:
+        """Whether the open transaction has changes, and neither `shrink` nor a backup would wait for its end."""
+        assert self._open is not None
+        connection, _ = self._open
+        if connection.total_changes == self._changes or self.is_full or self._is_frozen:
+            return False
+        return bool(connection.execute("PRAGMA freelist_count").fetchone()[0] <= _SPARE_PAGES)
+
     def freeze(self) -> int:
         """Let the open file have all commits, and then stay as it is until `thaw`. Returns its size."""
         assert self._open is not None
