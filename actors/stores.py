@@ -38,5 +38,6 @@ class StoreCatalogActor(MajulaActor):
         try:
             response = await self.ask(roles.STORES + store.name, DescribeStore, StoreDescribed, _ANSWER_S)
         except NotNow as error:
-            return StoreLine(store.name, store.kind, store.engine, max_bytes=store.max_bytes, problem=error.message)
+            problem = error.message
+            return StoreLine(store.name, store.kind, store.engine, max_bytes=store.max_bytes, problem=problem, local=store.local)
         return msgspec.msgpack.decode(response.line, type=StoreLine)

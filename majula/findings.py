@@ -401,7 +401,7 @@ STORE_CONFLICT: Final = _declare(
     "store_conflict",
     "problem",
     "Another node offers a different store with the same name.",
-    "Rename or remove one of them.",
+    "Run `majula store remove NAME` at all nodes but one, or make the store `local` there to keep reading its messages.",
 )
 STORE_FAILING: Final = _declare(
     "store_failing",

@@ -204,7 +204,7 @@ class StoreActor(MajulaActor):
     # --- its state
 
     async def _look_for_others(self) -> None:
-        if self._config.has_links and self._client is not None:
+        if self._config.has_links and not self._store.local and self._client is not None:
             found = await self._client.services(function=declared.function_of(self._store.name, "append"))
             self._conflict = offers.conflict(self._store, self.node_id, found)
 
@@ -348,7 +348,7 @@ class StoreActor(MajulaActor):
         figures = msgspec.structs.asdict(self._contents)
         del figures["unread_deleted_ago_s"]
         figures |= {"problem": self._problem(), "findings": findings.of_role(self.role, self.findings())}
-        line = StoreLine(store.name, store.kind, store.engine, max_bytes=store.max_bytes, **figures)
+        line = StoreLine(store.name, store.kind, store.engine, max_bytes=store.max_bytes, local=store.local, **figures)
         self.send(sender, StoreDescribed(number, msgspec.msgpack.encode(line)))
 
     def statistics(self) -> Mapping[str, int | float | str]:

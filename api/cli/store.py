@@ -72,12 +72,16 @@ def _name(text: str) -> str:
     metavar="STORE",
     help="Move the messages on to this store of the mesh, or of JetStream if the node has the section `nats`.",
 )
+@click.option(
+    "--local", is_flag=True, help="Offer it only to the programs of its node. Every node may have a local store of one name."
+)
 @DRY_RUN
 @mesh_options
 def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> None:
     """Add the store NAME to a node. The node's file is changed, too.
 
-    If the store exists with the same settings, nothing changes. Other settings are a conflict.
+    If the store exists with the same settings, nothing changes. Other settings are a conflict. Unless it is local, it is refused
+    if another node offers a store of this name.
     """
     from majula.api.sdk.store_operations import configure  # noqa: PLC0415  # the help needs no client
 
@@ -99,7 +103,7 @@ def _print_stores(answer: stores.StoresAnswer) -> None:
     columns = ["store", "kind", "engine", "messages", "size", "limit", "oldest"]
     if any(line.delayed for line in answer.stores):
         columns.append("delayed")
-    rows = [(line.name, line.kind, line.engine, *_figures(line), line.delayed or "") for line in answer.stores]
+    rows = [(line.name, line.kind, _engine_of(line), *_figures(line), line.delayed or "") for line in answer.stores]
     print_table(columns, [row[: len(columns)] for row in rows])
     _print_consumers(answer)
     for line in answer.stores:
@@ -107,6 +111,10 @@ def _print_stores(answer: stores.StoresAnswer) -> None:
             click.echo(printable(f"{line.name}: {finding.text}"))
         if line.problem and not line.findings:  # else it repeats them
             click.echo(printable(f"{line.name}: {line.problem}"))
+
+
+def _engine_of(line: stores.StoreLine) -> str:
+    return f"{line.engine}, local" if line.local else line.engine
 
 
 def _print_consumers(answer: stores.StoresAnswer) -> None:

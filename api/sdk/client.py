@@ -511,6 +511,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         replicas: int | None = None,
         capture: Sequence[str] = (),
         forward: str = "",
+        local: bool = False,
         node: str = "",
         timeout_s: float = CREATE_S,
     ) -> Store:
@@ -518,6 +519,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
 
         If the node has the store with the same settings, nothing changes, so every worker may call this at its start. A setting
         that is left out means its default. Workers on several machines give the same `node`, unless the engine is `nats`.
+        A local store of another node is created too, but this client cannot use it.
 
         Args:
             name: 1 to 59 letters, digits, _ and -.
@@ -530,11 +532,12 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             replicas: copies in JetStream. Default: 3.
             capture: topics and patterns whose publications are stored too.
             forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
+            local: only the programs of its node reach it, so every node may have one of this name.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its steps.
         Raises:
             Conflict: the store exists with other settings, or at another node.
-            InvalidRequest, ConfigError: a setting is invalid; nothing was changed.
+            InvalidRequest, ConfigError: a setting is invalid, or another node offers `NAME-dead`; nothing was changed.
             NoProvider, Unavailable: the store does not answer in time, as while NATS is away. It stays in the configuration.
         """
         store = self.store(name)
@@ -548,6 +551,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             "replicas": replicas,
             "capture": capture,
             "forward": forward or None,
+            "local": local,
         }
         await store_operations.create(self, store, settings, node=node or self.node_id, timeout_s=timeout_s)
         return store

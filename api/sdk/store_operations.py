@@ -56,6 +56,8 @@ async def create(client: Requests, store: Store, settings: Mapping[str, object],
                     f"use `client.store`, or give node={offer.node!r}"
                 )
     await configure(client, store.name, settings, node=node, timeout_s=timeout_s)
+    if wanted.local and node != client.node_id:
+        return
     # If the client may not peek, or the node is too old for that, the first request waits for the store instead.
     with suppress(PermissionDenied, InvalidRequest):
         await store.peek(limit=1, timeout_s=timeout_s)
@@ -84,7 +86,10 @@ async def configure(
 
 
 def _entry(name: str, settings: Mapping[str, object]) -> dict[str, object]:
-    return {"name": name} | {key: value for key, value in settings.items() if value not in (None, ())}
+    given = {key: value for key, value in settings.items() if value not in (None, ())}
+    if given.get("local") is False:  # an older node does not know the key
+        del given["local"]
+    return {"name": name} | given
 
 
 def _with_defaults(entry: Mapping[str, object]) -> StoreSettings:

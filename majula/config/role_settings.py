@@ -170,6 +170,7 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             remote_policy=remote_policy(config),
             stores=store_names(config),
             is_metered=config.mesh.metered,
+            local_stores=tuple(store.name for store in with_dead_letters(config.stores) if store.local),
         )
         sockets = [name for name in (settings.http_socket, settings.native_socket, settings.native_tcp_socket) if name]
         hosts_links = role == names[0] and config.mesh.links_in == "gateway"

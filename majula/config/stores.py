@@ -54,6 +54,8 @@ def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
         yield "engine", "this store needs the section 'nats', which names the servers"
     if store.forward and store.engine != "sqlite":
         yield "forward", "only a store with engine: sqlite forwards"
+    if store.local and store.engine != "sqlite":
+        yield "local", "only a store with engine: sqlite can be local"
     if 0 < store.max_age_s < 0.1:
         yield "max_age_s", "'max_age_s' is 0, or at least 0.1 s"
     if len(store.capture) > MOST_PATTERNS:
@@ -76,7 +78,10 @@ def store_names(config: NodeConfig) -> tuple[str, ...]:
 def own_targets(store: StoreSettings, names: Collection[str]) -> tuple[str, ...]:
     """The stores to which this one appends at its own node. names: all stores of the node."""
     partner = store.name.removesuffix(DEAD) if store.name.endswith(DEAD) else store.name + DEAD
-    return tuple(name for name in (partner, store.forward) if name in names)
+    targets = [partner] if partner in names or store.local else []  # no dead letter of a local store leaves its node
+    if store.forward in names:
+        targets.append(store.forward)
+    return tuple(targets)
 
 
 def with_dead_letters(entries: tuple[Store, ...]) -> tuple[StoreSettings, ...]:
@@ -84,7 +89,8 @@ def with_dead_letters(entries: tuple[Store, ...]) -> tuple[StoreSettings, ...]:
     found = {entry.name: msgspec.convert(entry, StoreSettings, from_attributes=True) for entry in entries}
     for name, store in list(found.items()):
         if name.endswith(DEAD):
-            found[name] = msgspec.structs.replace(store, attempts=0)
+            is_of_local = found.get(name.removesuffix(DEAD), store).local
+            found[name] = msgspec.structs.replace(store, attempts=0, local=store.local or is_of_local)
         elif store.attempts and name + DEAD not in found:
             found[name + DEAD] = msgspec.structs.replace(
                 store, name=name + DEAD, kind="queue", max_age_s=0.0, attempts=0, capture=(), forward=""

@@ -75,6 +75,7 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     unused_roles: roles that operations name, but which this configuration does not need.
     stores: the names of this node's stores.
     is_metered: the node pays for each byte to other nodes.
+    stores: the names of this node's stores. local_stores: those of them that only its own programs reach.
     proxy_ca_file: the authorities for `https` services of mapped paths; empty: those of the system.
     token_issuers: whose signed tokens it accepts.
     """
@@ -102,3 +103,4 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     proxy_ca_file: str = ""
     token_issuers: tuple[Issuer, ...] = ()
     is_metered: bool = False
+    local_stores: tuple[str, ...] = ()

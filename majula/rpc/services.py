@@ -3,7 +3,7 @@
 There are four tables, with one entry for each function and provider (`service_key`):
 
     registrations   a local part for each gateway
-    node.services   made from all local parts, for the other nodes
+    node.services   made from all local parts, for the other nodes; without the functions of local stores
     mesh.services   the services of the other nodes, by `NODE\\nKEY`
     services        all merged by the RPC broker; entries of other nodes have the same keys as in `mesh.services`
 
@@ -14,7 +14,7 @@ without the broker, with those of others from the table.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -25,7 +25,7 @@ from majula.rpc.operations import Service as PublicService
 from majula.tables.gathering import Changes, OwnedValues
 from majula.tables.mesh import far_role, split_mesh_key
 from majula.wire.headers import Parameter, check_name
-from majula.wire.reserved import NATS, registered_name
+from majula.wire.reserved import NATS, STORE_PREFIX, is_local, registered_name, store_of
 
 REGISTRATIONS = "registrations"
 SERVICES = "services"
@@ -56,6 +56,11 @@ class Service(msgspec.Struct, frozen=True, array_like=True):
     """Whether a call may be repeated at another provider if this one is lost."""
     node: str = ""
     """The provider's node; empty: this one."""
+
+    @property
+    def is_local(self) -> bool:
+        """Whether only the clients of its own node may call it."""
+        return is_local(self.function, self.note)
 
     def as_listed(self, own_node: str) -> PublicService:
         """What clients see of it."""
@@ -181,7 +186,10 @@ class ServiceMerge:
         return changes
 
     def for_mesh(self, key: str) -> bytes | None:
-        return self._value(key)
+        value = self._value(key)
+        if value is not None and key.startswith(STORE_PREFIX) and _decode(value).is_local:
+            return None
+        return value
 
     def _value(self, key: str) -> bytes | None:
         owners = self._services.get(key)
@@ -205,7 +213,8 @@ class Services:
         ] = {}  # services from the table; an own registration hides one of the same name on this node
         self._refused: dict[str, Service] = {}  # services from the table that `_admits` keeps out
         self._refused_keys: dict[str, set[str]] = {}  # by function
-        self._admits: Callable[[Service], bool] = lambda _: True
+        self._policy_admits: Callable[[Service], bool] = lambda _: True
+        self._local_stores: Collection[str] = ()
         self.version = 0
         """Grows with each change."""
         self.on_offer: Callable[[Service], None] = lambda _: None
@@ -276,13 +285,27 @@ class Services:
 
     def admit(self, admits: Callable[[Service], bool]) -> None:
         """From now on, use only those services of other nodes that pass this test."""
-        self._admits = admits
-        changed = [(key, service) for key, service in self._remote.items() if service.node and not admits(service)]
+        self._policy_admits = admits
+        self._admit_anew()
+
+    def set_local_stores(self, stores: Collection[str]) -> None:
+        """From now on, use no store of another node that has one of these names, also while this node's own is away."""
+        if stores != self._local_stores:
+            self._local_stores = stores
+            self._admit_anew()
+
+    def _admits(self, service: Service) -> bool:
+        return store_of(service.function) not in self._local_stores and self._policy_admits(service)
+
+    def _admit_anew(self) -> None:
+        changed = [(key, service) for key, service in self._remote.items() if service.node and not self._admits(service)]
         for key, service in (*changed, *self._refused.items()):
             self._learn(key, service)
 
     def refused(self, function: str, *, node: str = "", provider: str = "") -> Service | None:
-        """A provider of the function that is not admitted. node, provider: only such a one; empty: any."""
+        """A provider of the function that `admit` keeps out. node, provider: only such a one; empty: any."""
+        if store_of(function) in self._local_stores:
+            return None
         for key in self._refused_keys.get(registered_name(function), ()):
             service = self._refused[key]
             if node in ("", service.node) and provider in ("", service.provider):

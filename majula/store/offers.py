@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from majula.rpc.operations import Service
 from majula.store.settings import StoreSettings
+from majula.wire.reserved import LOCAL_NOTE, is_local
 
 _SHARED: Final = "nats"
 _SEPARATOR: Final = " in "
@@ -19,7 +20,7 @@ class _Note(NamedTuple):
 
 def note_of(store: StoreSettings) -> str:
     """The note of a store's functions. `KIND in ENGINE` is a wire format: nodes of every release read both fields from it."""
-    return _SEPARATOR.join((store.kind, store.engine))
+    return _SEPARATOR.join((store.kind, store.engine)) + (LOCAL_NOTE if store.local else "")
 
 
 def _fields(offer: Service) -> _Note:
@@ -32,14 +33,22 @@ def is_log(offer: Service) -> bool:
     return _fields(offer).kind == "log"
 
 
+def rivals(store: StoreSettings, node: str, offers: Iterable[Service]) -> list[str]:
+    """The other nodes whose offers of one of the store's functions exclude that of this node."""
+    if store.local:
+        return []
+    others = [offer for offer in offers if offer.node != node and not is_local(offer.name, offer.note)]
+    return sorted({offer.node for offer in others if not store.engine == _fields(offer).engine == _SHARED})
+
+
 def conflict(store: StoreSettings, node: str, offers: Iterable[Service]) -> str:
     """Why this node must not serve the store; empty: it may. With two files, callers would reach either by chance.
 
     Args:
         offers: of one of the store's functions, in the whole mesh.
     """
-    others = {offer.node for offer in offers if offer.node != node and not store.engine == _fields(offer).engine == _SHARED}
+    others = rivals(store, node, offers)
     if not others:
         return ""
-    nodes = " and ".join(sorted({node, *sorted(others)[:4]}))
-    return f"the nodes {nodes} offer the store {store.name}: remove it from all but one, or give all `engine: nats`"
+    nodes = " and ".join(sorted({node, *others[:4]}))
+    return f"the nodes {nodes} offer the store {store.name}: remove it from all but one, or make it `local` there"

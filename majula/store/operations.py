@@ -214,7 +214,7 @@ class StoreLine(msgspec.Struct, frozen=True):
     stored. oldest_s: age of the oldest message that it keeps; a delayed one counts from when it is due. problem: why it does not
     work as configured; empty: it does. unread_deleted: messages that it has deleted for size or age before they were consumed.
     findings: `problem`, and where its limits stop or delete messages. delayed: its messages with a delay that were not delivered
-    yet.
+    yet. local: only the programs of its node reach it.
     """
 
     name: str
@@ -230,6 +230,7 @@ class StoreLine(msgspec.Struct, frozen=True):
     unread_deleted: int = 0
     findings: tuple[Finding, ...] = ()
     delayed: int = 0
+    local: bool = False
 
 
 class StoresRequest(msgspec.Struct, frozen=True):

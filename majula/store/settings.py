@@ -29,6 +29,7 @@ class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
     capture: tuple[str, ...] = ()
     forward: str = ""
     """The name of a store of the mesh, or of a stream if the node has the section `nats`; empty: none."""
+    local: bool = False
 
     def check_delay(self, delay_s: float) -> None:
         """Raise InvalidRequest if the store cannot keep a message back for so long."""

@@ -11,6 +11,14 @@ STORE_PREFIX = "@store."
 DEAD_SUFFIX = "-dead"
 """The dead letters of the store NAME go to the store `NAME-dead`."""
 
+LOCAL_NOTE = ", local"
+"""The end of the note of a store's function that only the programs of its own node may call."""
+
+
+def is_local(function: str, note: str) -> bool:
+    """Whether a function with this note is that of a local store."""
+    return note.endswith(LOCAL_NOTE) and function.startswith(STORE_PREFIX)
+
 
 def is_reserved(name: str) -> bool:
     """Whether it needs `admin` to offer a function of this name, or to join such a queue group or election group."""

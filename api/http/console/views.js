@@ -106,7 +106,7 @@ const functions = [{
 
 const stores = [
   {
-    component: Stores, title: "Stores", read: "stores.list", columns: "name state kind engine messages delayed bytes max_bytes oldest_s problem",
+    component: Stores, title: "Stores", read: "stores.list", columns: "name state kind engine local messages delayed bytes max_bytes oldest_s problem",
     rows: (store) => ({ ...store, state: store.problem ? "degraded" : "running" }), about: ({ name }) => ({ role: `store:${name}` }),
     empty: "This node offers no store. The section `stores` of its configuration adds one.",
   },

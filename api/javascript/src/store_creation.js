@@ -15,7 +15,7 @@ const CONFIG_BUSY_MS = 250;
 /** Those of the node, to compare with a store that exists. */
 const STORE_DEFAULTS = {
   kind: "queue", engine: "sqlite", max_bytes: 2 ** 30, max_age_s: 0, ack_s: 30, attempts: 5, replicas: 3, capture: [],
-  forward: "",
+  forward: "", local: false,
 };
 
 /** @type {Check} */
@@ -32,6 +32,7 @@ const CREATE_OPTIONS = {
   replicas: ANY_NUMBER,
   capture: ["an array of topics or patterns", Array.isArray],
   forward: IS.text,
+  local: ["true or false", (value) => typeof value === "boolean"],
   node: IS.name,
   ...WAIT_OPTIONS,
 };
@@ -46,11 +47,12 @@ export async function createStore(client, store, options) {
   const node = named || client.nodeId; // after a reconnection, the client's own node may be another
   const entry = storeEntryOf(store.name, settings);
   try {
-    await checkNoOtherOffer(client, entry, node, { timeoutMs, signal });
+    if (!entry.local) await checkNoOtherOffer(client, entry, node, { timeoutMs, signal });
   } catch (error) {
     if (!(error instanceof PermissionDenied)) throw error;
   }
   await addStoreEntry(client, entry, { node, timeoutMs, signal });
+  if (entry.local && node !== client.nodeId) return; // this client cannot reach it
   try {
     await store.untilAnswering({ timeoutMs, signal });
   } catch (error) {
@@ -64,8 +66,9 @@ export async function createStore(client, store, options) {
  * @param {api.CreateStoreOptions} settings
  * @returns {StoreEntry}
  */
-function storeEntryOf(name, { maxBytes, maxAgeMs, ackMs, ...rest }) {
-  const entry = { name, ...rest, max_bytes: maxBytes, max_age_s: maxAgeMs && maxAgeMs / 1000, ack_s: ackMs && ackMs / 1000 };
+function storeEntryOf(name, { maxBytes, maxAgeMs, ackMs, local, ...rest }) {
+  const times = { max_age_s: maxAgeMs && maxAgeMs / 1000, ack_s: ackMs && ackMs / 1000 };
+  const entry = { name, ...rest, max_bytes: maxBytes, ...times, local: local || undefined }; // an older node does not know `local`
   return Object.fromEntries(Object.entries(entry).filter(([, value]) => value !== undefined));
 }
 
@@ -77,7 +80,8 @@ function storeEntryOf(name, { maxBytes, maxAgeMs, ackMs, ...rest }) {
  */
 async function checkNoOtherOffer(client, { name, engine }, node, limits) {
   const { services } = await client.ask("rpc.services", { function: `@store.${name}.append` }, limits);
-  const other = services.find((offer) => offer.node !== node && !(engine === "nats" && offer.note?.endsWith("nats")));
+  const shared = services.filter((offer) => !offer.note?.endsWith(", local"));
+  const other = shared.find((offer) => offer.node !== node && !(engine === "nats" && offer.note?.endsWith("nats")));
   if (!other) return;
   const step = `use \`client.store\`, or give { node: "${other.node}" }`;
   throw new Conflict(`the node ${other.node} offers the store ${name} already, and a second one would stop both: ${step}`);
@@ -97,7 +101,7 @@ async function addStoreEntry(client, entry, options) {
       const { document, revision } = await client.ask("config.show", {}, options);
       const entries = /** @type {StoreEntry[]} */ (document.stores ?? []);
       const present = entries.find(({ name }) => name === entry.name);
-      if (present) return checkSameSettings(present, entry);
+      if (present) return checkSameSettings({ local: false, ...present }, entry);
       // A mapping leaves the other entries as they are written. The node recognizes a new one by its `kind`.
       const stores = entries.length ? { [entry.name]: { ...entry, kind: entry.kind ?? STORE_DEFAULTS.kind } } : [entry];
       await client.ask("config.change", { change: { stores }, revision }, options);

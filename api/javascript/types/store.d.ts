@@ -91,6 +91,8 @@ export interface CreateStoreOptions extends WaitOptions {
   capture?: readonly string[] | undefined;
   /** The store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`. */
   forward?: string | undefined;
+  /** Only the programs of its node reach it, so every node may have one of this name. */
+  local?: boolean | undefined;
   /** The node that offers the store. Default: this client's. Workers at several nodes give the same, unless the engine is `nats`. */
   node?: string | undefined;
   /** Limit for each of its steps. Default: 30,000. */

@@ -10,7 +10,7 @@ from majula.config.values import GIB, KIB, meta
 
 
 class Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A queue or log of stored messages that this node offers to the mesh. A change restarts the store; its messages stay."""
+    """A queue or log of stored messages that this node offers. A change restarts the store; its messages stay."""
 
     name: Annotated[str, meta("1 to 59 characters of `A-Za-z0-9_-`. Its dead letters go to the queue `NAME-dead`.", "store")]
     kind: Annotated[
@@ -47,3 +47,6 @@ class Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             shown="none",
         ),
     ] = ""
+    local: Annotated[
+        bool, meta("Only the programs of this node reach it and its dead letters, so every node may have one of this name.")
+    ] = False
