@@ -15,10 +15,12 @@ from math import inf
 from majula import roles
 from majula.actorsystem.actor import MajulaActor, NoConfig
 from majula.messages.base import Address, Message, Role
-from majula.messages.config import GroupDestroyed, OtherMembers
+from majula.messages.config import FindOffers, GroupDestroyed, OffersFound, OtherMembers
 from majula.raft.groups import GROUPS, MEMBERS, GroupMerge
 from majula.rpc.services import REGISTRATIONS, SERVICES, ServiceMerge
 from majula.tables import Effect, TableExchange
+
+_NOTE_CHARACTERS = 64  # more than the note of a store has
 
 
 class RpcBrokerActor(MajulaActor):
@@ -50,6 +52,10 @@ class RpcBrokerActor(MajulaActor):
         if isinstance(message, GroupDestroyed):
             changes = self._groups.destroy(message.group, message.identities)
             self._step(self._tables.change_gathered(MEMBERS, changes, self.loop.time()))
+        elif isinstance(message, FindOffers):
+            found = self._services.of_other_nodes(message.functions)
+            offers = tuple((one.function, one.node, one.note[:_NOTE_CHARACTERS]) for one in found)
+            self.send(sender, OffersFound(message.number, offers))
         else:
             self._step(self._tables.receive(message, sender, self.loop.time()) or [])
 

@@ -12,7 +12,7 @@ import asyncio
 import logging
 import secrets
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
 from msgspec import Struct, msgpack
@@ -23,6 +23,7 @@ from majula.actors.config.handlers import ConfigHandlers
 from majula.actors.config.losses import Losses
 from majula.actors.config.revocations import Revocations
 from majula.actors.config.rollout import RunnerLink, SettingsRollout
+from majula.actors.config.stores import StoreQuestions
 from majula.actors.config.temporary import TemporaryPorts
 from majula.actors.config.tokens import TokenWriter
 from majula.actors.config.transactions import Transactions
@@ -33,20 +34,16 @@ from majula.auth.store import TokenStore
 from majula.config.actor import ConfigActorSettings
 from majula.config.changes.live import LiveConfiguration, UnstoredRevision, open_live
 from majula.config.role_settings import remote_policy
-from majula.errors import NotNow
 from majula.findings import Finding
 from majula.inbound.certificates import why_unusable
 from majula.messages.auth import Unstored, Withdrawn
 from majula.messages.base import Address, Message, Role
-from majula.messages.config import Attach, ClosedListeners, CountWaiting, Reload, SettingsApplied, Voters, WaitingCounted
+from majula.messages.config import Attach, ClosedListeners, Reload, SettingsApplied, Voters
 from majula.messages.link import TrustChanged
 from majula.messages.operations import SessionEnded, SessionRenewed
 from majula.system import clock
 
 _log = logging.getLogger(__name__)
-
-
-_COUNT_S = 4.0  # a store gives its engine less
 
 
 class _Settings(ConfigActorSettings, frozen=True):
@@ -73,6 +70,7 @@ class ConfigActor(MajulaActor):
         self._unstored = msgpack.decode(config.unstored, type=_Unstored) if config.unstored else _Unstored()
         token_store = await asyncio.to_thread(TokenStore, Path(config.data_dir), secrets.token_bytes)
         self._runner = RunnerLink(self)
+        self._stores = StoreQuestions(self)
         live = self._live = await asyncio.to_thread(self._open, config)
         losses = Losses(Path(config.data_dir))
         await losses.follow(live.config)
@@ -166,19 +164,9 @@ class ConfigActor(MajulaActor):
             self.findings_changed()
 
     def _open(self, settings: ConfigActorSettings) -> LiveConfiguration:
-        live = open_live(settings, self.node_id, why_unusable, self._runner.prepare_from_thread, self._count_waiting)
+        prepare = self._runner.prepare_from_thread
+        live = open_live(settings, self.node_id, why_unusable, prepare, self._stores.count, find_offers=self._stores.find_offers)
         error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=clock.now(), unstored=self._unstored.revision)
         if error is not None:
             _log.warning("config.not_kept", extra={"reason": error.message})
         return live
-
-    def _count_waiting(self, names: Sequence[str]) -> list[WaitingCounted]:
-        """Ask these stores how many messages wait. It blocks the thread that changes the configuration."""
-        counts = [asyncio.run_coroutine_threadsafe(self._ask_store(name), self.loop) for name in names]
-        return [count.result() for count in counts]
-
-    async def _ask_store(self, name: str) -> WaitingCounted:
-        try:
-            return await self.ask(roles.STORES + name, CountWaiting, WaitingCounted, _COUNT_S)
-        except NotNow as error:
-            return WaitingCounted(0, problem=error.message)

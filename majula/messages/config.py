@@ -137,8 +137,22 @@ class OtherMembers(Message, frozen=True, array_like=True, tag="config.OtherMembe
     entries: dict[str, bytes]
 
 
+class FindOffers(Message, frozen=True, array_like=True, tag="config.FindOffers"):
+    """Ask the RPC broker which other nodes offer these functions. number: chosen by the sender."""
+
+    number: int
+    functions: tuple[str, ...]
+
+
+class OffersFound(Message, frozen=True, array_like=True, tag="config.OffersFound"):
+    """The answer to FindOffers. offers: the function, the node and the note of each."""
+
+    number: int
+    offers: tuple[tuple[str, str, str], ...]
+
+
 class CountWaiting(Message, frozen=True, array_like=True, tag="config.CountWaiting"):
-    """Ask a store whose engine is to change how many messages wait in it. number: chosen by the sender."""
+    """Ask a store that is to change its engine, or to be removed, how many messages wait in it. number: chosen by the sender."""
 
     number: int
 

@@ -149,7 +149,7 @@ class ServiceMerge:
         self._services: OwnedValues[bytes] = OwnedValues()
         self.unreadable = 0
         """Entries that are malformed or out of range. They are ignored."""
-        self._mesh: set[str] = set()
+        self._mesh: dict[str, bytes] = {}
 
     def apply(self, owner: Role, entries: Mapping[str, bytes], removed: Iterable[str]) -> Changes:
         changes: Changes = {}
@@ -177,13 +177,17 @@ class ServiceMerge:
                 self.unreadable += 1
                 removed = (*removed, mesh_key)
                 continue
-            self._mesh.add(mesh_key)
-            changes[mesh_key] = far
+            changes[mesh_key] = self._mesh[mesh_key] = far
         for mesh_key in removed:
             if mesh_key in self._mesh:
-                self._mesh.discard(mesh_key)
+                del self._mesh[mesh_key]
                 changes[mesh_key] = None
         return changes
+
+    def of_other_nodes(self, functions: Collection[str]) -> list[Service]:
+        """What other nodes announce of these functions, whether gateways admit it or not."""
+        keys = [key for key in self._mesh if split_mesh_key(key)[1].partition("\n")[0] in functions]
+        return [_decode(self._mesh[key]) for key in keys]
 
     def for_mesh(self, key: str) -> bytes | None:
         value = self._value(key)

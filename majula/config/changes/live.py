@@ -36,6 +36,7 @@ from majula.config.changes.narrowing import only_withdraws
 from majula.config.changes.outcome import Outcome, effect_warnings, item_of, new_warnings
 from majula.config.changes.raft_peers import abandoned_groups, entry_change, refused_peers
 from majula.config.changes.revisions import Entry, RevisionStore, Source
+from majula.config.changes.rival_stores import FindOffers, refused_stores
 from majula.config.changes.temporary import TemporaryTunnels
 from majula.config.changes.tunnels import TunnelChange, tunnel_change
 from majula.config.channels import ChannelChange, change_of, channels_of
@@ -114,6 +115,7 @@ class LiveConfiguration:
         certificate: returns why a certificate and its key cannot be used.
         prepare: binds the listening sockets. Called before a change, and again with the old sockets if the change fails.
         count: asks running stores how many messages wait.
+        find_offers: asks which other nodes offer a store.
         is_managed_node: the file is that of `majula up`, so the next start needs a note if it is refused: see `fallback`.
     """
 
@@ -128,10 +130,12 @@ class LiveConfiguration:
         certificate: Certificate = lambda cert_file, key_file: "",
         prepare: Prepare = lambda listening: "",
         count: Count = _count_nothing,
+        find_offers: FindOffers = lambda functions: (),
         is_managed_node: bool = False,
     ) -> None:
         self._file, self._read, self._store, self._derive = file, read, store, derive
         self._certificate, self._prepare, self._count = certificate, prepare, count
+        self._find_offers = find_offers
         self._started = self._newest = started
         self._running = started.config  # active, without temporary tunnels
         self._waiting: tuple[Difference, ...] = ()  # for a restart. Kept, because the supervisor asks each second
@@ -530,6 +534,7 @@ class LiveConfiguration:
         reasons = [
             *refused_peers(self.config.raft, active.raft, self._voters_of),
             *refused_engines(self.config, active, self._count),
+            *refused_stores(self.config, active, self._find_offers),
         ]
         stranding = strands_members(self.config, wanted)
         if stranding and has_members(self.config.data_dir):
@@ -650,11 +655,14 @@ def open_live(
     certificate: Certificate,
     prepare: Prepare = lambda listening: "",
     count: Count = _count_nothing,
+    *,
+    find_offers: FindOffers = lambda functions: (),
 ) -> LiveConfiguration:
     """The configuration of a running node; call its `begin`. Reads files: call it in a thread.
 
     Args:
         certificate: see `check.Certificate`. prepare: see `Prepare`. count: see `engines.Count`.
+        find_offers: see `rival_stores.FindOffers`.
     Raises:
         ConfigError: the configuration of the start cannot be read again.
     """
@@ -671,6 +679,7 @@ def open_live(
         certificate=certificate,
         prepare=prepare,
         count=count,
+        find_offers=find_offers,
         is_managed_node=settings.is_managed_node,
     )
 
