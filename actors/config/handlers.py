@@ -17,6 +17,7 @@ from majula.messages.operations import Caller
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.raft import operations as raft
 from majula.raft.member_operations import CONFIGURE, DESTROY, ConfigureRequest, DestroyAnswer, DestroyRequest
+from majula.store import operations as stores
 from majula.tunnel import operations as tunnel
 
 
@@ -109,11 +110,17 @@ class ConfigHandlers:
 
     @serves(DESTROY, bound=CHANGING)
     async def destroy_raft_group(self, request: DestroyRequest, caller: Caller) -> DestroyAnswer:
-        from majula.actors.config.raft_groups import GroupDestroyer  # noqa: PLC0415 - only this operation needs SQLite
+        from majula.actors.config.raft_groups import GroupDestroyer  # noqa: PLC0415 - few operations need SQLite
 
         actor, audit = self._transactions.actor, self._transactions.tokens.write_audit
         groups = GroupDestroyer(actor, self._live, changing=self._changing, change=self._transactions.change, audit=audit)
         return await groups.destroy(request, caller.who)
+
+    @serves(stores.REMOVE, bound=CHANGING)
+    async def remove_store(self, request: stores.RemoveRequest, caller: Caller) -> stores.RemoveAnswer:
+        from majula.actors.config.store_removal import StoreRemoval  # noqa: PLC0415 - it needs SQLite too
+
+        return await StoreRemoval(self._transactions, request, caller.who).run()
 
     @serves(operations.ROLLBACK, bound=CHANGING)
     async def roll_back(self, request: operations.RollbackRequest, caller: Caller) -> ConfigChangeAnswer:

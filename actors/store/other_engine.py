@@ -10,17 +10,19 @@ when it stops. The note `NAME.left-in-ENGINE` has that number, or 0 once the ope
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from majula.actors.store.sqlite import SqliteEngine
 from majula.errors import MajulaError, Unavailable
 from majula.messages.config import WaitingCounted
 from majula.storage import not_stored, read_file, write_file
-from majula.store.engine import Contents, Engine
-from majula.store.operations import Kind, accept_command
+from majula.store.closed_file import count_waiting
+from majula.store.engine import Engine, waiting_in
+from majula.store.operations import accept_command
 from majula.store.settings import StoreSettings
+from majula.system import clock
 
 _COUNT_S: Final = 3.0
 _COUNT_AT_STOP_S: Final = 1.0
@@ -49,7 +51,7 @@ class OtherEngine:
             return
         waiting = await asyncio.to_thread(self._noted)
         if waiting is None and self._other == "sqlite":
-            waiting = await self._count_file()
+            waiting = await asyncio.to_thread(count_waiting, self._file("sqlite"), clock.now(), time.time())
         place = self._file("sqlite") if self._other == "sqlite" else f"the stream {self._store.name} of JetStream"
         if waiting is None:
             self._hidden = f"the change of `engine` may have left messages in {place}, which could not be counted"
@@ -92,23 +94,6 @@ class OtherEngine:
         except TimeoutError:
             raise Unavailable(f"its engine has not answered within {timeout_s:g} s") from None
 
-    async def _count_file(self) -> int | None:
-        """The number of waiting messages in the SQLite file; None: it cannot be read.
-
-        The store may have changed its kind, too.
-        """
-        kinds: tuple[Kind, ...] = ("queue", "log")
-        for kind in kinds:
-            engine = SqliteEngine(self._file("sqlite"), StoreSettings(name=self._store.name, kind=kind))
-            running = asyncio.create_task(engine.run(), name="store.other_engine")
-            try:
-                with suppress(MajulaError):
-                    return waiting_in(await engine.contents(), kind)
-            finally:
-                await engine.close()
-                await running
-        return None
-
     # --- files; these block
 
     def _begin(self) -> bool:
@@ -134,10 +119,3 @@ class OtherEngine:
 
     def _note(self, engine: str) -> Path:
         return self._folder / f"{self._store.name}.left-in-{engine}"
-
-
-def waiting_in(contents: Contents, kind: Kind) -> int:
-    """All messages of a queue. Of a log, those that its slowest consumer has not finished; all if nobody has read it."""
-    if kind == "queue":
-        return contents.messages
-    return max((consumer.backlog for consumer in contents.consumers), default=contents.messages)

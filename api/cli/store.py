@@ -92,6 +92,33 @@ def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> N
     print_answer(options, asyncio.run(run()), partial(show_changes, about=f"store {name} "))
 
 
+@store.command("remove")
+@click.argument("name", type=_name)
+@click.option("--delete", is_flag=True, help="Also delete the files. That is refused while messages wait in them.")
+@click.option("--force", is_flag=True, help="With --delete: give up the messages that wait.")
+@mesh_options
+def remove(options: NodeOptions, name: str, delete: bool, force: bool) -> None:
+    """Remove the store NAME and its dead letters from a node. The node's file is changed, too.
+
+    Their SQLite files stay, and `majula store create` finds the messages again. A stream of JetStream is never deleted.
+    """
+    if force and not delete:
+        raise click.UsageError("--force needs --delete")
+
+    def render(answer: stores.RemoveAnswer) -> None:
+        for removed in answer.stores:
+            click.echo(printable(f"removed {removed.name}: {_what_is_left(removed)}"))
+
+    show(options._replace(timeout_s=_longer_s(options)), stores.REMOVE, stores.RemoveRequest(name, delete, force), render)
+
+
+def _what_is_left(removed: stores.RemovedStore) -> str:
+    waiting = "messages that could not be counted" if removed.waiting is None else _counted(removed.waiting, "waiting message")
+    if not removed.file:
+        return "it has no file here; a stream of JetStream stays"
+    return f"{'deleted' if removed.is_deleted else 'kept'} {removed.file}, with {waiting}"
+
+
 @store.command("list")
 @mesh_options
 def list_stores(options: NodeOptions) -> None:

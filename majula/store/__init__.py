@@ -14,6 +14,7 @@ are those of calls. In reading order:
     receipts     how it names a delivery
     database     its transactions; `file` is the format and its damage, `lineage` tells its write-ahead log from another
     backup       a copy of the file while the store runs
+    closed_file  the file of a store that is removed, or has changed its engine
     salvage      what a damaged file still has
     streams      the engine `nats`: how a store looks in JetStream; `unread` counts what the servers have deleted
     nats_messages  a record as a NATS message; `nats_attempts` is what a node knows of its deliveries

@@ -13,7 +13,7 @@ from typing import Final, Literal, Protocol
 
 import msgspec
 
-from majula.store.operations import BackupAnswer, ConsumerLine, How, Start
+from majula.store.operations import BackupAnswer, ConsumerLine, How, Kind, Start
 from majula.wire.headers import Encoding
 
 BURY_AGAIN_S: Final = 5.0
@@ -85,6 +85,13 @@ class Contents(msgspec.Struct, frozen=True):
     unread_deleted_ago_s: float = inf
     """The time since `unread_deleted` last rose."""
     delayed: int = 0
+
+
+def waiting_in(contents: Contents, kind: Kind) -> int:
+    """All messages of a queue. Of a log, those that its slowest consumer has not finished; all if nobody has read it."""
+    if kind == "queue":
+        return contents.messages
+    return max((consumer.backlog for consumer in contents.consumers), default=contents.messages)
 
 
 class Engine(Protocol):

@@ -11,7 +11,7 @@ from typing import Annotated, Any, ClassVar, Final, Literal
 import msgspec
 
 from majula import roles
-from majula.errors import DiskFull, LimitReached, NotFound, Unavailable
+from majula.errors import ConfigError, Conflict, DiskFull, LimitReached, NotFound, Unavailable
 from majula.findings import Finding
 from majula.operations import END, Operation
 from majula.wire.reserved import DEAD_SUFFIX
@@ -341,6 +341,35 @@ class BackupAnswer(msgspec.Struct, frozen=True):
     messages: int
 
 
+class RemoveRequest(msgspec.Struct, frozen=True):
+    """A request for the operation `stores.remove`.
+
+    name: the name of the store; its dead letters go with it. delete: also delete their SQLite files, also of a store that was
+    removed before. force: delete them even if messages wait in them, or cannot be counted.
+    """
+
+    name: Name
+    delete: bool = False
+    force: bool = False
+    wait_s: ClassVar[float] = WHOLE_STORE_S
+
+
+class RemovedStore(msgspec.Struct, frozen=True):
+    """A store that its node no longer offers. file: the path of its SQLite file; empty: it has none, as on JetStream, where the
+    stream stays. waiting: its messages that were not consumed; null: they could not be counted. is_deleted: the file is gone."""
+
+    name: str
+    file: str
+    waiting: int | None
+    is_deleted: bool = False
+
+
+class RemoveAnswer(msgspec.Struct, frozen=True):
+    """The result of a removal. stores: the store, and that of its dead letters."""
+
+    stores: tuple[RemovedStore, ...]
+
+
 LIST = Operation(
     name="stores.list",
     summary="List the stores that a node offers, with their sizes and the backlogs of their consumers.",
@@ -398,4 +427,17 @@ BACKUP = Operation(
     role=roles.STORES + "{name}",
 )
 
-OPERATIONS = (LIST, ACCEPT_LOSS, RETRY, PURGE, BACKUP)
+REMOVE = Operation(
+    name="stores.remove",
+    summary="Remove a store and its dead letters from a node. Their files stay, unless the request deletes them.",
+    request=RemoveRequest,
+    answer=RemoveAnswer,
+    scope_field="=config",
+    sdk="remove_store",
+    cli="store remove",
+    errors=(NotFound, Conflict, ConfigError, DiskFull, Unavailable),
+    role=roles.CONFIG,
+    also_resources=lambda request: [("store", request.name + DEAD)],
+)
+
+OPERATIONS = (LIST, ACCEPT_LOSS, RETRY, PURGE, BACKUP, REMOVE)
