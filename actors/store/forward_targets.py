@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import random
+import secrets
 from collections.abc import Sequence
 from math import inf
 from typing import Final
@@ -40,6 +40,8 @@ _LONGEST_S: Final = 3_600.0  # of a call, and of a pause
 # A refused message is repeated after at most a minute, or later if it would cost more than this rate.
 _LONGEST_SMALL_PAUSE_S: Final = 60.0
 _REFUSED_BYTES_PER_S: Final = 100
+
+_random = secrets.SystemRandom()
 
 
 class StreamTarget:
@@ -145,7 +147,7 @@ class MeshTarget:
             return _LOOK_S
         longest_s = min(max(_LONGEST_SMALL_PAUSE_S, self._failed_bytes / _REFUSED_BYTES_PER_S), _LONGEST_S)
         # A part is random, so that the devices of a fleet do not return together.
-        return min(_PAUSE_S * 2.0 ** min(self._failures - 1, 16), longest_s) * random.uniform(0.75, 1.0)
+        return min(_PAUSE_S * 2.0 ** min(self._failures - 1, 16), longest_s) * _random.uniform(0.75, 1.0)
 
     def patience_s(self, error: MajulaError) -> float:
         if isinstance(error, NoRoute) or not isinstance(error, CallerError | DiskFull):

@@ -553,7 +553,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             "forward": forward or None,
             "local": local,
         }
-        await store_operations.create(self, store, settings, node=node or self.node_id, timeout_s=timeout_s)
+        await store_operations.create(self, store, settings, node=node or self.node_id, own_node=self.node_id, timeout_s=timeout_s)
         return store
 
     async def retry_dead_letters(

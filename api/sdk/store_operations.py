@@ -45,8 +45,10 @@ class StoreBackup(msgspec.Struct, frozen=True):
     messages: int
 
 
-async def create(client: Requests, store: Store, settings: Mapping[str, object], *, node: str, timeout_s: float) -> None:
-    """Create a store, as `Client.create_store` describes. node: the id of its node, also if it is the client's own."""
+async def create(
+    client: Requests, store: Store, settings: Mapping[str, object], *, node: str, own_node: str, timeout_s: float
+) -> None:
+    """Create a store, as `Client.create_store` describes. node, own_node: the ids of its node and of the client's."""
     wanted = _with_defaults(_entry(store.name, settings))
     with suppress(PermissionDenied):
         for offer in await client.services(function=stores.function_of(store.name, "append"), timeout_s=timeout_s):
@@ -56,8 +58,8 @@ async def create(client: Requests, store: Store, settings: Mapping[str, object],
                     f"use `client.store`, or give node={offer.node!r}"
                 )
     await configure(client, store.name, settings, node=node, timeout_s=timeout_s)
-    if wanted.local and node != client.node_id:
-        return
+    if wanted.local and node != own_node:
+        return  # this client cannot reach it
     # If the client may not peek, or the node is too old for that, the first request waits for the store instead.
     with suppress(PermissionDenied, InvalidRequest):
         await store.peek(limit=1, timeout_s=timeout_s)

@@ -41,6 +41,7 @@ class Database:
         self._ahead_s = 0.0  # the store's clock, of the steady one
         self._saved_at: tuple[str, float] | None = None  # the file that `_ahead_s` is for, and its time
         self._copy: Copy | None = None
+        self._takes_writes = False  # else deferred changes would be undone again and again
         self._messages = 0  # at the last commit
         self._lost: int | None = 0  # `Totals.lost` at the last commit
         self.writes = 0
@@ -167,6 +168,7 @@ class Database:
         self.close()
         self._stamp = self._file.stamp()
         self._failure = failure
+        self._takes_writes = False
 
     def _transact(self, requests: Sequence[Request], now: float, wall: float, *, may_defer: bool) -> list[Any]:
         connection, tables = self._open or self._open_file(now, wall)
@@ -180,8 +182,9 @@ class Database:
             except MajulaError as error:
                 results.append(error)
         has_written = tables.save()
-        if not (may_defer and self._file.may_stay_open()):
+        if not (may_defer and self._takes_writes and self._file.may_stay_open()):
             self._file.commit()
+            self._takes_writes |= has_written
             self._saved_at = tables.totals.file_id, tables.totals.clock
         self.writes += has_written
         self._messages = tables.totals.messages
