@@ -553,7 +553,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             "forward": forward or None,
             "local": local,
         }
-        await store_operations.create(self, store, settings, node=node or self.node_id, own_node=self.node_id, timeout_s=timeout_s)
+        own_node = self.node_id
+        await store_operations.create(self, store, settings, node=node or own_node, own_node=own_node, timeout_s=timeout_s)
         return store
 
     async def retry_dead_letters(

@@ -51,4 +51,5 @@ def conflict(store: StoreSettings, node: str, offers: Iterable[Service]) -> str:
     if not others:
         return ""
     nodes = " and ".join(sorted({node, *others[:4]}))
-    return f"the nodes {nodes} offer the store {store.name}: remove it from all but one, or make it `local` there"
+    steps = "remove it from all but one, make it `local` there, or give all `engine: nats`"
+    return f"the nodes {nodes} offer the store {store.name}: {steps}"

@@ -32,7 +32,7 @@ const CREATE_OPTIONS = {
   replicas: ANY_NUMBER,
   capture: ["an array of topics or patterns", Array.isArray],
   forward: IS.text,
-  local: ["true or false", (value) => typeof value === "boolean"],
+  local: IS.boolean,
   node: IS.name,
   ...WAIT_OPTIONS,
 };
@@ -68,7 +68,8 @@ export async function createStore(client, store, options) {
  */
 function storeEntryOf(name, { maxBytes, maxAgeMs, ackMs, local, ...rest }) {
   const times = { max_age_s: maxAgeMs && maxAgeMs / 1000, ack_s: ackMs && ackMs / 1000 };
-  const entry = { name, ...rest, max_bytes: maxBytes, ...times, local: local || undefined }; // an older node does not know `local`
+  // An older node does not know `local`.
+  const entry = { name, ...rest, max_bytes: maxBytes, ...times, local: local || undefined };
   return Object.fromEntries(Object.entries(entry).filter(([, value]) => value !== undefined));
 }
 
