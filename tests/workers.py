@@ -32,6 +32,7 @@ LONG_FILES = (
     "tests/browser/test_chat.py",
     "tests/cluster/faults/test_stalls.py",
     "tests/cluster/store/test_store_events.py",
+    "tests/cluster/store/test_devices.py",
     "tests/netns/test_machines.py",
     "tests/cluster/raft/test_raft_restore.py",
     "tests/cluster/backup/test_restored_group.py",

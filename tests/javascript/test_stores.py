@@ -106,7 +106,7 @@ async def test_payloads_travel_between_both_languages(js, jobs):
     assert seen["first"] == {
         **{"topic": "a.value", "payload": "bytes 1", "headers": {"k": "v"}, "sequence": first[0], "attempt": 1, "alone": False},
         **{"id": stored[0].id, "storedAt": pytest.approx(stored[0].stored_at * 1000, abs=1000)},
-        **{"failures": 0, "isLastAttempt": False},
+        **{"failures": 0, "isLastAttempt": False, "sourceNode": "near", "sourceStoredAt": None},
     }
     assert [one.topic for one in await jobs.peek()] == ["a.later"]
 

@@ -138,7 +138,11 @@ async def test_stores_come_and_go_with_the_configuration_and_two_nodes_with_one_
         await one.change_config({"stores": [{"name": "jobs"}]})
         assert await two.store("jobs").append("t", "first") == 1
 
-        await two.change_config({"stores": [{"name": "jobs"}]})
+        await mesh.nodes["n2"].stop()  # a running node would refuse the change
+        with mesh.nodes["n2"].config.open("a") as file:
+            file.write("\nstores: [{name: jobs}]\n")
+        await mesh.nodes["n2"].start()
+        two = await mesh.connect("n2")
         for client, node in zip((one, two), mesh.nodes.values(), strict=True):
             await problem_when(node, lambda problem: "the nodes n1 and n2 offer the store jobs:" in problem)
             with pytest.raises(Conflict, match="n1 and n2"):

@@ -118,7 +118,7 @@ async def test_failed_job_is_seen_with_its_error_and_goes_back_as_it_was_appende
     for given in (name, f"{name}-dead"):
         (letter,) = await fail(client, name, 1, error=f"OSError: {ESCAPES}")
         head, row = (await command(nodes[1], "store", "peek", f"{name}-dead")).stdout.splitlines()
-        assert head.split() == ["sequence", "stored", "topic", "id", "consumer", "attempts", "error", "payload"]
+        assert head.split() == ["sequence", "stored", "from", "topic", "id", "consumer", "attempts", "error", "payload"]
         assert row.startswith(f"{letter.sequence} ")
         assert r"mail   id\x1b[2J\nsecond line  c         1         OSError: \x1b[2J\nsecond line" in row
         done = await command(nodes[1], "store", "retry", given, "--node", "n1")

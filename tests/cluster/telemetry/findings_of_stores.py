@@ -100,12 +100,14 @@ async def files_may_not_grow(stage):
 
 @scene(Expected(findings.STORE_CONFLICT, "store:jobs", "the nodes a and b offer the store jobs"))
 async def two_nodes_offer_one_store(stage):
-    _, b = await stage.pair({"stores": [{"name": "jobs", "attempts": 0}]})
+    """The second store is not refused, because its node does not admit the first."""
+    policy = [{"nodes": ["a"], "allow": ["*:*"], "deny": ["register:@store.>"]}]
+    _, b = await stage.pair({"stores": [{"name": "jobs", "attempts": 0}]}, {"mesh": {"remote_policy": policy}})
     other = await b.connect()
     yield
     await other.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=PATIENCE_S)
     yield
-    await other.change_config({"stores": None}, timeout_s=PATIENCE_S)
+    await other.remove_store("jobs", timeout_s=PATIENCE_S)
 
 
 # --- NATS

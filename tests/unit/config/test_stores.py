@@ -30,6 +30,13 @@ def test_dead_letters_get_a_queue_that_keeps_them_unless_it_is_configured_or_not
     assert found["store:b-dead"].store == StoreSettings(name="b-dead", kind="log", attempts=0)
 
 
+def test_dead_letters_of_a_local_store_stay_at_its_node(tmp_path):
+    stores = "[{name: a, local: true}, {name: b, local: true}, {name: b-dead}, {name: c, local: true, attempts: 0}]"
+    found = roles_of(tmp_path, f"stores: {stores}")
+    assert found["store:a-dead"].store.local and found["store:b-dead"].store.local
+    assert found["store:c"].own_stores == ("c-dead",)
+
+
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
@@ -42,6 +49,7 @@ def test_dead_letters_get_a_queue_that_keeps_them_unless_it_is_configured_or_not
         ("stores: [{name: a, forward: a}]", r"go round for ever \(a to a\)"),
         ("stores: [{name: a, forward: b}, {name: b, forward: c}, {name: c, forward: b}]", r"\(b to c to b\)"),
         ("stores: [{name: a, engine: nats, forward: b}]", "only a store with engine: sqlite"),
+        ("stores: [{name: a, engine: nats, local: true}]", "can be local"),
         ("stores: [{name: a, capture: [m.>, m.x]}]", "stored twice"),
         ("stores: [{name: a, capture: ['a b']}]", "blank"),
         ("stores: [{name: a-dead, attempts: 2}]", "remove 'attempts'"),

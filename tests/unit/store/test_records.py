@@ -5,6 +5,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from majula.errors import InvalidRequest
+from majula.store import nats_messages
 from majula.store.engine import Delivery, Record
 from majula.store.operations import NewMessage
 from majula.store.records import answer_of, dead_letter, dead_parts, record_of, revived
@@ -41,3 +42,11 @@ def test_parts_of_a_dead_letter_have_all_of_it_and_cannot_go_back():
 def test_answer_ends_before_json_that_has_grown_beyond_it():
     floats = Delivery(1, 1, "receipt", Record("t", JSON, b"[" + b"0.1," * 1_000 + b"0]"))  # 9,000 bytes as msgpack
     assert [len(answer_of([floats] * 3, size)) for size in (4_500, 16_000, 30_000)] == [0, 2, 3]
+
+
+@pytest.mark.parametrize("node", ["pi", ""])
+def test_source_outlasts_jetstream_and_no_header_of_the_sender_becomes_it(node):
+    forged = {"Majula-Source-Node": "other", "Majula-Source-Stored-At": "1.000"}
+    record = record_of(NewMessage("t", 1, headers=forged, id="7", at=2.5), 1_000, node)
+    found = nats_messages.record_of("s", "store.s.t", nats_messages.headers_of(record), record.data, 0)
+    assert (found.source_node, found.source_stored_at, found.headers, found.id) == (node, 2.5, forged, "7")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from majula.auth.remote_policy import RemoteRule
 from majula.wire.headers import JSON, Call, Error, Register, Request, Result, Subscribe, Unregister
@@ -11,6 +12,7 @@ from tests.unit.gateway.test_permissions import client, missing
 from tests.unit.gateway.world import Node
 
 APPEND = "@store.jobs.append"
+LOCAL = "queue in sqlite, local"
 NO_STORES = (RemoteRule(("*",), ("*:*",), ("register:@store.>", "register:@nats")),)
 
 
@@ -93,3 +95,29 @@ def test_a_refused_node_takes_no_messages_of_the_bridge(queue, delivered):
     member.send(Subscribe(0, "t", queue=queue))
     mesh["a"].client("p").publish("t", b"m")
     assert member.messages() == delivered
+
+
+def test_a_local_store_takes_calls_of_its_own_node_and_none_of_a_node_that_has_learnt_of_it():
+    mesh = Mesh(2, 2)
+    store, thief = mesh["b"].client("store"), mesh["a"].client("c")
+    store.send(Register(0, APPEND))
+    thief.send(Call(1, APPEND, provider="store", node="b"))
+    assert len(store.headers()) == 1
+    mesh["b"].switches[0].calls.services.register(APPEND, "store", note=LOCAL)  # the other node keeps the former offer
+    thief.send(Call(2, APPEND, provider="store", node="b"))
+    assert (store.headers(), [result.fault.code for result in thief.headers()]) == ([], ["no_provider"])
+    mesh["b"].client("own", gateway=1).send(Call(1, APPEND))
+    assert len(store.headers()) == 1
+
+
+def test_no_store_of_the_mesh_stands_in_for_a_local_one_that_is_away():
+    mesh = Mesh(2)
+    store, caller = mesh["b"].client("store"), mesh["a"].client("c")
+    store.send(Register(0, APPEND))
+    switch, settings = mesh["a"].switches[0], mesh["a"].settings(1)
+    switch.apply_settings(replace(settings, local_stores=("jobs",)))
+    caller.send(Call(1, APPEND))
+    assert (store.headers(), [result.fault.message for result in caller.headers()]) == ([], [f"nobody offers {APPEND!r}"])
+    switch.apply_settings(settings)
+    caller.send(Call(2, APPEND))
+    assert len(store.headers()) == 1
