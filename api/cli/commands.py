@@ -72,6 +72,7 @@ DECLARED = {
     "store backup": "store:BACKUP",
     "store list": "store:LIST",
     "store purge": "store:PURGE",
+    "store remove": "store:REMOVE",
     "store retry": "store:RETRY",
     "sub": "topics:SUBSCRIBE",
     "token create": "auth:CREATE",

@@ -28,7 +28,7 @@ from majula.routing.operations import ClientsAnswer, LinkLine, PingAnswer, Trace
 from majula.signaling import operations as signaling_operations
 from majula.signaling.operations import NetcheckAnswer, RegisteredAnswer
 from majula.store import operations as store_operations
-from majula.store.operations import AcceptLossAnswer, PurgeAnswer, StoresAnswer
+from majula.store.operations import AcceptLossAnswer, PurgeAnswer, RemoveAnswer, StoresAnswer
 from majula.telemetry import operations as telemetry_operations
 from majula.telemetry.operations import FlightAnswer, InfoAnswer, QueuesAnswer, StacksAnswer, StatusAnswer, TasksAnswer
 from majula.topics import operations as topics_operations
@@ -1203,6 +1203,35 @@ class Operations(Requests):
         """
         found: PurgeAnswer = await self.ask(
             store_operations.PURGE, store_operations.PurgeRequest(name=name, dry_run=dry_run), node=node, timeout_s=timeout_s
+        )
+        return found
+
+    async def remove_store(
+        self, name: str, *, delete: bool = False, force: bool = False, node: str = "", timeout_s: float = ASK_S
+    ) -> RemoveAnswer:
+        """Remove a store and its dead letters from a node. Their files stay, unless the request deletes them.
+
+        Args:
+            name: the name of the store; its dead letters go with it.
+            delete: also delete their SQLite files, also of a store that was removed before.
+            force: delete them even if messages wait in them, or cannot be counted.
+            node: the node of the mesh that answers; empty: this client's.
+            timeout_s: seconds to wait for the answer.
+        Returns:
+            The result of a removal.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+            ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
+        """
+        found: RemoveAnswer = await self.ask(
+            store_operations.REMOVE,
+            store_operations.RemoveRequest(name=name, delete=delete, force=force),
+            node=node,
+            timeout_s=timeout_s,
         )
         return found
 

@@ -135,6 +135,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         replicas: int | None = None,
         capture: Sequence[str] = (),
         forward: str = "",
+        local: bool = False,
         node: str = "",
         timeout_s: float = CREATE_S,
     ) -> Store:
@@ -142,6 +143,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
 
         If the node has the store with the same settings, nothing changes, so every worker may call this at its start. A setting
         that is left out means its default. Workers on several machines give the same `node`, unless the engine is `nats`.
+        A local store of another node is created too, but this client cannot use it.
 
         Args:
             name: 1 to 59 letters, digits, _ and -.
@@ -153,12 +155,13 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             attempts: failures before a message is a dead letter; 0: no limit. Default: 5.
             replicas: copies in JetStream. Default: 3.
             capture: topics and patterns whose publications are stored too.
-            forward: the store in JetStream to which the messages move on; empty: none.
+            forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
+            local: only the programs of its node reach it, so every node may have one of this name.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its steps.
         Raises:
             Conflict: the store exists with other settings, or at another node.
-            InvalidRequest, ConfigError: a setting is invalid; nothing was changed.
+            InvalidRequest, ConfigError: a setting is invalid, or another node offers `NAME-dead`; nothing was changed.
             NoProvider, Unavailable: the store does not answer in time, as while NATS is away. It stays in the configuration.
         """
         return Store(
@@ -174,6 +177,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
                     replicas=replicas,
                     capture=capture,
                     forward=forward,
+                    local=local,
                     node=node,
                     timeout_s=timeout_s,
                 )

@@ -453,8 +453,12 @@ majula_servers:
 ##     Topics and patterns whose publications are appended, without confirmation. They must not overlap. List of
 ##     text.
 #    capture: []
-##     With `engine: sqlite`: the store in JetStream to which all messages are passed on. Name. Default: none.
+##     With `engine: sqlite`: the store of the mesh to which all messages are passed on. If this node has the
+##     section `nats`, it is a store in JetStream. Name. Default: none.
 #    forward: "events"
+##     Only the programs of this node reach it and its dead letters, so every node may have one of this name.
+##     `true`, `false`.
+#    local: false
 
 ## The bridge to NATS.
 #nats:

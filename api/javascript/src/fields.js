@@ -100,6 +100,7 @@ export const REQUEST_FIELDS = {
   "stores.retry": ["name", "sequences", "start", "last"],
   "stores.purge": ["name", "dry_run"],
   "stores.backup": ["name", "copy", "position", "damaged"],
+  "stores.remove": ["name", "delete", "force"],
   "nats.show": [],
   "status.show": [],
   "node.info": [],

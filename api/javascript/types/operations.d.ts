@@ -1217,6 +1217,21 @@ interface Operations {
     };
     readonly answer: StoreBackupAnswer;
   };
+  /**
+   * Remove a store and its dead letters from a node. Their files stay, unless the request deletes them. Needs the
+   * scope `admin:config`.
+   */
+  readonly "stores.remove": {
+    readonly request: {
+      /** The name of the store; its dead letters go with it. */
+      readonly name: string;
+      /** Also delete their SQLite files, also of a store that was removed before. */
+      readonly delete?: boolean;
+      /** Delete them even if messages wait in them, or cannot be counted. */
+      readonly force?: boolean;
+    };
+    readonly answer: RemoveAnswer;
+  };
   /** Show the server, duty and counts of the bridge to NATS. Needs the scope `observe:nats`. */
   readonly "nats.show": {
     readonly request: Record<string, never>;
@@ -2245,6 +2260,11 @@ interface RegisteredLine {
   /** What it states about itself. */
   readonly offers: readonly string[];
 }
+/** The result of a removal. */
+interface RemoveAnswer {
+  /** The store, and that of its dead letters. */
+  readonly stores: readonly RemovedStore[];
+}
 /** How far a removal has come. */
 interface RemoveNodeAnswer {
   /** The removed node. */
@@ -2259,6 +2279,16 @@ interface RemoveNodeAnswer {
   readonly raft_groups: readonly string[] | null;
   /** Those of `keys` that were not removed before this request. */
   readonly new_keys: readonly string[];
+}
+/** A store that its node no longer offers. */
+interface RemovedStore {
+  readonly name: string;
+  /** The path of its SQLite file; empty: it has none, as on JetStream, where the stream stays. */
+  readonly file: string;
+  /** Its messages that were not consumed; null: they could not be counted. */
+  readonly waiting: number | null;
+  /** The file is gone. */
+  readonly is_deleted: boolean;
 }
 /** The new certificate of a member. */
 interface RenewAnswer {
@@ -2479,6 +2509,8 @@ interface StoreLine {
   readonly findings: readonly Finding[];
   /** Its messages with a delay that were not delivered yet. */
   readonly delayed: number;
+  /** Only the programs of its node reach it. */
+  readonly local: boolean;
 }
 /** The stores that this node offers, by name. */
 interface StoresAnswer {
