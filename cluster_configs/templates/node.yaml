@@ -278,6 +278,10 @@ majula_servers:
 #  heartbeat_s: 0.33s
 ##   Default of `dead_after_s` of channels; 0: not set. Duration, 0 to 600.
 #  dead_after_s: 0
+##   This node pays for each byte. It sends little more than keeps its connections through a NAT, and its
+##   neighbours spare it the routine reports of other nodes. A cut of its line is then noticed after a minute.
+##   `true`, `false`.
+#  metered: false
 ##   `tunnel`: all links share one process with the tunnels. A crash of one restarts all, and one that keeps
 ##   failing gets its own process. `process`: each has its own from the start, and tunnels are slower. `gateway`:
 ##   they all run in the process of the first gateway, which makes calls between nodes faster. But then a crash

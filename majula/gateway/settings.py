@@ -73,7 +73,6 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     remote_policy: the first rule whose `nodes` match a node applies to its clients. Without a match they may do nothing; without
     any rules everything but `admin`, `tunnel`, `proxy`, `serve` and `file`.
     unused_roles: roles that operations name, but which this configuration does not need.
-    stores: the names of this node's stores.
     is_metered: the node pays for each byte to other nodes.
     stores: the names of this node's stores. local_stores: those of them that only its own programs reach.
     proxy_ca_file: the authorities for `https` services of mapped paths; empty: those of the system.
