@@ -187,6 +187,21 @@ def test_start_without_a_clock_battery_costs_nothing_when_the_clock_is_set_after
     assert data(store.fetch()) == [b"before", b"in 1970"]
 
 
+def test_store_that_has_run_in_1970_for_long_loses_nothing_when_it_starts_with_the_right_time(opened):
+    store = opened(max_age_s=DAY_S)
+    store.wall_error_s = -store.now
+    store.append(b"first")
+    store.now += 7_200
+    store.append(b"second")
+    store.restart(10)
+    store.wall_error_s = 0
+    store.ask(Tables.expire)
+    assert data(store.fetch()) == [b"first", b"second"]
+    store.restart(DAY_S)
+    store.ask(Tables.expire)
+    assert store.ask(Tables.contents).messages == 0
+
+
 @pytest.mark.parametrize("is_stopped", [False, True])
 def test_clock_that_was_once_ahead_takes_nothing_from_a_later_downtime(opened, is_stopped):
     store = opened()
