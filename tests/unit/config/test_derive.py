@@ -10,6 +10,7 @@ from majula.config import Limits
 from majula.config.derive import VARYING, child_changes, settings_of
 from majula.config.role_settings import listening_of
 from majula.config.schema.node import Channel, Gateway, MeshOptions, MeshPeer, NodeConfig, RaftGroup, RemoteRule, TcpOptions
+from majula.config.schema.signaling import SignalingClient
 from majula.config.schema.stores import Store
 from majula.gateway.settings import GatewaySettings
 from majula.identity.settings import NODE_CERTIFICATE
@@ -178,3 +179,13 @@ def test_large_messages_allow_a_longer_silence_to_a_link_beside_a_gateway(proces
     gateway = Gateway(port=1, limits=Limits(message_bytes=33 << 20))
     config = replace(LINKED, majula_servers=(gateway,), processes=processes, mesh=MeshOptions(links_in=links_in))
     assert settings(config)["link:east"].dead_after_s == dead_after_s
+
+
+@pytest.mark.parametrize("is_metered", [True, False])
+def test_router_gateway_and_every_link_know_that_the_node_is_metered(is_metered: bool) -> None:
+    server = SignalingClient(enabled=True, url="ws://127.0.0.1:9/ws")
+    config = replace(LINKED, mesh=MeshOptions(metered=is_metered, auto_connect="all"), signaling_server=server)
+    found = settings(config)
+    told = {role: one for role, one in found.items() if isinstance(one, LinkSettings | RouterSettings | GatewaySettings)}
+    assert told.keys() >= {"router", "gateway:1", "link:east", "link:west", "link:auto", "link:signaling"}
+    assert {one.is_metered for one in (*told.values(), told["link:signaling"].signaling)} == {is_metered}

@@ -10,9 +10,12 @@ from msgspec.structs import replace
 from majula.link.dialing import Dialer
 from majula.link.heartbeat import Heartbeat
 from majula.link.settings import METERED_S
+from majula.link.targets import Targets
+from majula.wire.mesh import BULK
 
+from .pair import WALL_S
 from .test_connections import Server
-from .test_quiet import Wire
+from .test_quiet import Wire, quieten
 
 
 @pytest.fixture
@@ -100,3 +103,34 @@ def test_pauses_of_a_metered_dialer_grow_with_the_failure_and_begin_anew_after_a
     dialer.opened(0, 5_000.0)
     again_at = 6_000.0 + dialer.failed(0, "closed", "", 6_000.0)
     assert max(pauses(dialer, again_at, 6_110.0, was_refused=was_refused)) <= 10.0
+
+
+@pytest.mark.parametrize("event", [Dialer.woke, lambda dialer: (dialer.cover(True), dialer.cover(False))])
+def test_pauses_of_a_metered_dialer_begin_anew_after_a_sleep_or_another_link(event):
+    dialer = Dialer(connections=1, random=Random(1), is_metered=True)
+    pauses(dialer, 0.0, 4_000.0, was_refused=True)
+    event(dialer)
+    assert max(pauses(dialer, 5_000.0, 5_100.0, was_refused=True)) <= 10.0
+
+
+def test_dialers_of_a_metered_channel_are_metered():
+    targets = Targets("client", connections=1, random=Random(1), is_metered=True)
+    targets.dial("b", ("192.0.2.1:5",))
+    assert pauses(targets._targets["b"].dialer, 0.0, 4_000.0, was_refused=True)[-1] == 300.0
+
+
+def test_frames_that_wait_do_not_wake_a_metered_connection(wire):
+    wire.send(0)
+    protocol = wire.ends[0].protocol
+    protocol.on_timer(wire.now, WALL_S)
+    assert protocol.heartbeat.is_quiet
+
+
+def test_traffic_on_a_further_connection_does_not_wake_a_metered_first():
+    server = Server()
+    first, further = server.accept()[0], server.accept(connection=1)[0]
+    first.protocol.heartbeat._own_metered_s = METERED_S
+    quieten(first, 5.0)
+    further.protocol.send_queue.try_put(b"frame", BULK)
+    server.connections.before_write(further, 6.0)
+    assert first.protocol.heartbeat.is_quiet

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from majula.messages import link
 from majula.routing.announcements import LINKS
 from majula.routing.health import health_of, worth_a_ping
-from majula.routing.link_state import Load
+from majula.routing.link_state import Adjacency, LinkState, Load, is_same_health
+from majula.routing.origins import Origin
 from tests.simulation.mesh import ROLE
 
 from .test_fleet import measured
@@ -157,3 +158,38 @@ def test_traffic_makes_no_shortcut_from_or_to_the_device(at, to, is_dialed):
     router = core(made.nodes[at])
     router.link_message(ROLE, link.SentTo((to,)), made.now)
     assert (to in router.neighbours._sent_at) == is_dialed
+
+
+@pytest.mark.parametrize(
+    ("epoch", "change", "is_routine"),
+    [
+        (1, {"adjacencies": {"b": Adjacency(9, 1)}}, True),
+        (2, {}, False),
+        (1, {"adjacencies": {"b": Adjacency(5, 2)}}, False),
+        (1, {"adjacencies": {"b": Adjacency(5, 1, 1)}}, False),
+        (1, {"gateways": {"gateway:1": 2}}, False),
+        (1, {"introduction": b"renewed"}, False),
+    ],
+)
+def test_links_are_routine_only_if_nothing_but_a_cost_has_changed(epoch, change, is_routine):
+    origin, links = Origin(), LinkState(b"", {"b": Adjacency(5, 1)}, {"gateway:1": 1})
+    origin.put_links((1, 1), b"", links)
+    assert origin.put_links((epoch, 2), b"", replace(links, **change)) == is_routine
+
+
+def test_report_that_is_overdue_is_no_routine_whatever_its_text():
+    load = Load(0.0, problem="")
+    assert not is_same_health(load, replace(load, is_overdue=True))
+
+
+def test_nodes_on_both_sides_of_a_metered_one_stay_healthy_for_each_other():
+    made = mesh((1, 3), nodes=4)
+    work(made, 200)
+    assert {health(made, "n0", "n3"), health(made, "n3", "n2")} == {("healthy", "")}
+
+
+def test_measurement_of_a_connection_that_is_not_used_does_not_end_the_sparing():
+    made = mesh()
+    server = core(made.nodes["n0"])
+    server.link_message("link:other", measured(server, "n1", 50.0), made.now)
+    assert server.flooding.session("n1").is_metered
