@@ -253,3 +253,29 @@ def test_other_dialer_replaces_a_quiet_connection_only_after_that_was_asked_in_v
         first.protocol.heartbeat.heard(9.4)
     third, _, effects = server.accept(now=9.7, link=b"2" * 16)
     assert hung(effects) == [third if is_alive else first]
+
+
+class SlowUplink(deque):
+    """What is under way on a line that carries 64 kbit/s from side 0."""
+
+    def __init__(self, wire):
+        super().__init__()
+        self.wire, self.free_at = wire, 0.0
+
+    def append(self, packet):
+        at, side, data = packet
+        if side == 1:
+            self.free_at = max(self.free_at, self.wire.now) + len(data) / 8_000
+            at = self.free_at + self.wire.delay_s
+        self.insert(sum(earlier <= at for earlier, _, _ in self), (at, side, data))
+
+
+def test_burst_of_small_frames_on_a_slow_line_does_not_stall_a_live_connection():
+    wire = Wire(delay_s=0.04)
+    wire.under_way = SlowUplink(wire)
+    wire.run(12.0)
+    for _ in range(12):
+        wire.send(0, body=bytes(1_000))
+        wire.run(STEP_S)
+    wire.run(6.0)
+    assert wire.states() == ("", "")
