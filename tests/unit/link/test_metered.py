@@ -134,3 +134,11 @@ def test_traffic_on_a_further_connection_does_not_wake_a_metered_first():
     further.protocol.send_queue.try_put(b"frame", BULK)
     server.connections.before_write(further, 6.0)
     assert first.protocol.heartbeat.is_quiet
+
+
+def test_hub_that_lags_and_recovers_does_not_wake_a_metered_connection(wire):
+    before = wire.packets
+    for dead_after_s in (10.0, 1.0):
+        wire.ends[1].protocol.heartbeat.apply_settings(interval_s=0.33, dead_after_s=dead_after_s, now=wire.now)
+        wire.run(100.0)
+    assert wire.packets - before <= 8 + 4
