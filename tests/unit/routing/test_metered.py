@@ -193,3 +193,30 @@ def test_measurement_of_a_connection_that_is_not_used_does_not_end_the_sparing()
     server = core(made.nodes["n0"])
     server.link_message("link:other", measured(server, "n1", 50.0), made.now)
     assert server.flooding.session("n1").is_metered
+
+
+def test_costs_reach_two_devices_that_link_to_each_other():
+    made = mesh((0, 3), nodes=4)
+
+    def meter(one, other):
+        for at, peer in ((one, other), (other, one)):
+            router = core(made.nodes[at])
+            router.link_message(ROLE, replace(measured(router, peer, 50.0), is_metered=True), made.now)
+            made.nodes[at].step()
+
+    meter("n0", "n3")
+    measure(made, "n0", "n2", 100.0)
+    work(made, 3)
+    made.join("n1", "n3", 0.001)
+    meter("n1", "n3")
+    work(made, 10)
+    assert cost_at_device(made) == 103_000
+
+
+def test_load_that_no_longer_crosses_the_link_does_not_weigh_on_a_provider():
+    made = mesh()
+    for problem in ("it lags", ""):
+        busy(made, "n2", Load(3.0, problem=problem))
+        made.run(made.now + 2.0)
+    work(made, 10)
+    assert core(made.nodes["n1"]).reach.rows["n2"].load <= 0.5
