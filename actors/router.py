@@ -110,6 +110,7 @@ CONNECT_S = 8.0
 _STILL_DIALING = f"no link within {CONNECT_S:g} s; the node goes on dialing until `majula links disconnect`"
 # Pings for one list of nodes, and how long it waits for them.
 MEASURED, MEASURE_S = 64, 1.0
+METERED_MEASURE_S = 3.0  # its radio may have to wake
 # Unreachable nodes that a status or a list of nodes names.
 NAMED = 16
 
@@ -519,8 +520,9 @@ class RouterActor(MajulaActor):
         return answer if request.all else msgspec.structs.replace(answer, absent=tuple(self._absent()[:NAMED]))
 
     async def _rtt_ms(self, node: str, caller: Caller) -> float:
+        wait_s = METERED_MEASURE_S if self._core.reach.is_behind_meter(node) else MEASURE_S
         try:
-            return (await self.ping(PingRequest(node, MEASURE_S), caller)).rtt_ms
+            return (await self.ping(PingRequest(node, wait_s), caller)).rtt_ms
         except MajulaError:
             return -1.0
 

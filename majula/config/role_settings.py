@@ -140,6 +140,7 @@ def identity(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             public_address=config.public.address if config.public is not None else "",
             former_addresses=config.public.former if config.public is not None else (),
             signaling_url=config.signaling_server.url if config.signaling_server.enabled else "",
+            is_metered=config.mesh.metered,
         )
         yield Instance(roles.IDENTITY, settings, digest(settings))
 

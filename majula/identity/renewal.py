@@ -20,6 +20,7 @@ from majula.operations import rfc3339
 
 _FIRST_PAUSE_S: Final = 1.0
 _LONGEST_PAUSE_S: Final = 15.0
+_METERED_PAUSE_S: Final = 300.0
 _REASON_CHARACTERS: Final = 500  # it may be a stranger's text
 _REQUEST: Final = b"majula renew 1\0"
 _ANSWER: Final = b"majula renewed 1\0"
@@ -31,9 +32,11 @@ class RenewalSchedule:
     Args:
         certificate, authority: DER.
         longest_s: a certificate with a longer life is due at once.
+        is_metered: the node pays for each attempt, so its pauses grow further.
     """
 
-    def __init__(self, certificate: bytes, authority: bytes, *, longest_s: float = inf) -> None:
+    def __init__(self, certificate: bytes, authority: bytes, *, longest_s: float = inf, is_metered: bool = False) -> None:
+        self._longest_pause_s = _METERED_PAUSE_S if is_metered else _LONGEST_PAUSE_S
         self._longest_s = longest_s
         self.renewed(certificate, authority)
 
@@ -50,7 +53,7 @@ class RenewalSchedule:
         """An attempt has failed. Returns whether the reason is a new one."""
         former = self.failure
         self.failure = reason[:_REASON_CHARACTERS]
-        self._backoff_s = min(2 * self._backoff_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        self._backoff_s = min(2 * self._backoff_s or _FIRST_PAUSE_S, self._longest_pause_s)
         return self.failure != former
 
     def due_in_s(self, now_wall_s: float) -> float:
@@ -63,7 +66,7 @@ class RenewalSchedule:
         """Seconds to wait after an attempt. By a clock that is far ahead, even a new certificate is due."""
         if self.due_in_s(now_wall_s):
             return 0.0
-        return min(self._backoff_s or _LONGEST_PAUSE_S, max(self._life_s / 20, _FIRST_PAUSE_S))
+        return min(self._backoff_s or self._longest_pause_s, max(self._life_s / 20, _FIRST_PAUSE_S))
 
     def problem(self, now_wall_s: float) -> str:
         """A sentence for the status; empty: all is well."""

@@ -53,5 +53,7 @@ class IdentityRoleSettings(IdentitySettings, frozen=True, kw_only=True):
     """The public addresses that it has had before, and still serves."""
     signaling_url: str = ""
     """The URL of this node's signaling server, whose port may be the authority's joining port; empty: there is none."""
+    is_metered: bool = False
+    """Whether this node pays for each byte."""
     unstored: bytes = b""
     """The removals that the former identity actor could not store; from the supervisor."""

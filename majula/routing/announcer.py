@@ -27,6 +27,7 @@ from majula.routing.anti_entropy import COALESCE_S
 from majula.routing.effects import ReportEvent, SetAcknowledged
 from majula.routing.flooding import Flooding
 from majula.routing.link_state import (
+    METERED_REPEAT_S,
     MISSED_REPORTS,
     LinkState,
     Load,
@@ -101,7 +102,7 @@ class Announcer:
         self._tell_budget = Bucket(TELL_PER_S, TELL_BURST)
         self._load_at = self._state_at = inf
         self._load_told: Load | None = None
-        self._load_told_at = self._welcome_until = -inf
+        self._load_told_at = self._load_crossed_at = self._welcome_until = -inf
         self._log = StateLog()
         # A node without channels has no identity actor, so its table never comes.
         self._heard = {table for table, role in REPLICATED.items() if role == roles.IDENTITY and settings.identity is None}
@@ -361,6 +362,9 @@ class Announcer:
     def _announce_next(self, stream: int, payload: bytes, now: float) -> None:
         self._sequences[stream] += 1
         is_routine = self._announce(stream, self._sequences[stream], payload)
+        if stream == LOAD and self._settings.is_metered and now >= self._load_crossed_at + METERED_REPEAT_S:
+            self._load_crossed_at = now
+            is_routine = False
         self._flooding.stored((self._node_id, stream), now, is_routine=is_routine)
 
     def _announce(self, stream: int, sequence: int, payload: bytes, *, floor: int = 0, asks: tuple[str, ...] = ()) -> bool:

@@ -148,6 +148,7 @@ class Session:
         "is_begun",
         "is_metered",
         "is_urgent",
+        "lacks_costs",
         "offering",
         "own_number",
         "peer_has",
@@ -167,6 +168,8 @@ class Session:
         self.has_offered = False
         self.is_metered = False
         """One end of the connection pays for each byte."""
+        self.lacks_costs = False
+        """The neighbour was spared some LINKS."""
         self.is_urgent = True
         """Somebody waits for the next message. The sender resets it."""
         self.sent = self.received = self.resent = 0

@@ -81,6 +81,7 @@ class Flooding:
                 self.request_missing(missing, now)  # it may have been offered while the node was expired
             if of and self._origins.position((key[0], STATE)) == NOWHERE:
                 self._introducers[key[0]] = of
+            self._offer_spared_costs(key[0], now)
         asked = self._asked.get(key)
         if asked is not None:
             session = self._sessions.get(asked[0])
@@ -90,7 +91,11 @@ class Flooding:
             elif asked[0] == of:
                 self._asked[key] = (of, now + WANT_S)
         for peer, session in self._sessions.items():
-            if peer != of and not (is_routine and session.is_metered and self._can_do_without(peer, key)):
+            if peer == of:
+                continue
+            if is_routine and session.is_metered and (key[1] == LOAD or self._has_one_link(peer)):
+                session.lacks_costs |= key[1] == LINKS
+            else:
                 session.push(key, now, is_urgent=is_urgent, neighbours=len(self._sessions))
                 self._note_deadline(session)
 
@@ -218,10 +223,18 @@ class Flooding:
 
     # --- inside
 
-    def _can_do_without(self, peer: str, key: Key) -> bool:
-        """A neighbour with one link needs no costs. If it gets another, the offers there bring them."""
-        origin = self._origins.get(peer)
-        return key[1] == LOAD or (origin is not None and origin.links is not None and len(origin.links.all_adjacencies()) == 1)
+    def _has_one_link(self, node: str) -> bool:
+        origin = self._origins.get(node)
+        return origin is not None and origin.links is not None and len(origin.links.all_adjacencies()) == 1
+
+    def _offer_spared_costs(self, node: str, now: float) -> None:
+        """A neighbour that has got a second link needs the costs that it was spared."""
+        session = self._sessions.get(node)
+        if session is not None and session.lacks_costs and not self._has_one_link(node):
+            session.lacks_costs = False
+            for other, _ in self._origins.items():
+                session.offer((other, LINKS), now)
+            self._note_deadline(session)
 
     def _note_deadline(self, session: Session) -> None:
         self._due_at = min(self._due_at, session.next_deadline())

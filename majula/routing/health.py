@@ -3,7 +3,8 @@
 Only a recent report without a problem makes a node `healthy`. Ages are measured by this node's monotonic clock. An idle node
 reports seldom, so a listing may ping it: without an answer, its report counts only as long as that of a busy node.
 
-Only changes of health cross a metered link. So the report of a node behind one has no age, and counts until a ping is missed.
+Only changes of health cross a metered link, and seldom a report of the metered node itself. So the report of a node behind such a
+link counts for far longer, and an answer to a ping renews it.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from majula.routing.announcements import LINKS, LOAD
-from majula.routing.link_state import MISSED_REPORTS, Load, idle_repeat_s, load_recent_s
+from majula.routing.link_state import METERED_REPEAT_S, MISSED_REPORTS, Load, idle_repeat_s, load_recent_s
 from majula.routing.node import RouterCore
 from majula.routing.operations import Health
 
@@ -38,8 +39,11 @@ def health_of(core: RouterCore, node: str, now: float, *, has_missed_ping: bool 
         if has_missed_ping and waited_s > silence_s:  # as when its router ends again after each start
             return "silent", f"its router does not answer, and has not reported for {waited_s:.0f} s"
         return _NO_REPORT
-    if is_behind_meter(core, node):
-        return ("silent", "it has not answered a ping") if has_missed_ping else _judge(origin.load, 0.0, silence_s)
+    if core.reach.is_behind_meter(node):
+        if has_missed_ping:
+            return "silent", "it has not answered a ping"
+        is_recent = now < max(origin.load_at, origin.answered_at) + MISSED_REPORTS * METERED_REPEAT_S
+        return _judge(origin.load, 0.0, silence_s) if is_recent else ("unknown", "no recent report has crossed a metered link")
     if not has_missed_ping:
         silence_s = MISSED_REPORTS * idle_repeat_s(nodes=len(core.reach.rows))
     health, reason = _judge(origin.load, now - origin.load_at, silence_s)
@@ -53,14 +57,9 @@ def worth_a_ping(core: RouterCore, now: float) -> list[str]:
     return [node for node, hop in core.reach.rows.items() if not hop.is_stalled and _is_worth_a_ping(core, node, hop.hops, now)]
 
 
-def is_behind_meter(core: RouterCore, node: str) -> bool:
-    """Whether the path to a node has a metered link, so that its figures are not kept current here."""
-    return any(map(core.is_metered, core.reach.topology.route(node)))
-
-
 def _is_worth_a_ping(core: RouterCore, node: str, hops: int, now: float) -> bool:
     origin = core.origins.get(node)
-    if origin is not None and is_behind_meter(core, node):
+    if origin is not None and core.reach.is_behind_meter(node):
         return not origin.answered_at or now >= origin.answered_at + METERED_PING_S
     return hops > 1 or (origin is not None and origin.load_at < now - _silence_s(core))
 

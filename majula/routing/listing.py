@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from majula import roles
 from majula.operations import rfc3339
-from majula.routing.health import health_of, is_behind_meter
+from majula.routing.health import health_of
 from majula.routing.last_seen import Sighting
 from majula.routing.link_state import Load
 from majula.routing.neighbours import Connection
@@ -51,7 +51,7 @@ def nodes(core: RouterCore, *, clients: int, when: When) -> NodesAnswer:
         if node == core.node_id or origin.links is None or origin.introduction is None:
             continue
         hop = core.reach.rows.get(node)
-        load = UNKNOWN_LOAD if origin.load is None or is_behind_meter(core, node) else origin.load
+        load = UNKNOWN_LOAD if origin.load is None or core.reach.is_behind_meter(node) else origin.load
         connection = core.neighbours.get(node)
         since = core.reach.since.get(node, core.reach.away.get(node, 0.0))
         lines.append(

@@ -73,7 +73,7 @@ class DisconnectRequest(msgspec.Struct, frozen=True):
 class NodesRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """A request for the operation `nodes.list`. all: also members that have been absent for more than a minute, or were never
     seen. measure: ping up to 64 nodes that are behind others or idle, for their `rtt_ms` and health; this takes up to a
-    second."""
+    second, or three behind a metered link."""
 
     all: bool = False
     measure: bool = False

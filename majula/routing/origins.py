@@ -201,6 +201,11 @@ class Origins:
     def items(self) -> Iterator[tuple[str, Origin]]:
         yield from self._origins.items()
 
+    def is_metered(self, node: str) -> bool:
+        """Whether a node announces that it pays for each byte."""
+        origin = self._origins.get(node)
+        return origin is not None and origin.links is not None and origin.links.is_metered
+
     def position(self, key: Key) -> Position:
         """The position up to which a stream is held."""
         origin = self._origins.get(key[0])

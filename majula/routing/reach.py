@@ -132,6 +132,10 @@ class Reach:
         """The reachable nodes that are not stalled."""
         return self.rows.keys() - self.stalled if self.stalled else self.rows.keys()
 
+    def is_behind_meter(self, node: str) -> bool:
+        """Whether the path to a node has a metered link, so that its figures are not kept current here."""
+        return any(map(self._origins.is_metered, self.topology.route(node)))
+
     def row(self, node: str) -> list[Put]:
         """Update the forwarding table for one node. Empty: nothing has changed."""
         path, origin = self.topology.paths.get(node), self._origins.get(node)
@@ -139,7 +143,7 @@ class Reach:
         if path is None or connection is None or origin is None or origin.introduction is None or origin.links is None:
             return []
         introduction, old = origin.introduction, self.rows.get(node)
-        load = origin.load.load if origin.load is not None else 0.0
+        load = 0.0 if origin.load is None or self.is_behind_meter(node) else origin.load.load
         hop = Hop(
             peer=path.first,
             link=connection.role,

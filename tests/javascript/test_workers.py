@@ -211,10 +211,13 @@ async def test_a_store_that_another_node_offers_is_created_only_as_a_local_one(j
     await owner.close()
     refusal = await js.run('return failure(client.createStore("jobs"))')
     assert refusal["code"] == "conflict" and "the node near offers the store jobs" in refusal["message"]
-    assert await js.run("""
+    assert (
+        await js.run("""
         const jobs = await client.createStore("jobs", { local: true });
         await client.createStore("jobs", { local: true });
         const sequence = await jobs.append("own", 1);
         await client.ask("stores.remove", { name: "jobs", delete: true, force: true });
         return sequence;
-    """) == 1
+    """)
+        == 1
+    )

@@ -183,6 +183,13 @@ def test_authority_and_member_report_an_overdue_renewal_two_weeks_ahead(cluster:
     assert event is not None and event.fields["days"] == "13"
 
 
+def test_failing_renewal_of_a_metered_node_slows_down_to_five_minutes(cluster: Cluster) -> None:
+    schedule = RenewalSchedule(*cluster.first, is_metered=True)
+    for _ in range(12):
+        schedule.failed("no route")
+    assert schedule.pause_s(LATER) == 300
+
+
 def test_failing_renewal_is_reported_once_slows_down_and_is_shown_until_it_succeeds(cluster: Cluster) -> None:
     schedule = RenewalSchedule(*cluster.first)
     attempts = [(schedule.failed("no route"), schedule.pause_s(LATER)) for _ in range(6)]

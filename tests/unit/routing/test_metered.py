@@ -83,6 +83,19 @@ def test_node_whose_measurements_stop_is_silent_also_behind_the_link():
     assert health(made, "n0", "n1")[0] == "silent"
 
 
+def test_own_report_of_the_device_keeps_it_healthy_while_others_become_unknown_to_it(monkeypatch):
+    for module in ("announcer", "health"):
+        monkeypatch.setattr(f"majula.routing.{module}.METERED_REPEAT_S", 10.0)
+    made = mesh()
+    work(made, 40)
+    assert [health(made, at, of)[0] for at, of in (("n0", "n1"), ("n2", "n1"), ("n1", "n2"))] == ["healthy", "healthy", "unknown"]
+    assert health_of(core(made.nodes["n0"]), "n1", made.now + 31.0)[0] == "unknown"
+    core(made.nodes["n1"]).ping(object(), "n2", 1.0, made.now)
+    made.nodes["n1"].step()
+    work(made, 1)
+    assert health(made, "n1", "n2")[0] == "healthy"
+
+
 def test_restarted_node_becomes_healthy_for_the_device():
     made = mesh()
     made.restart_router("n2")
