@@ -75,6 +75,9 @@ class Database:
             failure: MajulaError = error
         except FAILURES as error:
             failure = self._file.explain(error)
+        except BaseException:
+            self.close()  # else the next commit would take the half-done transaction for a deferred one
+            raise
         else:
             self._failure = None
             return results

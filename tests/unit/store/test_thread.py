@@ -55,3 +55,21 @@ async def test_request_that_comes_during_a_commit_gets_the_next_without_a_timer(
 
     async with asyncio.timeout(PATIENCE_S):
         assert await asyncio.gather(engine.append([JOB]), one_turn_later()) == [[1], [2]]
+
+
+async def test_stop_after_an_unexpected_error_commits_nothing_of_the_half_done_request(engine, tmp_path, monkeypatch):
+    def fail_after_deleting(tables, gone):
+        raise MemoryError
+
+    await engine.append([JOB, JOB])
+    with monkeypatch.context() as patch:
+        patch.setattr(Tables, "expire", lambda tables: tables._drop_oldest(lambda *_: True))
+        patch.setattr(Tables, "_count_unread", fail_after_deleting)
+        with pytest.raises(MemoryError):
+            await engine.run()
+    await engine.close()
+    restarted = SqliteEngine(tmp_path / "jobs.sqlite3", StoreSettings(name="jobs"))
+    try:
+        assert (await restarted.contents()).messages == 2
+    finally:
+        await restarted.close()
