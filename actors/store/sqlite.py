@@ -224,7 +224,7 @@ class SqliteEngine:
 
     async def reclaim(self, consumer: str) -> None:
         """End the leases of a consumer whose only worker has restarted."""
-        await self._ask(lambda tables: tables.reclaim(consumer), may_defer=True)
+        await self._ask(lambda tables: tables.reclaim(consumer))  # not deferred: if it were undone, newer messages would pass
 
     async def peek(self, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
         return await self._ask(lambda tables: tables.peek(start, limit, limit_bytes))

@@ -284,3 +284,16 @@ async def test_progress_reaches_the_disk_in_time_without_any_further_request(wor
     monkeypatch.setattr(loop, "time", lambda real=loop.time: real() + 31)
     await pi.engine.contents()  # the actor measures each second
     assert (await world.after_power_cut("pi").contents()).messages == 0
+
+
+async def test_undone_transaction_lets_no_new_message_pass_the_rest_of_a_reclaimed_batch(world):
+    pi = world.device()
+    await pi.append(1, 2)
+    await pi.engine.fetch(FORWARDER, limit=2, limit_bytes=1_000, wait_s=0, start="first")
+    await pi.append(3)
+    await pi.engine.reclaim(FORWARDER)
+    (first,) = await pi.engine.fetch(FORWARDER, limit=1, limit_bytes=1_000, wait_s=0, start="first")
+    await pi.engine.accept_loss()  # it opens the file anew, as after a failure of the disk
+    await pi.engine.settle(FORWARDER, [first.receipt], "done", 0)
+    rest = await pi.engine.fetch(FORWARDER, limit=2, limit_bytes=1_000, wait_s=0, start="first")
+    assert [delivery.sequence for delivery in rest] == [2, 3]
