@@ -22,6 +22,8 @@ ID_BYTES: Final = 128
 
 _FRAMING_BYTES: Final = 400
 """What the answer of a fetch adds to a record at most: the names of fields, numbers, the receipt and the source."""
+_SOURCE_BYTES: Final = 64
+"""How much of `_FRAMING_BYTES` is for the id of the source. The rest of a longer one counts as part of the message."""
 _NO_SOURCE_BYTES: Final = 2
 """What the empty source of a record takes."""
 _DEAD_BYTES: Final = 600
@@ -66,7 +68,7 @@ def record_of(message: NewMessage, limit_bytes: int, source_node: str = "") -> R
         raise InvalidRequest(f"an id has at most {ID_BYTES} bytes")
     encoding, data = encode_value(message.payload if message.data is None else message.data)
     record = Record(check_subject(message.topic), encoding, data, message.headers or None, message.id)
-    size = len(_encode(record)) - _NO_SOURCE_BYTES
+    size = len(_encode(record)) - _NO_SOURCE_BYTES + max(0, len(source_node) - _SOURCE_BYTES)
     if size > limit_bytes:
         raise TooLarge(
             f"the message has {size} bytes with topic, headers and id; a store takes {limit_bytes}", limit_bytes=limit_bytes

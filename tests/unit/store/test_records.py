@@ -1,14 +1,17 @@
 """The records of engines, and the messages that are made of them."""
 
+from contextlib import suppress
+
 import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from majula.errors import InvalidRequest
+from majula.errors import InvalidRequest, TooLarge
 from majula.store import nats_messages
 from majula.store.engine import Delivery, Record
 from majula.store.operations import NewMessage
-from majula.store.records import answer_of, dead_letter, dead_parts, record_of, revived
+from majula.store.receipts import receipt_head, receipt_tail
+from majula.store.records import answer_of, dead_letter, dead_parts, record_bytes, record_of, revived
 from majula.wire.headers import JSON, RAW
 
 
@@ -50,3 +53,14 @@ def test_source_outlasts_jetstream_and_no_header_of_the_sender_becomes_it(node):
     record = record_of(NewMessage("t", 1, headers=forged, id="7", at=2.5), 1_000, node)
     found = nats_messages.record_of("s", "store.s.t", nats_messages.headers_of(record), record.data, 0)
     assert (found.source_node, found.source_stored_at, found.headers, found.id) == (node, 2.5, forged, "7")
+
+
+@pytest.mark.parametrize("node", ["pi", "n" * 64, "n" * 128])
+def test_largest_dead_letter_fits_the_answer_of_a_fetch_whatever_the_length_of_its_source(node):
+    limit_bytes = record_bytes("jobs-dead", 100_000)
+    for size in range(limit_bytes, 0, -1):
+        with suppress(TooLarge):
+            record = record_of(NewMessage("t", data=bytes(size), at=1.5), limit_bytes, node)
+            break
+    receipt = receipt_head("f" * 16, "c" * 64) + str(1 << 40) + receipt_tail(1_000, 1 << 31, 1 << 31)
+    assert answer_of([Delivery(1 << 40, 1_000, receipt, record, 1.5, failures=999)], 100_000)
