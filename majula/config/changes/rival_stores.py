@@ -21,9 +21,10 @@ FindOffers = Callable[[tuple[str, ...]], Sequence[Service]]
 
 def refused_stores(active: NodeConfig, wanted: NodeConfig, find: FindOffers) -> Iterator[str]:
     """Why new stores cannot be offered. A conflict that exists already refuses nothing, so that other changes stay possible."""
-    present = {(store.name, store.engine) for store in with_dead_letters(active.stores) if not store.local}
+    present = {store.name: store.engine for store in with_dead_letters(active.stores) if not store.local}
     shared = [store for store in with_dead_letters(wanted.stores) if not store.local]
-    new = {function_of(store.name, "append"): store for store in shared if (store.name, store.engine) not in present}
+    # A store on SQLite has all the rivals that it could have on JetStream.
+    new = {function_of(one.name, "append"): one for one in shared if present.get(one.name) not in ("sqlite", one.engine)}
     if not new:
         return
     policy = RemotePolicy(remote_policy(wanted))  # a node that may not offer a store cannot keep its name either
