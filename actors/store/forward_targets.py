@@ -17,6 +17,7 @@ from majula.errors import (
     CallerError,
     DeadlineExceeded,
     DiskFull,
+    InvalidRequest,
     LimitReached,
     MajulaError,
     NoProvider,
@@ -40,6 +41,7 @@ _LONGEST_S: Final = 3_600.0  # of a call, and of a pause
 # A refused message is repeated after at most a minute, or later if it would cost more than this rate.
 _LONGEST_SMALL_PAUSE_S: Final = 60.0
 _REFUSED_BYTES_PER_S: Final = 100
+_TOO_DEEP: Final = "serializing an object"  # in the RecursionError of msgspec, when it encodes and when it decodes
 
 _random = secrets.SystemRandom()
 
@@ -134,6 +136,8 @@ class MeshTarget:
                 self._failures += 1
                 self._timeouts += isinstance(error, DeadlineExceeded)
                 self._failed_bytes = size_bytes
+                if count == 1 and isinstance(error, InvalidRequest) and _TOO_DEEP in error.message:
+                    return [TooLarge(f"its payload is nested too deeply: {error.message}")]
                 return [error] * count
             self._failures = self._timeouts = self._failed_bytes = 0
             return [None] * count

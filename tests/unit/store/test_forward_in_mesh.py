@@ -21,6 +21,7 @@ from majula.errors import DeadlineExceeded, InvalidRequest, LimitReached, Permis
 from majula.store.operations import AppendRequest, FetchRequest, NewMessage
 from majula.store.records import record_of
 from majula.store.settings import FORWARDER, StoreSettings
+from majula.wire.values import encode_value
 from tests.patience import PATIENCE_S, POLL_S
 
 OUTBOX = StoreSettings(name="outbox", forward="readings", attempts=1)
@@ -297,3 +298,19 @@ async def test_undone_transaction_lets_no_new_message_pass_the_rest_of_a_reclaim
     await pi.engine.settle(FORWARDER, [first.receipt], "done", 0)
     rest = await pi.engine.fetch(FORWARDER, limit=2, limit_bytes=1_000, wait_s=0, start="first")
     assert [delivery.sequence for delivery in rest] == [2, 3]
+
+
+async def test_payload_that_is_nested_too_deeply_for_a_call_is_a_dead_letter_and_holds_up_no_other(world):
+    pi, deep = world.device(), []
+    for _ in range(200_000):
+        deep = [deep]
+
+    async def refuse_as_a_client_would(body):
+        if b"deep" in body:
+            encode_value(deep)
+
+    pi.faults = [refuse_as_a_client_would] * 100_000
+    await pi.append(1, "deep", 3)
+    world.start(pi)
+    await pi.drained()
+    assert (await world.payloads(), pi.dead) == ([1, 3], [2])
