@@ -30,3 +30,21 @@ def is_refused(tmp_path):
 def test_conflict_can_be_ended_by_moving_one_node_after_the_other_to_jetstream(is_refused):
     assert not is_refused(ON_SQLITE, ON_NATS, "sqlite")
     assert not is_refused(ON_SQLITE, ON_NATS, "nats")
+
+
+@pytest.mark.parametrize(
+    ("active", "wanted", "other_engine", "refused"),
+    [
+        ("[]", ON_NATS, "nats", False),
+        ("[]", ON_NATS, "sqlite", True),
+        (LOCAL, ON_NATS, "sqlite", True),
+        (ON_NATS, ON_SQLITE, "nats", True),
+        (ON_SQLITE, "[{name: jobs, attempts: 1}]", "sqlite", False),
+    ],
+)
+def test_only_a_change_that_begins_a_conflict_is_refused(is_refused, active, wanted, other_engine, refused):
+    assert is_refused(active, wanted, other_engine) == refused
+
+
+def test_node_that_may_not_offer_a_store_does_not_keep_its_name(is_refused):
+    assert not is_refused("[]", ON_SQLITE, "sqlite", allow="call:*")

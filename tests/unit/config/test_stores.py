@@ -68,3 +68,8 @@ def test_nodes_share_a_store_only_if_all_keep_it_in_nats(here, there):
     found = [Service("f", "store:a", "n1", offers.note_of(own)), Service("f", "store:a", "n2", offers.note_of(other))]
     assert offers.conflict(own, "n1", found[:1]) == ""
     assert (offers.conflict(own, "n1", found) == "") == (here == there == "nats")
+
+
+def test_target_of_forward_at_the_same_node_is_an_own_store_so_messages_keep_their_source(tmp_path):
+    found = roles_of(tmp_path, "stores: [{name: a, forward: b}, {name: b, forward: c}]")
+    assert (found["store:a"].own_stores, found["store:b"].own_stores) == (("a-dead", "b"), ("b-dead",))

@@ -414,3 +414,31 @@ def test_repeated_and_new_messages_share_the_limits_of_a_fetch(open_store, limit
     store.append(*[bytes(1_000)] * 3)
     store.settle(store.fetch(1), "retry")
     assert attempts(store.ask(lambda tables: tables.fetch("c", limit, limit_bytes, "first"))[0]) == [(1, 2), (2, 1)]
+
+
+def deferred_fetch_is_on_disk(store):
+    store.database.commit([lambda tables: tables.fetch("c", 1, 1 << 20, "first")], *store.clocks, may_defer=True)
+    store.restart()
+    return bool(store.ask(Tables.contents).consumers)
+
+
+def test_commit_is_deferred_only_on_a_disk_that_has_taken_one(open_store):
+    store = open_store()
+    store.append(b"1")
+    assert not deferred_fetch_is_on_disk(store)
+    assert deferred_fetch_is_on_disk(store)
+
+
+def test_commit_is_not_deferred_during_a_backup(open_store):
+    store = open_store()
+    store.append(bytes(1 << 19))
+    store.database.backup(0, 0, *store.clocks)
+    assert deferred_fetch_is_on_disk(store)
+
+
+def test_commit_is_not_deferred_while_the_file_has_pages_to_give_back(open_store, monkeypatch):
+    monkeypatch.setattr("majula.store.file._SPARE_PAGES", 1)
+    store = open_store()
+    store.append(bytes(1 << 19), b"2")
+    store.ask(lambda tables: tables.delete([1]))
+    assert deferred_fetch_is_on_disk(store)

@@ -17,7 +17,8 @@ from majula.actors.store.forward_targets import MeshTarget
 from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.handover import Handover
 from majula.actors.store.sqlite import SqliteEngine
-from majula.errors import DeadlineExceeded, InvalidRequest, LimitReached, PermissionDenied, ProviderLost, TooLarge
+from majula.errors import DeadlineExceeded, InvalidRequest, LimitReached, NoRoute, PermissionDenied, ProviderLost, TooLarge
+from majula.store.engine import Delivery
 from majula.store.operations import AppendRequest, FetchRequest, NewMessage
 from majula.store.records import record_of
 from majula.store.settings import FORWARDER, StoreSettings
@@ -314,3 +315,46 @@ async def test_payload_that_is_nested_too_deeply_for_a_call_is_a_dead_letter_and
     world.start(pi)
     await pi.drained()
     assert (await world.payloads(), pi.dead) == ([1, 3], [2])
+
+
+async def test_progress_of_another_consumer_is_on_disk_when_it_is_confirmed(world):
+    pi = world.device()
+    await pi.append(1)
+    (delivery,) = await pi.engine.fetch("worker", limit=1, limit_bytes=100, wait_s=0, start="first")
+    await pi.engine.settle("worker", [delivery.receipt], "done", 0)
+    assert (await world.after_power_cut("pi").contents()).messages == 0
+
+
+async def test_batch_that_was_fetched_before_a_crash_goes_before_newer_messages(world):
+    pi = world.device()
+    await pi.append(1)
+    await pi.engine.fetch(FORWARDER, limit=1, limit_bytes=100, wait_s=0, start="first")
+    await pi.append(2)
+    world.start(pi)
+    await until(lambda: pi.calls)
+    assert msgspec.msgpack.decode(pi.calls[0])["messages"][0]["payload"] == 1
+
+
+async def test_batch_that_is_purged_during_an_outage_is_not_sent(world):
+    pi = world.device()
+    pi.is_linked = False
+    await pi.append("purged")
+    world.start(pi)
+    await until(lambda: pi.pauses)
+    await pi.engine.purge()
+    await pi.append("later")
+    pi.is_linked = True
+    await pi.drained()
+    assert await world.payloads() == ["later"]
+
+
+async def test_target_whose_node_is_cut_off_is_an_outage_and_may_return_with_a_higher_limit(world):
+    pi = world.device()
+    batch = [Delivery(sequence, 1, "", record_of(NewMessage("t", "x" * 100), 1_000)) for sequence in range(1, 11)]
+    pi.limit_bytes = 500
+    await pi.target.ready()
+    assert len(await pi.target.send("file", batch)) < len(batch)
+    pi.is_linked, pi.limit_bytes = False, inf
+    with pytest.raises(NoRoute, match="its node vps"):
+        await pi.target.ready()
+    assert len(await pi.target.send("file", batch)) == len(batch)
