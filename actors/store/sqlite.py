@@ -56,7 +56,7 @@ class SqliteEngine:
     Args:
         path, settings, entry: as for `Database`.
         spares_disk: the progress of the forwarder and the chores share the commit of the next append, or wait for `_DEFER_S`.
-            That halves the writes to an SD card. After a crash, the last confirmed batch may be forwarded again.
+            That halves the writes to an SD card. After a crash, the last two batches may be forwarded again.
     """
 
     def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None, *, spares_disk: bool = False) -> None:

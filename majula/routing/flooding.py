@@ -232,8 +232,9 @@ class Flooding:
         session = self._sessions.get(node)
         if session is not None and session.lacks_costs and not self._has_one_link(node):
             session.lacks_costs = False
-            for other, _ in self._origins.items():
-                session.offer((other, LINKS), now)
+            for key, _ in self._origins.positions():
+                if key[1] == LINKS:
+                    session.offer(key, now)
             self._note_deadline(session)
 
     def _note_deadline(self, session: Session) -> None:
