@@ -69,6 +69,7 @@ nav:
       - docs/guides/mesh.md
       - docs/guides/identity.md
       - docs/guides/links.md
+      - docs/guides/devices.md
       - docs/guides/signaling.md
       - docs/operations/mesh.md
       - cluster_configs/README.md

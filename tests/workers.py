@@ -24,6 +24,8 @@ LONG_FILES = (
     "tests/cluster/machine/test_released_status.py",
     "tests/netns/test_server_away.py",
     "tests/netns/test_backup.py",
+    "tests/netns/test_stolen_sensor.py",
+    "tests/netns/test_sensors.py",
     "tests/cluster/identity/test_clones.py",
     "tests/cluster/node/test_growth.py",
     "tests/security/test_gateway_document.py",

@@ -23,6 +23,7 @@ RUN_BY = {
     "docs/guides/backups.md": ("netns/test_backup.py", "console"),
     "docs/guides/cli.md": ("documents/test_guides.py", "console"),
     "docs/guides/configuration.md": ("documents/test_operation.py", "console yaml"),
+    "docs/guides/devices.md": ("netns/test_stolen_sensor.py", "console"),
     "docs/guides/elections.md": ("documents/test_groups.py", "console python"),
     "docs/guides/http.md": ("documents/test_guides.py", "console html python text"),  # the page: browser/test_after_up.py
     "docs/guides/identity.md": ("documents/test_linking.py", "console yaml"),
