@@ -14,6 +14,7 @@ import majula.sync
 from majula import NewMessage
 from majula.errors import ConfigError, Conflict, NoProvider, NotFound
 from majula.testing import Mesh, Node
+from tests.cluster.rigs.findings_rig import start_again
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.pair import linked
 from tests.cluster.store.test_store_operations import command, post
@@ -206,13 +207,13 @@ async def test_backlog_arrives_whole_and_in_order_through_kills_of_both_nodes(no
     await vps.ended()
     for start in range(0, count, 240):
         await clients[1].store("outbox").append_many([NewMessage("t", number) for number in range(start, start + 240)])
-    await vps.start()
+    await start_again(vps)
     readings = (await vps.connect()).store("readings")
     found = await read(readings, 1)
     for node in (near, vps):
         node.process.kill()
         await node.ended()
-        await node.start()
+        await start_again(node)
         found += await read(readings, 1)
     found += await read(readings, count - len(found))
     assert [message.payload for message in found] == list(range(count))
@@ -237,7 +238,7 @@ async def test_store_of_a_lost_node_is_created_at_another_from_its_backup_and_ge
     async def works():
         return not await problem()
 
-    await vps.start()  # it was not lost after all
+    await start_again(vps)  # it was not lost after all
     assert "the nodes near and vps offer the store readings" in await until(problem)
     await must(vps, "config", "apply", "--set", "stores.readings.local=true")
     await until(works)
@@ -264,5 +265,5 @@ async def test_released_version_takes_forwarded_messages_and_reads_a_file_with_s
         await device.store("kept").append("t", 2)
         await vps.stop()
         await restore(device, "kept", tmp_path, to=next(vps.folder.rglob("readings.sqlite3")))
-        await vps.start()
+        await start_again(vps)
         assert [one.payload for one in await read((await vps.connect()).store("readings"), 1)] == [2]

@@ -142,6 +142,7 @@ async def test_stores_come_and_go_with_the_configuration_and_two_nodes_with_one_
         with mesh.nodes["n2"].config.open("a") as file:
             file.write("\nstores: [{name: jobs}]\n")
         await mesh.nodes["n2"].start()
+        await mesh.nodes["n2"].wait_ready()
         two = await mesh.connect("n2")
         for client, node in zip((one, two), mesh.nodes.values(), strict=True):
             await problem_when(node, lambda problem: "the nodes n1 and n2 offer the store jobs:" in problem)
