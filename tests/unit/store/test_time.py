@@ -202,6 +202,18 @@ def test_store_that_has_run_in_1970_for_long_loses_nothing_when_it_starts_with_t
     assert store.ask(Tables.contents).messages == 0
 
 
+def test_stop_before_a_run_in_1970_does_not_age_the_messages_of_that_run(opened):
+    store = opened(max_age_s=DAY_S)
+    store.append(b"old")
+    store.restart(8 * DAY_S)
+    store.wall_error_s = -store.now
+    store.append(b"new")
+    store.restart(10)
+    store.wall_error_s = 0
+    store.ask(Tables.expire)
+    assert b"new" in data(store.fetch())
+
+
 @pytest.mark.parametrize("is_stopped", [False, True])
 def test_clock_that_was_once_ahead_takes_nothing_from_a_later_downtime(opened, is_stopped):
     store = opened()
