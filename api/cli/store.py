@@ -156,7 +156,10 @@ def _print_consumers(answer: stores.StoresAnswer) -> None:
 
 
 def _figures(line: stores.StoreLine) -> tuple[object, ...]:
-    if line.problem and not line.last_sequence:  # it could not be read, and zeros would say that it is empty
+    only_forwarding_fails = [finding.code for finding in line.findings] == ["forward_failing"]
+    if (
+        line.problem and not line.last_sequence and not only_forwarding_fails
+    ):  # it could not be read, and zeros would say that it is empty
         return "?", "?", size(line.max_bytes), ""
     return line.messages, size(line.bytes), size(line.max_bytes), seconds(line.oldest_s) if line.messages else ""
 

@@ -289,6 +289,8 @@ class Tables:
 
     def _add_consumer(self, consumer: str, start: Start) -> Progress:
         name = self._settings.name
+        if self._settings.kind == "queue" and any(map(self._is_forwarder, self._consumers)):
+            raise Conflict(f"the queue {name} forwards its messages: consume them from {self._settings.forward}, or peek here")
         if self._settings.kind == "queue" and self._consumers:
             raise Conflict(f"the queue {name} has the consumer {next(iter(self._consumers))}: use that name, or forget it first")
         if len(self._consumers) >= MOST_CONSUMERS:
