@@ -269,6 +269,12 @@ NO_LINK: Final = _declare(
     "The node dials others by a client channel or by `mesh.peers`, and has had no link that works for 5 s.",
     "Start the other node and open its port, or repair DNS; `majula links` says why each attempt fails.",
 )
+LINK_NOT_METERED: Final = _declare(
+    "link_not_metered",
+    "warning",
+    "The node has `mesh.metered`, but a neighbour is too old to save data on their link.",
+    "Upgrade that neighbour. If it is not the server, `mesh.auto_connect: none` there keeps it from linking to this node.",
+)
 SIGNALING_UNREACHABLE: Final = _declare(
     "signaling_unreachable",
     "problem",

@@ -47,6 +47,8 @@ LOAD_GAPS: Final = 10
 # follow each other are acknowledged together.
 ACK_S: Final = 0.1
 RESEND_S, RESEND_MAX_S = 0.6, 5.0
+# A metered link counts as up through a minute of silence, and then delivers every copy.
+METERED_RESEND_S: Final = 30.0
 # Limits of one message. Checking 32 signatures of 130 us each keeps a router busy for 4 ms.
 BATCH_BYTES: Final = 64 * 1024
 BATCH_BLOBS: Final = 32
@@ -415,7 +417,7 @@ class Session:
         batch = Batch(self.own_number, self.peer_number, self._number, acks, tuple(offers), tuple(wants), starts, tuple(blobs))
         message = _encode(batch)
         self._flights[self._number] = _Flight(
-            now + self._resend_s,
+            now + (METERED_RESEND_S if self.is_metered else self._resend_s),
             len(message),
             tuple((row[0], row[1]) for row in offers),
             tuple((row[0], row[1]) for row in wants),

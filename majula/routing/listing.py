@@ -51,7 +51,8 @@ def nodes(core: RouterCore, *, clients: int, when: When) -> NodesAnswer:
         if node == core.node_id or origin.links is None or origin.introduction is None:
             continue
         hop = core.reach.rows.get(node)
-        load = UNKNOWN_LOAD if origin.load is None or core.reach.is_behind_meter(node) else origin.load
+        is_metered = core.reach.is_behind_meter(node)
+        load = UNKNOWN_LOAD if origin.load is None or is_metered else origin.load
         connection = core.neighbours.get(node)
         since = core.reach.since.get(node, core.reach.away.get(node, 0.0))
         lines.append(
@@ -74,6 +75,7 @@ def nodes(core: RouterCore, *, clients: int, when: When) -> NodesAnswer:
                 lag_ms=load.lag_ms,
                 queued_bytes=load.queued_bytes,
                 calls=load.calls,
+                is_metered=is_metered,
             )
         )
     return NodesAnswer(tuple(sorted(lines, key=lambda line: line.node)))

@@ -91,7 +91,8 @@ class NodeLine(msgspec.Struct, frozen=True):
     health: `healthy` by a recent report of the node; `degraded`; `silent`: reachable, but its reports have
     stopped; `unknown`; `unreachable`. reason: why it is not healthy. way: `direct`, or `relayed` by other nodes or the signaling
     server. certificate_expires: RFC 3339; empty: it has none. last_seen: RFC 3339, when a path last led to it; empty: never.
-    neighbours: the nodes with which it has a link; empty in a mesh of more than 64 reachable nodes.
+    neighbours: the nodes with which it has a link; empty in a mesh of more than 64 reachable nodes. is_metered: the path to it
+    has a link that is paid by the byte.
     """
 
     node: str
@@ -118,6 +119,7 @@ class NodeLine(msgspec.Struct, frozen=True):
     certificate_expires: str = ""
     last_seen: str = ""
     neighbours: tuple[str, ...] = ()
+    is_metered: bool = False
 
 
 class NodesAnswer(msgspec.Struct, frozen=True):

@@ -94,6 +94,23 @@ async def test_sites_are_links_at_their_machine_and_a_refusal_is_named(console):
     assert set(await home.locator(".offers a").evaluate_all("(links) => links.map((link) => link.href)")) == {urls[0]}
 
 
+async def test_metered_machine_is_not_asked_for_its_offers_at_each_round(console):
+    def metered(answer):
+        return answer | {"nodes": [line | {"is_metered": line["node"] == "home"} for line in answer["nodes"]]}
+
+    asked = []
+    console.page.on("request", lambda request: "/v1/offers?" in request.url and asked.append(request.url.rpartition("=")[2]))
+    await console.alter("nodes", metered)
+    await console.page.clock.install()
+    await console.open("machines")
+    await console.sees("port 22 to all", console.machine("home"))
+    async with asyncio.timeout(60):
+        while asked.count("vps") < 3:
+            await console.page.clock.fast_forward(1000)
+    assert asked.count("home") == 1
+    await console.sees("port 22 to all", console.machine("home"))
+
+
 async def test_nothing_stays_green_while_the_node_hangs_or_refuses_connections(console):
     healthy = console.machine("vps").locator(".state.good")
     await console.page.clock.install()

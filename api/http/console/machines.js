@@ -38,7 +38,8 @@ export function Machines({ node, act }) {
   const page = matching.slice(offset, offset + PAGE_ROWS);
   const reachable = (list) => [...new Set(list.filter((one) => one.is_reachable).map((one) => one.node))];
   const hasAbsent = page.some((one) => !one.is_reachable); // any machine may depend on that one
-  const found = useOffers(reachable([...all.slice(0, 1), ...page, ...(hasAbsent ? all : [])]).slice(0, PAGE_ROWS + 1), hasAbsent);
+  const asked = reachable([...all.slice(0, 1), ...page, ...(hasAbsent ? all : [])]).slice(0, PAGE_ROWS + 1);
+  const found = useOffers(asked, hasAbsent, reachable(all.filter((one) => one.is_metered)));
 
   const line = (machine) => {
     const { node: name, is_self, is_reachable, version, reason } = machine;

@@ -4,6 +4,7 @@ import { ask, gateway, useRefresh } from "./api.js";
 import { link } from "./values.js";
 
 const EVERY_MS = 10000;
+const METERED_EVERY_MS = 600000;
 const WAIT_MS = 5000;
 const AT_ONCE = 2; // a browser has six connections to the gateway, and machines that hang must not take them all
 
@@ -22,8 +23,10 @@ async function read(node, operations, refused) {
 }
 
 // The answers of these machines, by name. withDependents: also those that `dependents.js` needs.
-export function useOffers(names, withDependents) {
+// metered: the names of those that pay for each answer.
+export function useOffers(names, withDependents, metered) {
   const [found, setFound] = useState(new Map());
+  const [kept] = useState(new Map()); // the last answers of metered machines, and until when they serve
   useRefresh((isWanted) => {
     let dueAt = 0;
     const refused = new Map();
@@ -31,7 +34,10 @@ export function useOffers(names, withDependents) {
       while (waiting.length && isWanted()) {
         const name = waiting.shift();
         const more = withDependents && { ...DEPENDENTS, ...(name === names[0] && OF_MESH) };
-        const answers = await read(name, { ...OFFERS, ...more }, refused);
+        const key = `${withDependents} ${name}`;
+        const isKept = performance.now() < (kept.get(key)?.until ?? 0);
+        const answers = isKept ? kept.get(key).answers : await read(name, { ...OFFERS, ...more }, refused);
+        if (!isKept && metered.includes(name)) kept.set(key, { answers, until: performance.now() + METERED_EVERY_MS });
         if (isWanted()) setFound((all) => new Map([...all, [name, answers]].filter(([one]) => names.includes(one))));
       }
     };

@@ -77,7 +77,10 @@ interface Operations {
     readonly request: {
       /** Also members that have been absent for more than a minute, or were never seen. */
       readonly all?: boolean;
-      /** Ping up to 64 nodes that are behind others or idle, for their `rtt_ms` and health; this takes up to a second. */
+      /**
+       * Ping up to 64 nodes that are behind others or idle, for their `rtt_ms` and health; this takes up to a second, or
+       * three behind a metered link.
+       */
       readonly measure?: boolean;
     };
     readonly answer: NodesAnswer;
@@ -1975,7 +1978,7 @@ interface NodeLine {
   readonly load: number;
   /**
    * The use of its processors, 0 to 1; cpu, lag_ms, queued_bytes, calls are told by it once a second at most;
-   * negative where nothing was told.
+   * negative where nothing was told, as behind a metered link.
    */
   readonly cpu: number;
   readonly lag_ms: number;
@@ -1996,6 +1999,8 @@ interface NodeLine {
   readonly last_seen: string;
   /** The nodes with which it has a link; empty in a mesh of more than 64 reachable nodes. */
   readonly neighbours: readonly string[];
+  /** The path to it has a link that is paid by the byte. */
+  readonly is_metered: boolean;
 }
 /** The nodes of the mesh, ordered by node id. */
 interface NodesAnswer {

@@ -18,7 +18,7 @@ from majula.actors.store import capture, functions, jetstream
 from majula.actorsystem import sockets
 from majula.auth.retained_readers import RetainedReaders
 from majula.election import vacancy
-from majula.link import dialing
+from majula.link import dialing, heartbeat
 from majula.rates import FailureStreak
 from majula.routing import duplicates
 from majula.runner import machine_watch, next_start, plan
@@ -27,6 +27,7 @@ from majula.store import health, tables
 from majula.supervision import PingSettings, SupervisorSettings
 from majula.topics.retained_order import HERE
 from majula.transfer import writing
+from majula.wire.mesh import Beat
 from tests.cluster.rigs.bad_disk_node import FileOnBadDisk
 from tests.cluster.rigs.dns_node import use_records
 
@@ -61,6 +62,8 @@ if __name__ == "__main__":
         replace(proxy.ProxyManagerActor, findings=without_root(proxy.ProxyManagerActor.findings))
     if "CANNOT_OPEN" in os.environ:  # as a node before 0.3.0 announces itself
         replace(RetainedReaders, _tell_here=lambda readers: readers._told.update({HERE: b""}))
+    if "CANNOT_METER" in os.environ:  # as a node before 0.4.0 beats
+        replace(heartbeat, Beat=lambda *fields: Beat(*fields[:-1]))
     if "DNS_RECORDS" in os.environ:
         use_records()
     replace(member, _SAVE_ENTRIES=1)

@@ -36,6 +36,18 @@ async def older_node_may_read_a_value_that_others_may_not(stage):
     await b.stop()
 
 
+@scene(Expected(findings.LINK_NOT_METERED, "router", "without `metered`: b"))
+async def older_node_links_to_a_metered_one(stage):
+    address, token = f"127.0.0.1:{free_ports(1)[0]}", secrets.token_hex(32)
+    a = stage.node("a", token=token, channels=[{"type": "server", "listen_addr": address}], mesh={"metered": True})
+    b = stage.node("b", token=token, channels=[{"type": "client", "remote_addr": address}], environment={"CANNOT_METER": "1"})
+    await stage.start(a)
+    yield
+    await stage.start(b)
+    yield
+    await b.stop()
+
+
 @scene(Expected(findings.NAME_NOT_RESOLVED, "link:up", "DNS does not resolve b.test"))
 async def name_server_fails_and_the_peer_restarts(stage):
     records, token, (port,) = stage.folder / "records", secrets.token_hex(32), free_ports(1)

@@ -62,6 +62,10 @@ def test_only_a_candidate_of_the_metered_side_keeps_it_awake(wire, side, is_quie
     assert [end.protocol.heartbeat.is_quiet for end in wire.ends] == [is_quiet] * 2
 
 
+def test_tcp_tries_again_within_five_seconds_although_no_stall_is_known(wire):
+    assert [end.protocol.heartbeat.backoff_s(wire.now) for end in wire.ends] == [5.0, 5.0]
+
+
 def test_check_of_a_router_still_takes_a_second(wire):
     wire.cut = {0, 1}
     wire.ends[1].protocol.heartbeat.wake(wire.now)

@@ -127,6 +127,28 @@ def test_jitter_of_the_metered_link_is_not_announced():
     assert core(made.nodes["n0"]).origins.position(("n0", LINKS)) == before
 
 
+def test_link_of_the_device_to_an_older_node_is_no_cheap_way_to_the_server():
+    made = mesh()
+    made.join("n1", "n2", 0.001)
+    device = core(made.nodes["n1"])
+    assert not list(device.findings(made.now))
+    device.link_message(ROLE, measured(device, "n2", 1.0), made.now)
+    work(made, 3)
+    assert device.reach.topology.route("n0") == ("n1", "n0")
+    assert [finding.code for finding in device.findings(made.now)] == ["link_not_metered"]
+
+
+def test_announcement_is_not_piled_up_behind_a_short_outage():
+    made = mesh()
+    count = count_messages(made)
+    made.transmit = lambda node, message: None
+    made.nodes["n0"].want("news", b"1")
+    work(made, 25)
+    assert count() == 1
+    work(made, 10)
+    assert count() == 2
+
+
 def cost_at_device(made):
     return core(made.nodes["n1"]).reach.topology.edges("n0")["n2"]
 
@@ -150,6 +172,7 @@ def test_costs_reach_the_device_only_once_it_has_a_choice():
 def test_listing_shows_no_old_figures():
     found = lines(mesh())
     assert (found["n1"].cpu, found["n2"].cpu) == (-1.0, 0.3)
+    assert [line.is_metered for line in found.values()] == [False, True, False]
 
 
 def test_listings_ping_the_device_once_a_minute_and_a_missed_ping_makes_it_silent():

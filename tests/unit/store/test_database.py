@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from majula.errors import DiskFull, InvalidRequest, LimitReached, MajulaError, TooLarge, Unavailable
+from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, MajulaError, TooLarge, Unavailable
 from majula.store.database import Database
 from majula.store.engine import Record
 from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED
@@ -361,6 +361,13 @@ def test_batch_that_the_forwarder_holds_is_not_lost_with_its_rows(open_store):
     store.fetch(3, "forward")
     store.append(*[bytes(981)] * 5)
     assert unread(store) == 2
+
+
+def test_second_consumer_of_an_outbox_is_not_advised_to_displace_the_forwarder(open_store):
+    store = open_store(forward="central")
+    store.fetch(consumer="forward")
+    with pytest.raises(Conflict, match="consume them from central"):
+        store.fetch()
 
 
 def test_loss_and_its_age_are_known_after_a_restart(open_store):
