@@ -20,6 +20,9 @@ from majula.telemetry.operations import Ending, RoleLine
 _FULL_LAG_MS = 100.0
 # Lag counts if so many measurements in a row show it. A single late turn is no load.
 _LAGS = 3
+# A gateway that uses less than this share of a processor, and lags by less than this, only waits for its turn on a small machine.
+# That varies each second, and every change of the load is reported to all nodes.
+_IDLE_SHARE, _IDLE_LAG_MS = 0.1, 50.0
 
 
 def insecure_paths(lines: Iterable[RoleLine]) -> tuple[str, ...]:
@@ -143,11 +146,12 @@ class LoadMeter:
         self._lags_ms.append(max((_number(line, "loop_lag_ms") for line in gateways), default=0.0))
         lag_ms = min(self._lags_ms)
         busiest = max((share for role, share in used.items() if role.startswith(roles.GATEWAYS)), default=0.0)
+        is_idle = busiest < _IDLE_SHARE and lag_ms < _IDLE_LAG_MS
         processes = {line.role: line.pid for line in lines}
         by_process = {processes.get(role) or role: share for role, share in used.items()}  # roles may share one
         return Busy(
             # A gateway is one process with one loop, so one processor is its limit, however many the machine has.
-            load=round(max(busiest, lag_ms / _FULL_LAG_MS), 2),
+            load=round(busiest if is_idle else max(busiest, lag_ms / _FULL_LAG_MS), 2),
             cpu=round(min(sum(by_process.values()) / self._processors, 1.0), 3),
             lag_ms=round(lag_ms, 1),
             queued_bytes=int(

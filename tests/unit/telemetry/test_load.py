@@ -44,3 +44,10 @@ def test_lag_counts_only_if_it_lasts() -> None:
     lags_ms = (0, 0, 300, 0, 200, 300, 400)
     told = [meter.measure([gateway(loop_lag_ms=lag_ms)], {}, clients=0, now=at) for at, lag_ms in enumerate(lags_ms)]
     assert [one.load for one in told if one is not None] == [0, 0, 0, 0, 0, 2.0]
+
+
+def test_short_lag_is_load_only_at_a_gateway_that_works() -> None:
+    meter = LoadMeter(1)
+    used_s = (0.0, 0.01, 0.21)
+    told = [meter.measure([gateway(loop_lag_ms=30)], {"gateway:1": total}, clients=0, now=at) for at, total in enumerate(used_s)]
+    assert [(one.load, one.lag_ms) for one in told if one is not None] == [(0.01, 30), (0.3, 30)]
