@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import secrets
 from collections.abc import Sequence
 from math import inf
@@ -41,7 +42,7 @@ _LONGEST_S: Final = 3_600.0  # of a call, and of a pause
 # A refused message is repeated after at most a minute, or later if it would cost more than this rate.
 _LONGEST_SMALL_PAUSE_S: Final = 60.0
 _REFUSED_BYTES_PER_S: Final = 100
-_TOO_DEEP: Final = "serializing an object"  # in the RecursionError of msgspec, when it encodes and when it decodes
+_TOO_DEEP: Final = re.compile("recursion depth|serializing an object")  # the words of a RecursionError, in Python and in msgspec
 
 _random = secrets.SystemRandom()
 
@@ -136,7 +137,7 @@ class MeshTarget:
                 self._failures += 1
                 self._timeouts += isinstance(error, DeadlineExceeded)
                 self._failed_bytes = size_bytes
-                if count == 1 and isinstance(error, InvalidRequest) and _TOO_DEEP in error.message:
+                if count == 1 and isinstance(error, InvalidRequest) and _TOO_DEEP.search(error.message):
                     return [TooLarge(f"its payload is nested too deeply: {error.message}")]
                 return [error] * count
             self._failures = self._timeouts = self._failed_bytes = 0

@@ -22,6 +22,7 @@ from majula.store.engine import Delivery
 from majula.store.operations import AppendRequest, FetchRequest, NewMessage
 from majula.store.records import record_of
 from majula.store.settings import FORWARDER, StoreSettings
+from majula.wire import models, values
 from majula.wire.values import encode_value
 from tests.patience import PATIENCE_S, POLL_S
 
@@ -301,7 +302,9 @@ async def test_undone_transaction_lets_no_new_message_pass_the_rest_of_a_reclaim
     assert [delivery.sequence for delivery in rest] == [2, 3]
 
 
-async def test_payload_that_is_nested_too_deeply_for_a_call_is_a_dead_letter_and_holds_up_no_other(world):
+@pytest.mark.parametrize("has_pydantic", [False, True])
+async def test_payload_that_is_nested_too_deeply_is_a_dead_letter_and_holds_up_no_other(world, monkeypatch, has_pydantic):
+    monkeypatch.setattr(values, "encodable", models._dump_models if has_pydantic else lambda value: value)
     pi, deep = world.device(), []
     for _ in range(200_000):
         deep = [deep]
