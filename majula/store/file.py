@@ -130,7 +130,8 @@ class Totals(msgspec.Struct, array_like=True):
 
         A wall clock that had fallen behind, as without a battery, may have been corrected meanwhile. That step is no downtime.
         """
-        if wall - self.offset_s > self.clock + _LONGEST_STOP_S:
+        is_new = not self.clock
+        if not is_new and wall - self.offset_s > self.clock + _LONGEST_STOP_S:
             return self.clock
         if wall - self.highest_offset_s >= self.clock:
             return wall - self.highest_offset_s

@@ -202,6 +202,12 @@ def test_store_that_has_run_in_1970_for_long_loses_nothing_when_it_starts_with_t
     assert store.ask(Tables.contents).messages == 0
 
 
+def test_new_store_begins_at_the_wall_clock_and_has_nothing_to_write(opened):
+    store = opened()
+    store.ask(Tables.expire)
+    assert store.database.writes == 0
+
+
 def test_stop_before_a_run_in_1970_does_not_age_the_messages_of_that_run(opened):
     store = opened(max_age_s=DAY_S)
     store.append(b"old")
