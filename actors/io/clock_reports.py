@@ -11,6 +11,7 @@ from majula.messages.link import ClockHeard
 from majula.system import clock
 
 _STEP_S: Final = 30.0  # far below the difference that is tolerated, and above the delay of most heartbeats
+_PEERS: Final = 4_096
 
 
 class ClockReports:
@@ -18,7 +19,7 @@ class ClockReports:
 
     def __init__(self, actor: MajulaActor) -> None:
         self._actor = actor
-        self._leads_s: dict[str, float] = {}  # no more than the authority has certified
+        self._leads_s: dict[str, float] = {}  # the longest unchanged first
 
     def proven(self, node_id: str, clock_ms: int) -> None:
         """A peer has proven its certificate, and with it the clock in its HELLO."""
@@ -37,5 +38,8 @@ class ClockReports:
         self._leads_s = dict.fromkeys(self._leads_s, inf)
 
     def _report(self, node_id: str, lead_s: float) -> None:
+        self._leads_s.pop(node_id, None)
         self._leads_s[node_id] = lead_s
+        if len(self._leads_s) > _PEERS:
+            del self._leads_s[next(iter(self._leads_s))]
         self._actor.send_role(roles.IDENTITY, ClockHeard(node_id, lead_s))

@@ -22,6 +22,7 @@ REPEATED_S: Final = 3_600.0
 """The authority answers a repeated renewal with the same dates for so long."""
 LISTEN_S: Final = 60.0
 """How long a node waits for the clock of a peer after its start, and how long it counts that of a peer that has no link."""
+_PEERS: Final = 4_096
 
 
 class _Heard(NamedTuple):
@@ -42,11 +43,14 @@ class PeerClocks:
         self._is_authority = is_authority
         self._began_at = now
         self._authority_lead_s = -inf
-        self._peers: dict[str, _Heard] = {}  # no more than the authority has certified
+        self._peers: dict[str, _Heard] = {}  # the oldest first
 
     def heard(self, node_id: str, lead_s: float, now: float) -> None:
         """A peer has told its clock. lead_s: that clock less the monotonic one."""
+        self._peers.pop(node_id, None)
         self._peers[node_id] = _Heard(lead_s, now)
+        if len(self._peers) > _PEERS:
+            del self._peers[next(iter(self._peers))]
         if node_id == self._authority:
             self._authority_lead_s = lead_s
 

@@ -30,6 +30,7 @@ SOON_S = 0.5
 LOWERED = {
     "nat.remembered": {"PEERS": 2},
     "actors.config.tokens": {"_RECENT_ENTRIES": 4, "SWEEP_S": SOON_S},
+    "actors.io.clock_reports": {"_PEERS": 2},
     "actors.io.streams": {"_ORIGINS": 1},
     "actors.proxy.targets": {"_RETIRED_S": SOON_S},
     "actors.store.fetches": {"_WORKERS": 1},
@@ -51,6 +52,7 @@ LOWERED = {
     "gateway.mesh.peers": {"_NODES_AWAY": 1},
     "gateway.mesh.resending": {"KEPT_S": SOON_S},
     "gateway.routes": {"CACHE_LIMIT": 1},
+    "identity.clocks": {"_PEERS": 2},
     "identity.seal": {"CACHED": 1},
     "link.admission": {"ADDRESSES": 1},
     "link.connections": {"LASTING_S": SOON_S},
