@@ -32,6 +32,7 @@ REBOOT_S: Final = 120.0
 
 METERED_UNREACHABLE_S, METERED_REFUSED_S = 60.0, 300.0
 """The longest pauses of a metered node. An attempt that is refused costs a whole handshake."""
+_OF_THE_LINE: Final = ("timeout", "closed")  # such an end of a handshake is no refusal, but a line that is just returning
 
 SLOW: Final = frozenset(("duplicate", DUPLICATE_KEY, "same_id", "wrong_peer", "version"))
 """Reasons for which an attempt soon after would fail likewise."""
@@ -207,7 +208,8 @@ class Dialer:
             pause_s = min(pause_s, self._stale_s * self._duplicates)  # the peer may have slower heartbeats
         if self._is_metered and number == 0:
             self._failing_since = now if open_s >= STABLE_S else min(self._failing_since, now)
-            pause_s = max(pause_s, metered_pause_s(now - self._failing_since, was_refused=was_refused))
+            is_verdict = was_refused and code not in _OF_THE_LINE
+            pause_s = max(pause_s, metered_pause_s(now - self._failing_since, was_refused=is_verdict))
         slot.is_busy, slot.opened_at, slot.try_at = False, -1.0, now + pause_s
         if number == 0:
             self.reason, self._was_refused = reason, was_refused

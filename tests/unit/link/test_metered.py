@@ -146,3 +146,11 @@ def test_hub_that_lags_and_recovers_does_not_wake_a_metered_connection(wire):
         wire.ends[1].protocol.heartbeat.apply_settings(interval_s=0.33, dead_after_s=dead_after_s, now=wire.now)
         wire.run(100.0)
     assert wire.packets - before <= 8 + 4
+
+
+@pytest.mark.parametrize("code", ["timeout", "closed"])
+def test_handshake_that_the_returning_line_breaks_does_not_cost_the_pause_of_a_refusal(code):
+    dialer = Dialer(connections=1, random=Random(1), is_metered=True)
+    pauses(dialer, 0.0, 4_000.0, was_refused=False)
+    dialer.due(5_000.0)
+    assert dialer.failed(0, code, "", 5_000.0, was_refused=True) == 60.0
