@@ -8,7 +8,7 @@ PERIOD_S = 10
 READING = "21.5"
 TOPIC = "readings"
 OTHERS_TOPIC = "others"
-"""For the readings of the ordinary members."""
+"""The topic on which the members beside the device publish their readings."""
 SERVER_STORE, DEVICE_STORE = "readings", "outbox"
 
 
