@@ -124,6 +124,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             DeadlineExceeded: the drain has cut something off; the log says what.
             Cancelled: a second signal has cut the drain off.
             ConnectionLost: the connection broke during the drain, and running calls with it.
+            Unavailable: a worker of a store was broken and has ended, so the client has drained without a signal.
             Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation.
         """
         self._running_loop()
@@ -138,16 +139,22 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             finally:
                 await self.close()
                 self._raise_refusal()
+        if self._worker_error is not None:
+            raise self._worker_error
+
+    def _note_broken_worker(self, error: MajulaError) -> None:
+        self._worker_error = self._worker_error or error
+        self._has_broken_worker.set()
 
     async def _wait_for_stop(self, signal: asyncio.Future[None]) -> None:
-        """Return at the signal, or when the client closes, which cancels its tasks."""
+        """Return at the signal, when a worker is broken, or when the client closes, which cancels its tasks."""
 
         async def wait() -> None:
-            await signal
+            await self._has_broken_worker.wait()
 
         waiting = self.spawn(wait(), name="majula until stopped")
         try:
-            await asyncio.wait([waiting])
+            await asyncio.wait([waiting, signal], return_when=asyncio.FIRST_COMPLETED)
         finally:
             waiting.cancel()
 
@@ -496,7 +503,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         Args:
             name: the name of the store, as the configuration of its node has it.
         """
-        return Store(name, self, self._consumers, self._middleware)
+        return Store(name, self, self._consumers, self._middleware, self._note_broken_worker)
 
     async def create_store(
         self,

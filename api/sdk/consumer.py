@@ -5,6 +5,8 @@ It fetches only as many messages as it can begin at once. Further ones would age
 A message that has lost two workers is a *suspect*, and runs alone: see `majula.store.attempts`. A crash ends all consumers
 of a program, so it has a *turn* in which no consumer of its client fetches or begins anything. The turn is limited, because the
 suspect may take hours or wait for another job. It doubles with each attempt, until it is long enough to convict.
+
+A worker whose pool cannot run jobs is *broken*. It would bury the whole queue, so it hands its jobs back and ends.
 """
 
 from __future__ import annotations
@@ -15,15 +17,19 @@ from collections.abc import Callable, Collection, Set
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from majula.api.sdk.awaited_threads import Work, awaited_threads
 from majula.api.sdk.callbacks import callers, ends_task, is_left, parent_handler
-from majula.api.sdk.jobs import Fetched, StoredMessage
+from majula.api.sdk.failures import NoChild, describe, is_refused_by_pool, leading
+from majula.api.sdk.jobs import Fetched, RetryLater, StoredMessage, overdue
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.verdicts import AFTER_ERROR_S, DONE, Owner, Source, Verdict, Verdicts, hand_back, is_final, verdict_on
-from majula.errors import ConnectionLost, DeadlineExceeded, MajulaError
+from majula.errors import ConnectionLost, DeadlineExceeded, MajulaError, Unavailable
 from majula.store.operations import LONGEST_RETRY_S, MOST_MESSAGES, How, Start
+
+if TYPE_CHECKING:
+    from majula.api.sdk.children import Children
 
 __all__ = ["OVERDUE", "Consumer", "Fetched", "Owner", "StoredMessage", "close_consumers", "note_exit"]
 
@@ -36,10 +42,14 @@ _WAIT_S = 10.0
 _AFTER_EMPTY_S = 0.05  # a store may answer at once with nothing
 _TURN_DOUBLINGS = 7  # `attempt` also counts postponements
 
+_BROKEN_AFTER = 3  # different jobs that the pool has refused, with no success between
+_REFUSED_S = 1.0  # the delay of such a job, so that others are tried first
+_MOST_EXCUSES = 10  # deliveries without a failure, after which a refusal counts against the job: it may break its own pool
+
 # How long the end of a worker waits.
 _LAST_FETCH_S = 1.0  # for its open fetch; the store may be away, or too old to end it
 _LAST_LINE_S = 0.02  # for a handler that has just told the program that its work is done
-_THREAD_S = 1.0  # for a thread, which cannot be cancelled
+_THREAD_S = 1.0  # for a thread, which cannot be cancelled, and for a child, which would be killed
 _VERDICTS_S = 2.0
 
 _Tasks = Set[asyncio.Task[Any] | None]
@@ -83,6 +93,8 @@ class Consumer:
         worker: str = "",
         neighbours: Collection[Consumer] = (),
         has_threads: bool = False,
+        children: Children | None = None,
+        on_broken: Callable[[MajulaError], None] | None = None,
     ) -> None:
         self._store = store
         self._name = name
@@ -95,6 +107,9 @@ class Consumer:
         self._worker = worker
         self._neighbours = neighbours  # the consumers of the same client
         self._has_threads = has_threads  # each handler runs in one
+        self._children = children
+        self._on_broken = on_broken
+        self._refused: set[int | str] = set()  # what the pool has refused since the last success; up to _BROKEN_AFTER
         self._verdicts = Verdicts(store, name, client)
         self._ack_s = 0.0
         self._jobs: set[_Job] = set()
@@ -107,6 +122,7 @@ class Consumer:
         self._is_stopping = False
         self._has_crashed = False
         self._ending_fetch: asyncio.Task[None] | None = None  # it outlasts a cancelled drain
+        self._closing_children: asyncio.Task[None] | None = None
         self._fetching: asyncio.Task[None]
         self._running: asyncio.Task[None]
 
@@ -117,15 +133,19 @@ class Consumer:
         self._fetching.add_done_callback(lambda _: self._changed.set())
         self._running = self._client.spawn(self._send_heartbeats(), name=f"majula consumer {self._store.name}")
         self._running.add_done_callback(lambda _: on_end(self))
+        if children := self._children:
+            self._closing_children = self._client.spawn(self._close(children), name=f"majula children {self._store.name}")
+            self._closing_children.add_done_callback(lambda _: children.kill())
 
     async def wait(self) -> None:
         """Return when the worker has ended. A program that only consumes waits here.
 
         Raises:
             PermissionDenied, InvalidRequest: the store has begun to refuse its fetches.
+            Unavailable: its process pool is broken, or it cannot start child processes.
             ConnectionLost: the node has ended the client's session for good.
         """
-        await asyncio.wait([self._running])
+        await asyncio.wait([self._closing_children or self._running])
         if self._error is not None:
             raise self._error
         state = self._client.state
@@ -155,7 +175,8 @@ class Consumer:
         """Fetch no more, cancel the running handlers, and hand their messages back. That counts as no failure.
 
         Other workers get them at once. A handler that awaits a thread has a second to finish; after that, its message is handed
-        back for `ack_s` later. It waits 2 s at most for the store, and not for a handler that is past its `handler_timeout_s`.
+        back for `ack_s` later. A child process has a second too, and is then killed. It waits 2 s at most for the store, and not
+        for a handler that is past its `handler_timeout_s`.
         """
         own = callers()
         if calling := self._held.get(_receipt.get("")):  # perhaps through another task, as of `wait_for`
@@ -197,7 +218,8 @@ class Consumer:
             if job.is_cut_off or job.task in own:
                 continue
             job.threads = threads.get(job.message.receipt, [])
-            may_finish = self._runs_in_thread(job) or any(thread.done() for thread in job.threads)
+            is_in_child = self._children is not None and job.has_begun
+            may_finish = is_in_child or self._runs_in_thread(job) or any(thread.done() for thread in job.threads)
             if not (spares_threads and may_finish):
                 job.is_cut_off = True
                 job.task.cancel()
@@ -330,15 +352,50 @@ class Consumer:
             if not isinstance(error, Exception) and ends_task(error, job.task):
                 raise
             if job.is_overdue or self._was_cancelled(job):
-                self._warn("handler.failed_late", job, error)
-                return
-            verdict = verdict_on(error, job.message, self._backoff_s)
-            if verdict.how != "postpone":
-                self._warn("handler.failed", job, error)
-            self._conclude(job, verdict)
+                self._report("handler.failed_late", job, error)
+            elif self._excuses(job.message, leading(error)):
+                self._report("handler.not_run", job, error)
+                self._conclude(job, verdict_on(RetryLater(_REFUSED_S), job.message, self._backoff_s))
+            else:
+                self._fail("handler.failed", job, error)
         else:
             if not self._was_cancelled(job):  # else it may have left its work unfinished
+                self._refused.clear()
                 self._conclude(job, DONE)
+
+    def _fail(self, event: str, job: _Job, error: BaseException, *remarks: str) -> None:
+        verdict = verdict_on(error, job.message, self._backoff_s)
+        if verdict.how != "postpone":
+            if verdict.how == "give_up" or job.message.is_last_attempt:  # error trackers take records from ERROR on
+                self._report(event, job, error, "it becomes a dead letter", *remarks, level=logging.ERROR)
+            else:
+                self._report(event, job, error, *remarks)
+        self._conclude(job, verdict)
+
+    def _excuses(self, message: StoredMessage, error: BaseException) -> bool:
+        """Whether an error is a fault of the pool, and no failure of the job. After several, the worker ends."""
+        if isinstance(error, NoChild):
+            refused: int | str = message.receipt
+        elif is_refused_by_pool(error):
+            refused = message.sequence
+        else:
+            return False
+        if self._error is not None:
+            return True
+        is_new = refused not in self._refused
+        self._refused.add(refused)
+        if len(self._refused) >= _BROKEN_AFTER:
+            self._end_as_broken(error)
+            return True
+        return isinstance(error, NoChild) or (is_new and message.attempt - message.failures <= _MOST_EXCUSES)
+
+    def _end_as_broken(self, cause: BaseException) -> None:
+        reason = str(cause) if isinstance(cause, NoChild) else f"its pool is broken ({describe(cause)}); see `processes=True`"
+        self._error = Unavailable(f"the worker of the store {self._store.name} has ended, and has handed its jobs back: {reason}")
+        _log.error("consumer.ended store=%s consumer=%s error=%s", self._store.name, self._name, self._error, exc_info=cause)
+        self._fetch_no_more(_LAST_FETCH_S)
+        if self._on_broken is not None:
+            self._on_broken(self._error)
 
     def _was_cancelled(self, job: _Job) -> bool:
         """Whether a job was cancelled by a stop, or with all tasks of the program.
@@ -350,7 +407,7 @@ class Consumer:
     async def _run_handler(self, job: _Job) -> None:
         timer = None
         if self._handler_timeout_s is not None:
-            timer = job.task.get_loop().call_later(self._handler_timeout_s, self._time_out, job)
+            timer = job.task.get_loop().call_later(self._handler_timeout_s, self._time_out, job, self._handler_timeout_s)
         job.has_begun = True
         _receipt.set(job.message.receipt)
         try:
@@ -373,27 +430,31 @@ class Consumer:
         else:  # it was ended with the program or the session, and its lease ends by itself
             self._release(job)
 
-    def _time_out(self, job: _Job) -> None:
+    def _time_out(self, job: _Job, timeout_s: float) -> None:
         """Fail an overdue job. The message is settled now, because the handler may never return."""
         if job.is_cut_off:
             return
-        self._warn("handler.timed_out", job)
         job.is_overdue = True
         job.threads = [thread for thread, _ in awaited_threads(job.task)]
         job.task.get_loop().call_later(self._ack_s, self._report_blockade)
         job.task.cancel(OVERDUE)
-        error = TimeoutError(f"the handler has not returned within its handler_timeout_s of {self._handler_timeout_s:g} s")
-        self._conclude(job, verdict_on(error, job.message, self._backoff_s))
+        advice = "its thread goes on and keeps its slot, which `processes=True` avoids" if self._runs_in_thread(job) else ""
+        self._fail("handler.timed_out", job, overdue(timeout_s), advice)
 
     def _report_blockade(self) -> None:
         hanging = sum(job.is_overdue and not job.task.done() for job in self._jobs)
         if hanging >= self._concurrency and not self._fetching.done():
-            text = "consumer.blocked store=%s consumer=%s: all %d handlers hang past their timeout, so it fetches nothing"
+            text = (
+                "consumer.blocked store=%s consumer=%s: all %d handlers hang past their timeout, so it fetches nothing; "
+                "with `processes=True` it would kill them"
+            )
             _log.error(text, self._store.name, self._name, hanging)
 
-    def _warn(self, event: str, job: _Job, error: BaseException | None = None) -> None:
-        text = "%s store=%s sequence=%d attempt=%d"
-        _log.warning(text, event, self._store.name, job.message.sequence, job.message.attempt, exc_info=error)
+    def _report(self, event: str, job: _Job, error: BaseException, *remarks: str, level: int = logging.WARNING) -> None:
+        message = job.message
+        text = "%s store=%s sequence=%d attempt=%d topic=%s id=%r" + "".join(f"; {remark}" for remark in remarks if remark)
+        values = (event, self._store.name, message.sequence, message.attempt, message.topic, message.id)
+        _log.log(level, text, *values, exc_info=error)
 
     # --- settling
 
@@ -448,6 +509,11 @@ class Consumer:
         if self._has_ended():  # a handler that has ended its own worker still needs them
             self._running.cancel()
             await _wait_for(self._running)
+            await _wait_for(self._closing_children)
+
+    async def _close(self, children: Children) -> None:
+        await asyncio.wait([self._running])
+        await children.close()
 
     def _has_ended(self, ignored: _Tasks = frozenset()) -> bool:
         return self._fetching.done() and all(job.task in ignored for job in self._held.values())

@@ -16,6 +16,9 @@ from majula.errors import InvalidRequest
 from majula.store.operations import LONGEST_RETRY_S, FetchAnswer
 
 _NO_GENERATOR = "a generator is no handler of a store, because its body would not run: remove the `yield`"
+PLAIN_ONLY = "a child process runs plain functions; call `asyncio.run` within one, or leave out `processes=True`"
+
+Initializer = Callable[[], object]
 
 
 class StoredMessage(msgspec.Struct, frozen=True):
@@ -122,6 +125,15 @@ class GiveUp(Exception):
         super().__init__(reason)
 
 
+class ChildDied(Exception):
+    """The failure of a job whose child process has ended while it ran."""
+
+
+def overdue(timeout_s: float) -> TimeoutError:
+    """The failure of a job that has passed its time limit."""
+    return TimeoutError(f"the handler has not returned within its handler_timeout_s of {timeout_s:g} s")
+
+
 def is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
@@ -154,7 +166,7 @@ def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Call
         while result is not None:
             pending = _wrapped(result) if isinstance(result, concurrent.futures.Future) else result
             if not inspect.isawaitable(pending):
-                _check_result(pending)
+                check_result(pending)
                 return
             try:
                 result = await pending
@@ -187,7 +199,7 @@ def _wrapped(work: concurrent.futures.Future[object]) -> asyncio.Future[object]:
     return wrapped
 
 
-def _check_result(result: Any) -> None:
+def check_result(result: Any) -> None:
     """Raise unless what a handler has returned means success."""
     if isinstance(result, RetryLater | GiveUp) or result is RetryLater or result is GiveUp:
         raise result  # `return` in place of `raise`, as in RQ, must lose no job

@@ -101,6 +101,8 @@ class Session:
         self._tunnels: set[tuple[str, str]] = set()  # name and port of each open one, with the node that listens
         self._held: set[asyncio.Future[Any]] = set()  # the call that holds each stream which this client reads
         self._consumers: set[Consumer] = set()  # the running workers of stores
+        self._worker_error: MajulaError | None = None  # why the first broken one has ended
+        self._has_broken_worker = asyncio.Event()
         self._room: asyncio.Future[None] | None = None  # publishers wait for it while the outbox is full
         self._loop: asyncio.AbstractEventLoop | None = None
         self._connection: Connection | None = None

@@ -16,7 +16,7 @@ import msgspec
 
 from majula.api.sdk.calls import Retry, check_timeout
 from majula.api.sdk.consumer import Consumer
-from majula.api.sdk.jobs import Fetched, StoredMessage, is_number, to_completion
+from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage, check_handler, is_number, to_completion
 from majula.api.sdk.middleware import Chain, Passed, Step
 from majula.api.sdk.payloads import PayloadType
 from majula.api.sdk.verdicts import Owner
@@ -118,12 +118,20 @@ class Store:
     if no node offers the store. Promises: docs/guides/stores.md.
     """
 
-    def __init__(self, name: str, client: Owner, consumers: set[Consumer], middleware: Chain = _NO_MIDDLEWARE) -> None:
+    def __init__(
+        self,
+        name: str,
+        client: Owner,
+        consumers: set[Consumer],
+        middleware: Chain = _NO_MIDDLEWARE,
+        on_broken_worker: Callable[[MajulaError], None] | None = None,
+    ) -> None:
         check_store_name(name)
         self._name = name
         self._client = client
         self._consumers = consumers
         self._middleware = middleware
+        self._on_broken_worker = on_broken_worker
         self._is_old_until = -inf
         self._numberings: dict[str, _Numbering] = {}  # by the name of each worker of `consume`
 
@@ -161,7 +169,7 @@ class Store:
         return sequence
 
     async def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = PATIENCE_S) -> list[int]:
-        """Store 1 to 256 messages in order, with one call, and return their sequence numbers. Raises as `append`.
+        """Store up to 256 messages in order, with one call, and return their sequence numbers. Raises as `append`.
 
         Args:
             messages: `majula.NewMessage(topic, payload)` each, with `id`, `headers` and `delay_s` as for `append`; together
@@ -171,6 +179,8 @@ class Store:
         if timeout_s > declared.DUPLICATES_S:
             raise InvalidRequest(f"timeout_s is at most {declared.DUPLICATES_S:g}: a later attempt could store a message twice")
         prepared = [_prepared(message) for message in messages]
+        if not prepared:
+            return []
         if not self._middleware:
             return await self._append(prepared, timeout_s)
         with ExitStack() as steps:
@@ -189,6 +199,8 @@ class Store:
         start: Start = "first",
         backoff_s: float = 1.0,
         handler_timeout_s: float | None = None,
+        processes: bool = False,
+        initializer: Initializer | None = None,
         timeout_s: float = PATIENCE_S,
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
@@ -208,23 +220,45 @@ class Store:
             backoff_s: the pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
             handler_timeout_s: None: no limit. Else seconds after which the attempt fails, and an async handler is cancelled. One
                 that goes on, as a thread does, counts against `concurrency` until it returns. Its result is ignored.
+            processes: run the handler in `concurrency` spawned child processes. One that passes `handler_timeout_s` is killed,
+                and one that dies fails only its own job. The handler is a plain function at the top level of a module, and the
+                program starts below `if __name__ == "__main__":`. Context variables do not reach a child.
+            initializer: with `processes`, a function that each child calls before it imports the handler, as `django.setup`.
             timeout_s: seconds to wait for the store at the beginning.
         Raises:
             Conflict: the store is a queue, and has a consumer of another name.
             NoProvider, InvalidRequest, PermissionDenied: the first fetch has failed.
+            InvalidRequest: a child process cannot be started, or cannot get the handler.
         """
-        threads = getattr(handler, "majula_threads", None)  # of the synchronous client
-        handler = to_completion(handler, type)
+        check_handler(handler)
+        check_store_name(consumer, what="consumer")
         if not 1 <= concurrency <= declared.MOST_UNSETTLED:
             raise InvalidRequest(f"concurrency is 1 to {declared.MOST_UNSETTLED}, not {concurrency}")
         if not 0 <= backoff_s <= 86_400:
             raise InvalidRequest(f"backoff_s is 0 to 86400, not {backoff_s}")
         if handler_timeout_s is not None and not (is_number(handler_timeout_s) and 0 < handler_timeout_s <= _YEAR_S):
             raise InvalidRequest(f"handler_timeout_s is None, or seconds above 0 and up to a year, not {handler_timeout_s!r:.80}")
+        if processes not in (False, True):
+            raise InvalidRequest(f"processes is True or False, not {processes!r:.80}; `concurrency` is the number of children")
+        if initializer is not None and not processes:
+            raise InvalidRequest("an initializer runs in child processes: add `processes=True`")
+        threads = getattr(handler, "majula_threads", None)  # of the synchronous client
         concurrency = min(concurrency, threads or concurrency)
+        children = None
+        if processes:
+            from majula.api.sdk.children import Children  # noqa: PLC0415 - most programs need no multiprocessing
+
+            children = Children(handler, initializer, type, count=concurrency, timeout_s=handler_timeout_s)
+            handler, handler_timeout_s = children.run, None
+        handler = to_completion(handler, type)
         worker = secrets.token_urlsafe(12)
         limit = min(concurrency, declared.MOST_MESSAGES)
-        first = await self.fetch(consumer, limit=limit, start=start, worker=worker, timeout_s=timeout_s)
+        with ExitStack() as on_failure:
+            if children is not None:
+                on_failure.callback(children.kill)
+                await children.start()
+            first = await self.fetch(consumer, limit=limit, start=start, worker=worker, timeout_s=timeout_s)
+            on_failure.pop_all()
         handler = self._middleware.around_callback(handler, partial(self._consuming, consumer))
         made = Consumer(
             self,
@@ -238,6 +272,8 @@ class Store:
             worker=worker,
             neighbours=self._consumers,
             has_threads=threads is not None,
+            children=children,
+            on_broken=self._on_broken_worker,
         )
         self._consumers.add(made)
         self._numberings[worker] = _Numbering()

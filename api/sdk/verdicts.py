@@ -8,7 +8,7 @@ from collections.abc import Coroutine, Iterable
 from secrets import SystemRandom
 from typing import Any, NamedTuple, Protocol
 
-from majula.api.sdk.callbacks import error_text
+from majula.api.sdk.failures import describe, leading
 from majula.api.sdk.jobs import Fetched, GiveUp, RetryLater, StoredMessage
 from majula.api.sdk.state import State
 from majula.errors import CallerError, Conflict, InvalidRequest, LimitReached, MajulaError, NoProvider
@@ -68,10 +68,8 @@ DONE = Verdict("done")
 
 def verdict_on(error: BaseException, message: StoredMessage, backoff_s: float) -> Verdict:
     """What the store is told of a message whose handler has raised this error."""
-    while isinstance(error, BaseExceptionGroup):  # out of a TaskGroup; a real failure goes first
-        _, failures = error.split((RetryLater, GiveUp))
-        error = (failures or error).exceptions[0]
-    text = f"{type(error).__name__}: {error_text(error)}".removesuffix(": ")
+    error = leading(error)
+    text = describe(error)
     if isinstance(error, RetryLater):
         return Verdict("postpone", error.delay_s, instead=Verdict("retry", error.delay_s, text))
     # A quarter more at random, so that messages that failed together do not return together.

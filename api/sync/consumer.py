@@ -15,6 +15,7 @@ class Consumer(Wrapper[AsyncConsumer]):
 
         Raises:
             PermissionDenied, InvalidRequest: the store has begun to refuse its fetches.
+            Unavailable: its process pool is broken, or it cannot start child processes.
             ConnectionLost: the node has ended the client's session for good, or the client is closed.
         """
         self._thread.wait(self._async.wait())
@@ -33,5 +34,6 @@ class Consumer(Wrapper[AsyncConsumer]):
         """Fetch no more, and give the running handlers a second to finish.
 
         The others go on in their threads. Their messages are handed back for `ack_s` later, which counts as no failure.
+        Child processes are killed instead, and their messages are handed back at once.
         """
         self._thread.wait(self._async.stop())

@@ -39,15 +39,15 @@ PHRASES = {
     "made by `majula.connect`": "made by `majula.sync.connect`",
     "Every method may be cancelled. Use it from the event loop that connected it.": "Any thread may\n    use it.",
     "plain (must not block the loop) or async": "a plain function; it runs in a callback thread",
-    "It fetches no more than that.": "It fetches no more than that, and no\n                more than `threads` of the client. "
-    "Functions and callbacks do not share its threads.",
+    "It fetches no more than that.": "It fetches no more than that, and\n                without `processes` no more than "
+    "`threads` of the client. Functions and callbacks do not share its threads.",
     ", and an async handler is cancelled. One that goes on, as a thread does, counts": ". Its thread goes\n"
     "                on, and counts",
     "a future to await, to pass to `asyncio.wait`, or to cancel": "a future, as those of `concurrent.futures`",
 }
 """Phrases of the docstrings that are replaced here."""
 
-_WRAPPERS = {"Subscription": "_in_runs", "Consumer": "_thread.in_handler_thread"}
+_WRAPPERS = {"Subscription": "self._in_runs", "Consumer": "handler if processes else self._thread.in_handler_thread"}
 """What moves a callback to a thread, by the result of its method."""
 
 _Method = ast.FunctionDef | ast.AsyncFunctionDef
@@ -148,8 +148,8 @@ def _method(node: _Method) -> list[str]:
 def _argument(one: ast.arg, returns: str) -> str:
     kind = ast.unparse(one.annotation) if one.annotation else ""
     if "Callback" in kind or "Callable" in kind:
-        wrapper = "_in_order" if "Error" in kind else _WRAPPERS.get(returns, "_in_thread")
-        return f"self.{wrapper}({one.arg})"
+        wrapper = "self._in_order" if "Error" in kind else _WRAPPERS.get(returns, "self._in_thread")
+        return f"{wrapper}({one.arg})"
     return one.arg
 
 

@@ -125,6 +125,7 @@ class Session(Wrapper[AsyncClient]):
             DeadlineExceeded: the drain has cut something off; the log says what.
             Cancelled: a second signal has cut the drain off.
             ConnectionLost: the connection broke during the drain, and running calls with it.
+            Unavailable: a worker of a store was broken and has ended, so the client has drained without a signal.
             Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation.
         """
         with signals.caught():

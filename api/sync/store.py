@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from majula.api.sdk import store as asynchronous
-from majula.api.sdk.jobs import Fetched, StoredMessage
+from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage
 from majula.api.sdk.store import PATIENCE_S
 from majula.api.sync.consumer import Consumer
 from majula.api.sync.session import Wrapper
@@ -55,7 +55,7 @@ class Store(Wrapper[asynchronous.Store]):
         return self._thread.wait(self._async.append(topic, payload, id=id, headers=headers, delay_s=delay_s, timeout_s=timeout_s))
 
     def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = PATIENCE_S) -> list[int]:
-        """Store 1 to 256 messages in order, with one call, and return their sequence numbers. Raises as `append`.
+        """Store up to 256 messages in order, with one call, and return their sequence numbers. Raises as `append`.
 
         Args:
             messages: `majula.NewMessage(topic, payload)` each, with `id`, `headers` and `delay_s` as for `append`; together
@@ -74,6 +74,8 @@ class Store(Wrapper[asynchronous.Store]):
         start: Start = "first",
         backoff_s: float = 1.0,
         handler_timeout_s: float | None = None,
+        processes: bool = False,
+        initializer: Initializer | None = None,
         timeout_s: float = PATIENCE_S,
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
@@ -88,27 +90,34 @@ class Store(Wrapper[asynchronous.Store]):
             consumer: the name under which the store keeps the progress. Workers with the same name share the messages.
             handler: a plain function; it runs in a callback thread.
             type: payloads are checked and converted to it. One that does not fit is a failure, and the handler is not called.
-            concurrency: most messages that this worker handles at one time, 1 to 1,000. It fetches no more than that, and no
-                more than `threads` of the client. Functions and callbacks do not share its threads.
+            concurrency: most messages that this worker handles at one time, 1 to 1,000. It fetches no more than that, and
+                without `processes` no more than `threads` of the client. Functions and callbacks do not share its threads.
             start: where a new consumer of a log begins: `first`, `new`, or a sequence number.
             backoff_s: the pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
             handler_timeout_s: None: no limit. Else seconds after which the attempt fails. Its thread goes
                 on, and counts against `concurrency` until it returns. Its result is ignored.
+            processes: run the handler in `concurrency` spawned child processes. One that passes `handler_timeout_s` is killed,
+                and one that dies fails only its own job. The handler is a plain function at the top level of a module, and the
+                program starts below `if __name__ == "__main__":`. Context variables do not reach a child.
+            initializer: with `processes`, a function that each child calls before it imports the handler, as `django.setup`.
             timeout_s: seconds to wait for the store at the beginning.
         Raises:
             Conflict: the store is a queue, and has a consumer of another name.
             NoProvider, InvalidRequest, PermissionDenied: the first fetch has failed.
+            InvalidRequest: a child process cannot be started, or cannot get the handler.
         """
         return Consumer(
             self._thread.wait(
                 self._async.consume(
                     consumer,
-                    self._thread.in_handler_thread(handler),
+                    handler if processes else self._thread.in_handler_thread(handler),
                     type=type,
                     concurrency=concurrency,
                     start=start,
                     backoff_s=backoff_s,
                     handler_timeout_s=handler_timeout_s,
+                    processes=processes,
+                    initializer=initializer,
                     timeout_s=timeout_s,
                 )
             ),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import mmap
 import os
 import select
@@ -206,6 +207,24 @@ def wipe_variables(names: Collection[str]) -> None:
 def end_with_parent(parent: int) -> None:
     """Let the kernel kill this process when its parent ends, also while it is stopped or hangs. parent: its pid."""
     linux.signal_at_end_of_parent(signal.SIGKILL)
+
+
+def isolate_child(lifeline: int, parent: int) -> None:
+    """Keep the signals of the terminal and of the parent's group from this process, and let it end with its parent.
+
+    The kernel kills it and all that it starts, also while it holds the interpreter's lock. `end_with_parent` would leave those.
+
+    Args:
+        lifeline: the reading end of a pipe that the parent holds open, and never writes to. It must stay open.
+        parent: its pid.
+    """
+    os.setsid()
+    fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
+    fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+    fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
+    with suppress(BlockingIOError):
+        os.read(lifeline, 1)
+        os.killpg(0, signal.SIGKILL)  # the parent has ended already
 
 
 def reap_others(kept: int) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
+import threading
 import time
 from collections.abc import Collection, Sequence
 
@@ -84,6 +86,20 @@ def end_with_parent(parent: int) -> None:
         join_job_of_parent(parent)
     else:
         os.setpgid(0, 0)
+
+
+def isolate_child(lifeline: int, parent: int) -> None:
+    """On macOS a thread reads the lifeline, so a call that holds the interpreter's lock delays the end."""
+    if sys.platform == "win32":
+        end_with_parent(parent)
+    else:
+        os.setsid()
+
+        def watch() -> None:
+            os.read(lifeline, 1)
+            os.killpg(0, signal.SIGKILL)
+
+        threading.Thread(target=watch, name="parent", daemon=True).start()
 
 
 def reap_others(kept: int) -> None:

@@ -1,0 +1,161 @@
+"""The inside of a worker's child process: it loads the handler, runs jobs, and reports their exceptions.
+
+Arguments and results are bytes and plain values. The pool would break if it could not unpickle one.
+"""
+
+from __future__ import annotations
+
+import concurrent.futures
+import faulthandler
+import inspect
+import pickle
+import signal
+import sys
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from multiprocessing.connection import Connection
+from types import TracebackType
+from typing import Any, NamedTuple
+
+from tblib import Traceback
+
+from majula.api.sdk.callbacks import error_text
+from majula.api.sdk.failures import leading
+from majula.api.sdk.jobs import PLAIN_ONLY, GiveUp, RetryLater, StoredMessage, check_result
+from majula.system.process import isolate_child, on_fork
+from majula.system.terminal import SHUTDOWN_SIGNALS
+
+_MOST_FRAMES = 100  # the innermost ones
+_MOST_CAUSES = 8
+
+
+class Failure(NamedTuple):
+    """An exception on its way to the worker. Not every one survives pickling, so it also travels in words."""
+
+    module: str
+    name: str
+    text: str
+    is_give_up: bool
+    pickled: bytes
+    frames: dict[str, Any] | None
+    cause: Failure | None
+
+    @classmethod
+    def of(cls, error: BaseException, causes: int = _MOST_CAUSES) -> Failure:
+        try:
+            pickled = pickle.dumps(error)
+        except Exception:  # its words will do
+            pickled = b""
+        trace = _innermost(error.__traceback__)
+        cause = error.__cause__ if error.__suppress_context__ else error.__context__
+        return cls(
+            type(error).__module__,
+            type(error).__name__,
+            error_text(error),
+            isinstance(error, GiveUp),
+            pickled,
+            Traceback(trace).to_dict() if trace else None,
+            cls.of(cause, causes - 1) if cause is not None and causes else None,
+        )
+
+    def exception(self) -> Exception:
+        """The exception with its traceback and its causes; or one of the same name and text, if that cannot be raised here."""
+        error = self._unpickled()
+        if not isinstance(error, Exception) or isinstance(error, StopIteration) or error_text(error) != self.text:
+            error = type(self.name, (GiveUp if self.is_give_up else Exception,), {"__module__": self.module})(self.text)
+        assert isinstance(error, Exception)
+        # A frozen dataclass refuses the plain assignment.
+        BaseException.__setattr__(error, "__cause__", self.cause.exception() if self.cause else None)
+        return error.with_traceback(Traceback.from_dict(self.frames).as_traceback() if self.frames else None)
+
+    def _unpickled(self) -> object:
+        if self.module not in sys.modules:  # an import would block the worker's event loop
+            return None
+        try:
+            return pickle.loads(self.pickled)  # noqa: S301 - from this program's own child
+        except Exception:  # as when its constructor takes other arguments than it passes on
+            return None
+
+
+def _innermost(trace: TracebackType | None) -> TracebackType | None:
+    for _ in range(len(list(traceback.walk_tb(trace))) - _MOST_FRAMES):
+        assert trace is not None
+        trace = trace.tb_next
+    return trace
+
+
+class _State:
+    handler: Callable[[StoredMessage], object]
+    lifeline: Connection
+    was_signalled = False
+
+
+_state = _State()
+
+
+def begin(lifeline: Connection, worker: int) -> None:
+    """Leave the signals to the worker, and end with it. lifeline: a pipe that only the worker can write. worker: its pid."""
+    _state.lifeline = lifeline
+    # systemd signals each process of a service. With SIG_IGN, the programs that a handler starts would ignore the signals too.
+    for number in SHUTDOWN_SIGNALS:
+        signal.signal(number, _note_signal)
+    on_fork(after_in_child=_restore_signals)
+    isolate_child(lifeline.fileno(), worker)
+    with suppress(AttributeError, OSError, RuntimeError, ValueError):  # there is no standard error
+        faulthandler.enable()
+
+
+def _note_signal(*_: object) -> None:
+    _state.was_signalled = True
+
+
+def _restore_signals() -> None:
+    for number in SHUTDOWN_SIGNALS:
+        if signal.getsignal(number) is _note_signal:
+            signal.signal(number, signal.SIG_DFL)
+
+
+def load(initializer: bytes, handler: bytes, classes: bytes) -> Failure | None:
+    """Call the initializer. Only then import the handler and the classes of its payloads, whose modules may need that."""
+    try:
+        if initialize := pickle.loads(initializer):  # noqa: S301 - all three are from this program's own worker
+            _finish(initialize())
+        _state.handler = pickle.loads(handler)  # noqa: S301
+        pickle.loads(classes)  # noqa: S301
+    except BaseException as error:
+        return Failure.of(error)
+    return None
+
+
+def run(message: bytes) -> Failure | None:
+    """Run one job."""
+    _state.was_signalled = False
+    try:
+        _finish(_state.handler(pickle.loads(message)))  # noqa: S301 - the worker has pickled what it had decoded
+    except BaseException as raised:
+        error = leading(raised)
+        if isinstance(error, RetryLater):
+            return Failure.of(RetryLater(error.delay_s))
+        # The signal that stops the service has also reached the programs that the job has started.
+        return Failure.of(RetryLater(0) if _state.was_signalled and not isinstance(error, GiveUp) else error)
+    finally:
+        _flush()
+    return None
+
+
+def _finish(result: object) -> None:
+    while isinstance(result, concurrent.futures.Future):
+        result = result.result()
+    if inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise TypeError(PLAIN_ONLY)
+    check_result(result)
+
+
+def _flush() -> None:
+    """Write what the job has printed: this process may be killed during a later one."""
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(AttributeError, OSError, ValueError):  # there is none, or it is closed
+            stream.flush()

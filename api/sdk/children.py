@@ -1,0 +1,322 @@
+"""The child processes of a worker with `processes=True`. `child` is their inside.
+
+Each child has a `ProcessPoolExecutor` of its own. The children of one pool share a queue and its lock, so one that is killed
+takes the others with it (decision 0025).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import logging
+import os
+import pickle
+import signal
+import sys
+import threading
+import time
+import typing
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures.process import BrokenProcessPool, ProcessPoolExecutor
+from contextlib import suppress
+from math import inf
+from multiprocessing.context import SpawnContext, SpawnProcess
+from typing import Any
+from weakref import WeakSet
+
+from majula.api.sdk import child as inside
+from majula.api.sdk import forks
+from majula.api.sdk.callbacks import is_async
+from majula.api.sdk.child import Failure
+from majula.api.sdk.failures import NoChild, describe
+from majula.api.sdk.jobs import PLAIN_ONLY, ChildDied, StoredMessage, overdue
+from majula.api.sdk.subscription import DRAIN_S
+from majula.errors import InvalidRequest
+from majula.system.programs import KILL, signal_group
+
+_log = logging.getLogger("majula.sdk")
+
+START_S = 300.0
+"""The time in which a child must be ready. An initializer may load a large model."""
+_EXIT_S = 1.0  # for an idle child to end by itself, and for a killed one to be gone
+_WATCH_S = 1.0
+_POLL_S = 0.005
+_SAME_PID_S = 5.0  # so soon after a process was seen alive, no other has its pid
+
+_WHERE = 'define it at the top level of a module, and start the worker below `if __name__ == "__main__":`'
+_PROGRAM_ENDS = "the program's main thread has ended, and its child processes end with it"
+
+
+class _Context(SpawnContext):
+    """Keeps the process that a pool makes. The pool itself neither kills it nor tells its exit code."""
+
+    process: SpawnProcess | None = None
+
+    def Process(self, *arguments: Any, **keywords: Any) -> SpawnProcess:  # type: ignore[override]
+        self.process = SpawnProcess(*arguments, **keywords)
+        return self.process
+
+
+class _Child:
+    """One process. It begins to load the handler at once.
+
+    Raises:
+        NoChild: the system or Python refuses to start it.
+    """
+
+    def __init__(self, setup: tuple[bytes, ...]) -> None:
+        if _program_ends.is_set():
+            raise NoChild(_PROGRAM_ENDS)
+        self._context = _Context()
+        self._seen_at = time.monotonic()
+        self.is_ready = False
+        self.is_killed = False
+        try:
+            lifeline, self._lifeline = self._context.Pipe(duplex=False)
+            with lifeline:
+                self._pool = ProcessPoolExecutor(1, self._context, inside.begin, (lifeline, os.getpid()))
+                self.work = self._pool.submit(inside.load, *setup)
+        except (OSError, RuntimeError, AssertionError) as error:  # the last: this is a daemonic process of multiprocessing
+            raise NoChild(f"no child process can be started: {' '.join(str(error).split())}") from error
+        assert self._context.process is not None and self._context.process.pid is not None
+        self._process, self.pid = self._context.process, self._context.process.pid
+        _living.add(self)
+        forks.register(self)
+
+    async def wait_until_ready(self) -> None:
+        """Raises: NoChild: it has not loaded the handler."""
+        if self.is_ready:
+            return
+        try:
+            if not await self._wait(START_S):
+                raise NoChild(f"a child process was not ready after {START_S:g} s")
+            failure = self.work.result()
+        except BrokenProcessPool:
+            raise NoChild(f"a child process {await self._cause_of_death()} before it had the handler: {_WHERE}") from None
+        if failure is not None:
+            error = failure.exception()
+            hint = f"; {_WHERE}" if isinstance(error, AttributeError) and "__m" in str(error) else ""
+            raise NoChild(f"a child process cannot load the handler: {describe(error)}{hint}") from error
+        self.is_ready = True
+
+    def submit(self, message: bytes) -> bool:
+        """Begin a job. False: the process has ended."""
+        try:
+            self.work = self._pool.submit(inside.run, message)
+        except RuntimeError:  # the pool is broken, or the program ends
+            return False
+        self._seen_at = time.monotonic()
+        return True
+
+    async def outcome(self, timeout_s: float) -> Failure | None:
+        """The result of the job. Raises TimeoutError or ChildDied if there is none."""
+        if not await self._wait(timeout_s):
+            raise overdue(timeout_s)
+        try:
+            return self.work.result()
+        except BrokenProcessPool:
+            if self.is_killed:
+                raise NoChild(_PROGRAM_ENDS) from None
+            raise ChildDied(f"the job's process {await self._cause_of_death()}") from None
+
+    async def _wait(self, timeout_s: float) -> bool:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout_s
+        done = loop.create_future()
+
+        def wake(_: object) -> None:
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(done.set_result, None)
+
+        self.work.add_done_callback(wake)
+        while not self.work.done() and (left_s := deadline - loop.time()) > 0:
+            await asyncio.wait([done], timeout=min(left_s, _WATCH_S))
+            if not self.work.done() and not self._is_alive():
+                self._kill_group()  # the pool misses a death for as long as forks of the child hold its pipes
+        return self.work.done()
+
+    async def _cause_of_death(self) -> str:
+        await self.wait_for_exit()
+        code = self._process.exitcode
+        if code is None or code >= 0:
+            return "has ended" if code is None else f"has ended with exit code {code}"
+        name = next((one.name for one in signal.Signals if one == -code), f"signal {-code}")
+        return f"was killed by {name}" + (", perhaps for lack of memory" if name == "SIGKILL" else "")
+
+    async def wait_for_exit(self) -> None:
+        """Return when the process has ended, or after `_EXIT_S`."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + _EXIT_S
+        while self._is_alive() and loop.time() < deadline:  # noqa: ASYNC110  # the pool's thread collects it
+            await asyncio.sleep(_POLL_S)
+
+    def dismiss(self) -> None:
+        """Let an idle process end as a program does, with its `atexit` functions."""
+        self._pool.shutdown(wait=False)
+
+    def kill(self) -> None:
+        """End the process, and all that it has started."""
+        if self.is_killed:
+            return
+        self.is_killed = True
+        self._kill_group()
+        self._process.kill()  # one that starts has no group yet
+        self._lifeline.close()
+        if sys.version_info < (3, 11, 5) and (queue := vars(self._pool)["_call_queue"]):
+            queue._reader.close()  # or the pool waits for ever to write the rest of a large job (CPython's gh-94777)
+        self._pool.shutdown(wait=False)
+
+    def _kill_group(self) -> None:
+        if self._is_alive() or time.monotonic() < self._seen_at + _SAME_PID_S:
+            with suppress(OSError):  # none of them is left
+                signal_group(self.pid, KILL)
+
+    def _is_alive(self) -> bool:
+        if is_alive := self._process.is_alive():
+            self._seen_at = time.monotonic()
+        return is_alive
+
+    def abandon(self) -> None:
+        """This is a fork of the worker, which must neither keep the child alive nor end it."""
+        self.is_killed = True
+        self._lifeline.close()
+        _living.discard(self)
+
+
+class Children:
+    """Runs a handler in child processes. The worker gives it at most `count` jobs at one time.
+
+    Raises:
+        InvalidRequest: the handler, the initializer or a class of the payload's type cannot be sent to a child.
+    """
+
+    def __init__(
+        self, handler: Callable[..., object], initializer: object, payload_type: Any, *, count: int, timeout_s: float | None
+    ) -> None:
+        if initializer is not None and not callable(initializer):
+            raise InvalidRequest("the initializer is not callable")
+        if is_async(handler) or (initializer is not None and is_async(initializer)):
+            raise InvalidRequest(PLAIN_ONLY)
+        parts = {"initializer": initializer, "handler": handler, "type": list(_classes_in(payload_type))}
+        self._setup = tuple(_pickled(value, what) for what, value in parts.items())
+        self._count = count
+        self._timeout_s = inf if timeout_s is None else timeout_s
+        self._children: set[_Child] = set()
+        self._idle: deque[_Child] = deque()  # the last one has run a job most recently; those that start come first
+
+    async def start(self) -> None:
+        """Return when all children are ready. The first one starts alone, so that an error is printed once.
+
+        Raises:
+            InvalidRequest: a child cannot be started, or cannot load the handler.
+        """
+        try:
+            for wanted in (1, self._count):
+                while len(self._idle) < wanted:
+                    self._idle.append(self._new_child())
+                for child in self._idle:
+                    await child.wait_until_ready()
+        except NoChild as error:
+            raise InvalidRequest(str(error)) from error.__cause__
+
+    async def run(self, message: StoredMessage) -> None:
+        """Run a job, and raise what its handler has raised. Its time limit begins when a child has it.
+
+        If it is cancelled, the child is killed.
+
+        Raises:
+            TimeoutError, ChildDied: the handler has not ended.
+            NoChild: the job was not run.
+        """
+        child = await self._hand_over(pickle.dumps(message))
+        try:
+            failure = await child.outcome(self._timeout_s)
+        except BaseException as error:
+            self._remove(child)
+            if isinstance(error, TimeoutError | ChildDied):
+                with suppress(NoChild):  # the next job tries again, and reports it
+                    self._idle.appendleft(self._new_child())
+            raise
+        self._idle.append(child)
+        if failure is not None:
+            raise failure.exception()
+
+    async def _hand_over(self, message: bytes) -> _Child:
+        """Give a job to a child. One that has died while it was idle is no fault of the job."""
+        while True:
+            child = self._idle.pop() if self._idle else self._new_child()
+            was_ready = child.is_ready
+            try:
+                await child.wait_until_ready()
+            except BaseException:
+                self._remove(child)
+                raise
+            if child.submit(message):
+                return child
+            self._remove(child)
+            if _program_ends.is_set():
+                raise NoChild(_PROGRAM_ENDS)
+            if not was_ready:
+                raise NoChild("a child process has ended before its first job")
+            _log.warning("child.lost pid=%d: it had no job, and is replaced", child.pid)
+
+    def _new_child(self) -> _Child:
+        child = _Child(self._setup)
+        self._children.add(child)
+        return child
+
+    def _remove(self, child: _Child) -> None:
+        child.kill()
+        self._children.discard(child)
+
+    async def close(self) -> None:
+        """End all children, and return when they are gone."""
+        children = list(self._children)
+        idle = [child for child in self._idle if child.is_ready]
+        try:
+            for child in idle:
+                child.dismiss()
+            await asyncio.gather(*(child.wait_for_exit() for child in idle))
+        finally:
+            self.kill()
+        await asyncio.gather(*(child.wait_for_exit() for child in children))
+
+    def kill(self) -> None:
+        """End all children now."""
+        self._idle.clear()
+        for child in list(self._children):
+            self._remove(child)
+
+
+def _classes_in(annotation: Any) -> Iterator[type]:
+    if isinstance(annotation, type):
+        yield annotation
+    for argument in typing.get_args(annotation):
+        yield from _classes_in(argument)
+
+
+def _pickled(value: object, what: str) -> bytes:
+    try:
+        return pickle.dumps(value)
+    except Exception as error:
+        raise InvalidRequest(f"the {what} cannot be sent to a child process ({error}): {_WHERE}") from None
+
+
+_living: WeakSet[_Child] = WeakSet()
+_program_ends = threading.Event()
+
+
+def _end_with_program() -> None:
+    """Give the jobs of a client that was not closed the time of a drain. The pools would wait for them without a limit."""
+    _program_ends.set()
+    children = [child for child in list(_living) if not child.is_killed]
+    for child in children:
+        child.dismiss()
+    concurrent.futures.wait([child.work for child in children if child.is_ready], DRAIN_S)
+    for child in children:
+        child.kill()
+
+
+# Functions of `atexit` run only after the pools have waited. This is where the pools register, and later ones run first.
+vars(threading)["_register_atexit"](_end_with_program)
