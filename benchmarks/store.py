@@ -3,7 +3,7 @@
 Each round appends messages of 128 bytes with ids, 64 at a time. The cost is the CPU time of this process and the node or server.
 The server syncs each message, as the store does; that needs nats-server 2.10 or newer in PATH. Then a queue is filled to 100,000
 and to 1,000,000 messages. At both sizes a consumer fetches and settles 100 at a time. Last, single messages are appended and
-fetched in turns at an empty queue, and at one with 1,000,000 delayed messages. The scenario of `benchmarks.jobs` follows.
+fetched in turns at an empty queue, and at one with 1,000,000 delayed messages. `benchmarks.prefork` and `benchmarks.jobs` follow.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from shutil import which
 import msgspec
 
 import majula
-from benchmarks import jobs, machine, node, report, targets
+from benchmarks import jobs, machine, node, prefork, report, targets
 from benchmarks.jetstream import MAJULA, PLAIN, append_all
 from benchmarks.jobs_ledger import Figures
 from benchmarks.scope import Scope
@@ -60,19 +60,23 @@ class StoreRun(msgspec.Struct, kw_only=True):
     """Medians without delayed messages and with them, by request."""
     events: dict[str, dict[str, Figures]] = {}
     """The figures of `benchmarks.jobs`, by variant and event."""
+    jobs_per_s: dict[str, list[float]] = {}
+    """The rates of `benchmarks.prefork` in each round, by system."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=3, help="default 3")
     parser.add_argument("--messages", type=int, default=3_200, help="of a round (default 3,200)")
-    parser.add_argument("--only", choices=("costs", "jobs"), help="one of the two parts (default: both)")
+    parser.add_argument("--only", choices=("costs", "prefork", "jobs"), help="one of the three parts (default: all)")
 
 
 def run(arguments: argparse.Namespace) -> None:
     record = StoreRun(machine=machine.describe(), began=report.now(), syncs=_server_can_sync())
-    if arguments.only != "jobs":
+    if arguments.only in (None, "costs"):
         _measure_costs(record, arguments)
-    if arguments.only != "costs":
+    if arguments.only in (None, "prefork"):
+        record.jobs_per_s = prefork.measure(arguments.pin, arguments.rounds)
+    if arguments.only in (None, "jobs"):
         record.events = jobs.measure_all(arguments.pin)
     path = arguments.out or report.RESULTS / f"store-{record.began}.json"
     report.write(record, path)
@@ -109,6 +113,8 @@ def take_turn(order: TurnOrder) -> Slices:
 def render(record: StoreRun) -> str:
     """The parts that were measured, and their targets."""
     parts = [_render_costs(record)] if record.cpu_us else []
+    if record.jobs_per_s:
+        parts.append(prefork.render(record.jobs_per_s))
     if record.events:
         parts.append(jobs.render(record.events))
     return "\n".join(parts)

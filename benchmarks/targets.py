@@ -270,6 +270,7 @@ STORE_DELAYED_TIME = Target(
     title="time of an append or fetch, many delayed messages to none", must=1.5, is_ceiling=True, unit=" x"
 )
 STORE_BACKLOG_MEMORY = Target(title="memory, large to small backlog", must=1.05, is_ceiling=True, unit=" x")
+JOBS_IN_CHILDREN = Target(title="short jobs a second, to Celery's prefork pool", must=1.0, goal=3.0, unit=" x")
 JOBS_HARMED = Target(title="jobs lost, repeated or alone", must=0, is_ceiling=True)
 JOBS_RATE_BACK = Target(title="rate back after an orderly event", must=5, is_ceiling=True, unit=" s")
 ROUTINE_ERRORS = Target(title="errors that the event must not cause", must=0, is_ceiling=True)

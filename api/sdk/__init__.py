@@ -8,6 +8,7 @@
 - `store`: messages on disk, `client.store(name)`. `consumer`: a worker that fetches and handles them. `jobs`: what its
   handler gets and raises. `verdicts`: what it tells the store. `awaited_threads`: work that outlasts a cancelled handler.
   `failures`: what it reads from an exception. `children`: its child processes. `child`: the inside of one.
+  `prefetch`: how many short jobs it fetches for them in advance.
 - `backup_file`: the file that the backup of a store or a Raft group is written to.
 - `store_operations`: the steps of a store's creation, of a retry of dead letters, and of a backup.
 - `config_changes`: read a node's configuration and change it, beside other clients.

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from tblib import Traceback
 
 from majula.api.sdk.callbacks import error_text
-from majula.api.sdk.failures import leading
+from majula.api.sdk.failures import free_locals, leading
 from majula.api.sdk.jobs import PLAIN_ONLY, GiveUp, RetryLater, StoredMessage, check_result
 from majula.system.process import isolate_child, on_fork
 from majula.system.terminal import SHUTDOWN_SIGNALS
@@ -134,14 +134,20 @@ def run(message: bytes) -> Failure | None:
     try:
         _finish(_state.handler(pickle.loads(message)))  # noqa: S301 - the worker has pickled what it had decoded
     except BaseException as raised:
-        error = leading(raised)
-        if isinstance(error, RetryLater):
-            return Failure.of(RetryLater(error.delay_s))
-        # The signal that stops the service has also reached the programs that the job has started.
-        return Failure.of(RetryLater(0) if _state.was_signalled and not isinstance(error, GiveUp) else error)
+        failure = _failure_of_job(leading(raised))
+        free_locals(raised)
+        return failure
     finally:
         _flush()
     return None
+
+
+def _failure_of_job(error: BaseException) -> Failure:
+    if isinstance(error, RetryLater):
+        return Failure.of(RetryLater(error.delay_s))  # a subclass might not survive the way
+    if _state.was_signalled and not isinstance(error, GiveUp):
+        return Failure.of(RetryLater(0))  # the signal that stops a service also ends the programs that its job has started
+    return Failure.of(error)
 
 
 def _finish(result: object) -> None:

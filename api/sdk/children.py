@@ -18,6 +18,7 @@ import time
 import typing
 from collections import deque
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from concurrent.futures.process import BrokenProcessPool, ProcessPoolExecutor
 from contextlib import suppress
 from math import inf
@@ -31,6 +32,7 @@ from majula.api.sdk.callbacks import is_async
 from majula.api.sdk.child import Failure
 from majula.api.sdk.failures import NoChild, describe
 from majula.api.sdk.jobs import PLAIN_ONLY, ChildDied, StoredMessage, overdue
+from majula.api.sdk.pool import Pool
 from majula.api.sdk.subscription import DRAIN_S
 from majula.errors import InvalidRequest
 from majula.system.programs import KILL, signal_group
@@ -59,37 +61,45 @@ class _Context(SpawnContext):
 
 
 class _Child:
-    """One process. It begins to load the handler at once.
+    """One process. It starts at once, by a thread of `starter`, and loads the handler."""
 
-    Raises:
-        NoChild: the system or Python refuses to start it.
-    """
-
-    def __init__(self, setup: tuple[bytes, ...]) -> None:
-        if _program_ends.is_set():
-            raise NoChild(_PROGRAM_ENDS)
-        self._context = _Context()
-        self._seen_at = time.monotonic()
+    def __init__(self, setup: tuple[bytes, ...], starter: Pool) -> None:
         self.is_ready = False
         self.is_killed = False
-        try:
-            lifeline, self._lifeline = self._context.Pipe(duplex=False)
-            with lifeline:
-                self._pool = ProcessPoolExecutor(1, self._context, inside.begin, (lifeline, os.getpid()))
-                self.work = self._pool.submit(inside.load, *setup)
-        except (OSError, RuntimeError, AssertionError) as error:  # the last: this is a daemonic process of multiprocessing
-            raise NoChild(f"no child process can be started: {' '.join(str(error).split())}") from error
-        assert self._context.process is not None and self._context.process.pid is not None
-        self._process, self.pid = self._context.process, self._context.process.pid
+        self._seen_at = time.monotonic()
+        self._process: SpawnProcess | None = None
+        self._lifeline: Any = None
+        self._spawned = starter.submit(self._spawn, setup)
+        self.work: Future[Failure | None]
         _living.add(self)
         forks.register(self)
+
+    def _spawn(self, setup: tuple[bytes, ...]) -> ProcessPoolExecutor:
+        if _program_ends.is_set():
+            raise NoChild(_PROGRAM_ENDS)
+        context = _Context()
+        try:
+            lifeline, self._lifeline = context.Pipe(duplex=False)
+            with lifeline:
+                pool = ProcessPoolExecutor(1, context, inside.begin, (lifeline, os.getpid()))
+                self.work = pool.submit(inside.load, *setup)
+        except (OSError, RuntimeError, AssertionError) as error:  # the last: this is a daemonic process of multiprocessing
+            raise NoChild(f"no child process can be started: {' '.join(str(error).split())}") from error
+        self._process = context.process
+        return pool
+
+    @property
+    def pid(self) -> int | None:
+        return self._process.pid if self._process else None
 
     async def wait_until_ready(self) -> None:
         """Raises: NoChild: it has not loaded the handler."""
         if self.is_ready:
             return
         try:
-            if not await self._wait(START_S):
+            if await self._wait(self._spawned, START_S):
+                self._spawned.result()
+            if not (self._spawned.done() and await self._wait(self.work, START_S)):
                 raise NoChild(f"a child process was not ready after {START_S:g} s")
             failure = self.work.result()
         except BrokenProcessPool:
@@ -103,7 +113,7 @@ class _Child:
     def submit(self, message: bytes) -> bool:
         """Begin a job. False: the process has ended."""
         try:
-            self.work = self._pool.submit(inside.run, message)
+            self.work = self._spawned.result().submit(inside.run, message)
         except RuntimeError:  # the pool is broken, or the program ends
             return False
         self._seen_at = time.monotonic()
@@ -111,7 +121,7 @@ class _Child:
 
     async def outcome(self, timeout_s: float) -> Failure | None:
         """The result of the job. Raises TimeoutError or ChildDied if there is none."""
-        if not await self._wait(timeout_s):
+        if not await self._wait(self.work, timeout_s):
             raise overdue(timeout_s)
         try:
             return self.work.result()
@@ -120,7 +130,7 @@ class _Child:
                 raise NoChild(_PROGRAM_ENDS) from None
             raise ChildDied(f"the job's process {await self._cause_of_death()}") from None
 
-    async def _wait(self, timeout_s: float) -> bool:
+    async def _wait(self, work: Future[Any], timeout_s: float) -> bool:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
         done = loop.create_future()
@@ -129,16 +139,16 @@ class _Child:
             with suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(done.set_result, None)
 
-        self.work.add_done_callback(wake)
-        while not self.work.done() and (left_s := deadline - loop.time()) > 0:
+        work.add_done_callback(wake)
+        while not work.done() and (left_s := deadline - loop.time()) > 0:
             await asyncio.wait([done], timeout=min(left_s, _WATCH_S))
-            if not self.work.done() and not self._is_alive():
+            if not work.done() and not self._is_alive():
                 self._kill_group()  # the pool misses a death for as long as forks of the child hold its pipes
-        return self.work.done()
+        return work.done()
 
     async def _cause_of_death(self) -> str:
         await self.wait_for_exit()
-        code = self._process.exitcode
+        code = self._process.exitcode if self._process else None
         if code is None or code >= 0:
             return "has ended" if code is None else f"has ended with exit code {code}"
         name = next((one.name for one in signal.Signals if one == -code), f"signal {-code}")
@@ -148,39 +158,45 @@ class _Child:
         """Return when the process has ended, or after `_EXIT_S`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _EXIT_S
-        while self._is_alive() and loop.time() < deadline:  # noqa: ASYNC110  # the pool's thread collects it
-            await asyncio.sleep(_POLL_S)
+        while (not self._spawned.done() or self._is_alive()) and loop.time() < deadline:  # noqa: ASYNC110
+            await asyncio.sleep(_POLL_S)  # only the pool's thread may wait for it
 
     def dismiss(self) -> None:
         """Let an idle process end as a program does, with its `atexit` functions."""
-        self._pool.shutdown(wait=False)
+        self._spawned.result().shutdown(wait=False)
 
     def kill(self) -> None:
         """End the process, and all that it has started."""
-        if self.is_killed:
-            return
-        self.is_killed = True
-        self._kill_group()
-        self._process.kill()  # one that starts has no group yet
-        self._lifeline.close()
-        if sys.version_info < (3, 11, 5) and (queue := vars(self._pool)["_call_queue"]):
-            queue._reader.close()  # or the pool waits for ever to write the rest of a large job (CPython's gh-94777)
-        self._pool.shutdown(wait=False)
+        if not self.is_killed:
+            self.is_killed = True
+            self._spawned.add_done_callback(self._kill_spawned)
+
+    def _kill_spawned(self, spawned: Future[ProcessPoolExecutor]) -> None:
+        if self._process is not None:
+            self._kill_group()
+            self._process.kill()  # one that starts has no group yet
+            pool = spawned.result()
+            if sys.version_info < (3, 11, 5) and (queue := vars(pool)["_call_queue"]):
+                queue._reader.close()  # or the pool waits for ever to write the rest of a large job (CPython's gh-94777)
+            pool.shutdown(wait=False)
+        if self._lifeline is not None:
+            self._lifeline.close()
 
     def _kill_group(self) -> None:
-        if self._is_alive() or time.monotonic() < self._seen_at + _SAME_PID_S:
+        if self.pid and (self._is_alive() or time.monotonic() < self._seen_at + _SAME_PID_S):
             with suppress(OSError):  # none of them is left
                 signal_group(self.pid, KILL)
 
     def _is_alive(self) -> bool:
-        if is_alive := self._process.is_alive():
+        if is_alive := self._process is not None and self._process.is_alive():
             self._seen_at = time.monotonic()
         return is_alive
 
     def abandon(self) -> None:
         """This is a fork of the worker, which must neither keep the child alive nor end it."""
         self.is_killed = True
-        self._lifeline.close()
+        if self._lifeline is not None:
+            self._lifeline.close()
         _living.discard(self)
 
 
@@ -202,6 +218,7 @@ class Children:
         self._setup = tuple(_pickled(value, what) for what, value in parts.items())
         self._count = count
         self._timeout_s = inf if timeout_s is None else timeout_s
+        self._starter = Pool("majula children", threads=1)
         self._children: set[_Child] = set()
         self._idle: deque[_Child] = deque()  # the last one has run a job most recently; those that start come first
 
@@ -235,8 +252,7 @@ class Children:
         except BaseException as error:
             self._remove(child)
             if isinstance(error, TimeoutError | ChildDied):
-                with suppress(NoChild):  # the next job tries again, and reports it
-                    self._idle.appendleft(self._new_child())
+                self._idle.appendleft(self._new_child())
             raise
         self._idle.append(child)
         if failure is not None:
@@ -262,7 +278,7 @@ class Children:
             _log.warning("child.lost pid=%d: it had no job, and is replaced", child.pid)
 
     def _new_child(self) -> _Child:
-        child = _Child(self._setup)
+        child = _Child(self._setup, self._starter)
         self._children.add(child)
         return child
 
@@ -287,6 +303,7 @@ class Children:
         self._idle.clear()
         for child in list(self._children):
             self._remove(child)
+        self._starter.shutdown(wait=False)
 
 
 def _classes_in(annotation: Any) -> Iterator[type]:
@@ -311,9 +328,10 @@ def _end_with_program() -> None:
     """Give the jobs of a client that was not closed the time of a drain. The pools would wait for them without a limit."""
     _program_ends.set()
     children = [child for child in list(_living) if not child.is_killed]
-    for child in children:
+    ready = [child for child in children if child.is_ready]
+    for child in ready:
         child.dismiss()
-    concurrent.futures.wait([child.work for child in children if child.is_ready], DRAIN_S)
+    concurrent.futures.wait([child.work for child in ready], DRAIN_S)
     for child in children:
         child.kill()
 

@@ -7,7 +7,7 @@ import importlib
 import logging
 import os
 import sys
-from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Sequence
+from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import cached_property, partial
 from types import TracebackType
@@ -519,13 +519,14 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         capture: Sequence[str] = (),
         forward: str = "",
         local: bool = False,
+        schedules: Sequence[Mapping[str, object]] = (),
         node: str = "",
         timeout_s: float = CREATE_S,
     ) -> Store:
         """Add a store to the configuration of a node, and return it once it answers. It needs the scope `admin:config`.
 
-        If the node has the store with the same settings, nothing changes, so every worker may call this at its start. A setting
-        that is left out means its default. Workers on several machines give the same `node`, unless the engine is `nats`.
+        If the node has the store already, nothing changes, so every worker may call this at its start. Only `kind` and the
+        settings that are given must be equal. Workers on several machines give the same `node`, unless the engine is `nats`.
         A local store of another node is created too, but this client cannot use it.
 
         Args:
@@ -540,10 +541,11 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             capture: topics and patterns whose publications are stored too.
             forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
             local: only the programs of its node reach it, so every node may have one of this name.
+            schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone` and `payload`.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its steps.
         Raises:
-            Conflict: the store exists with other settings, or at another node.
+            Conflict: the store exists with another kind or other values of these settings, or at another node.
             InvalidRequest, ConfigError: a setting is invalid, or another node offers `NAME-dead`; nothing was changed.
             NoProvider, Unavailable: the store does not answer in time, as while NATS is away. It stays in the configuration.
         """
@@ -559,6 +561,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             "capture": capture,
             "forward": forward or None,
             "local": local,
+            "schedules": schedules,
         }
         own_node = self.node_id
         await store_operations.create(self, store, settings, node=node or own_node, own_node=own_node, timeout_s=timeout_s)

@@ -1,6 +1,7 @@
 """`Consumer`: one worker of a store. It fetches messages, runs the program's handler, and settles them.
 
 It fetches only as many messages as it can begin at once. Further ones would age in its buffer while other workers are idle.
+`prefetch` has the exception: short jobs in child processes.
 
 A message that has lost two workers is a *suspect*, and runs alone: see `majula.store.attempts`. A crash ends all consumers
 of a program, so it has a *turn* in which no consumer of its client fetches or begins anything. The turn is limited, because the
@@ -21,8 +22,9 @@ from typing import TYPE_CHECKING, Any
 
 from majula.api.sdk.awaited_threads import Work, awaited_threads
 from majula.api.sdk.callbacks import callers, ends_task, is_left, parent_handler
-from majula.api.sdk.failures import NoChild, describe, is_refused_by_pool, leading
+from majula.api.sdk.failures import NoChild, describe, free_locals, is_refused_by_pool, leading
 from majula.api.sdk.jobs import Fetched, RetryLater, StoredMessage, overdue
+from majula.api.sdk.prefetch import Prefetch
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.verdicts import AFTER_ERROR_S, DONE, Owner, Source, Verdict, Verdicts, hand_back, is_final, verdict_on
 from majula.errors import ConnectionLost, DeadlineExceeded, MajulaError, Unavailable
@@ -108,6 +110,7 @@ class Consumer:
         self._neighbours = neighbours  # the consumers of the same client
         self._has_threads = has_threads  # each handler runs in one
         self._children = children
+        self._prefetch = None if children is None else Prefetch(concurrency)
         self._on_broken = on_broken
         self._refused: set[int | str] = set()  # what the pool has refused since the last success; up to _BROKEN_AFTER
         self._verdicts = Verdicts(store, name, client)
@@ -265,12 +268,18 @@ class Consumer:
         limit = min(self._free_slots(), MOST_MESSAGES)
         self._is_fetch_open = True
         try:
-            return await self._store.fetch(self._name, limit=limit, wait_s=_WAIT_S, start=self._start, worker=self._worker)
+            fetched = await self._store.fetch(self._name, limit=limit, wait_s=_WAIT_S, start=self._start, worker=self._worker)
         finally:
             self._is_fetch_open = False
+        if self._prefetch is not None:
+            self._prefetch.has_backlog = len(fetched) == limit
+        return fetched
 
     def _free_slots(self) -> int:
-        return self._concurrency - len(self._jobs)
+        return self._concurrency + self._ahead() - len(self._jobs)
+
+    def _ahead(self) -> int:
+        return 0 if self._prefetch is None else self._prefetch.ahead
 
     def _fetch_no_more(self, timeout_s: float) -> None:
         if not self._is_fetch_open or self._client.state.name != "connected":
@@ -344,12 +353,26 @@ class Consumer:
             await asyncio.wait(turns)
         if job.message.alone:
             await self._isolate(job, before)
+        if self._prefetch is None:
+            await self._judge(job)
+        elif (taken_at := await self._prefetch.take_slot()) is None:
+            self._conclude(job, hand_back(job.message, 0.0))
+        else:
+            try:
+                await self._judge(job)
+            finally:
+                self._prefetch.free_slot(taken_at)
+
+    async def _judge(self, job: _Job) -> None:
+        """Run the handler, and give the verdict."""
         if self._is_stopping:
             return
         try:
             await self._run_handler(job)
         except BaseException as error:
             if not isinstance(error, Exception) and ends_task(error, job.task):
+                if job.is_overdue:
+                    free_locals(error)
                 raise
             if job.is_overdue or self._was_cancelled(job):
                 self._report("handler.failed_late", job, error)
@@ -358,6 +381,7 @@ class Consumer:
                 self._conclude(job, verdict_on(RetryLater(_REFUSED_S), job.message, self._backoff_s))
             else:
                 self._fail("handler.failed", job, error)
+            free_locals(error)
         else:
             if not self._was_cancelled(job):  # else it may have left its work unfinished
                 self._refused.clear()
@@ -476,7 +500,8 @@ class Consumer:
             verdict = DONE
         if job.verdict is None or verdict.how in (job.verdict, "retry"):
             job.verdict = job.verdict or verdict.how
-            self._verdicts.send(job.message, verdict).add_done_callback(lambda _: self._release(job))
+            sending = self._verdicts.send(job.message, verdict, may_wait=self._ahead() > 0)
+            sending.add_done_callback(lambda _: self._release(job))
             if self._is_stopping:
                 self._changed.set()
         else:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 import traceback
 from concurrent.futures import BrokenExecutor
+from contextlib import suppress
 from pathlib import Path
 
 from majula.api.sdk.callbacks import error_text
@@ -47,6 +49,28 @@ def _place(error: BaseException) -> str:
 
 def _is_library(file: str) -> bool:
     return file.startswith((_STANDARD_LIBRARY, "<")) or f"-packages{os.sep}" in file
+
+
+def free_locals(error: BaseException) -> None:
+    """Free the local variables of the calls that an exception, its causes and its members have ended. Their lines stay known.
+
+    Futures and threads leave them in reference cycles, and Python collects those by the count of objects, whatever their size.
+    """
+    pending = [error]
+    seen: set[int] = set()
+    while pending:
+        error = pending.pop()
+        if id(error) in seen:
+            continue
+        seen.add(id(error))
+        for frame, _ in traceback.walk_tb(error.__traceback__):
+            # Only the frame of a call that has ended is tracked. `traceback.clear_frames` would also close a waiting coroutine.
+            if gc.is_tracked(frame):
+                with suppress(RuntimeError):  # from Python 3.13 on, `clear` itself refuses all others
+                    frame.clear()
+        pending += [other for other in (error.__cause__, error.__context__) if other is not None]
+        if isinstance(error, BaseExceptionGroup):
+            pending += error.exceptions
 
 
 class NoChild(Exception):

@@ -222,7 +222,8 @@ class Store:
                 that goes on, as a thread does, counts against `concurrency` until it returns. Its result is ignored.
             processes: run the handler in `concurrency` spawned child processes. One that passes `handler_timeout_s` is killed,
                 and one that dies fails only its own job. The handler is a plain function at the top level of a module, and the
-                program starts below `if __name__ == "__main__":`. Context variables do not reach a child.
+                program starts below `if __name__ == "__main__":`. Context variables do not reach a child. While jobs are
+                short, up to 64 more are fetched; those that cannot begin within a second are handed back.
             initializer: with `processes`, a function that each child calls before it imports the handler, as `django.setup`.
             timeout_s: seconds to wait for the store at the beginning.
         Raises:

@@ -50,6 +50,14 @@ async def create(
 ) -> None:
     """Create a store, as `Client.create_store` describes. node, own_node: the ids of its node and of the client's."""
     wanted = _with_defaults(_entry(store.name, settings))
+
+    def take_present(document: dict[str, Any]) -> dict[str, Any]:
+        nonlocal wanted
+        if present := _entries(document).get(store.name):  # it may be local or on JetStream, although the caller does not say so
+            wanted = _with_defaults(present)
+        return {}
+
+    await read_and_change(client, take_present, node=node, timeout_s=timeout_s)
     with suppress(PermissionDenied):
         for offer in await client.services(function=stores.function_of(store.name, "append"), timeout_s=timeout_s):
             if offers.conflict(wanted, node, [offer]):
@@ -68,23 +76,27 @@ async def create(
 async def configure(
     client: Requests, name: str, settings: Mapping[str, object], *, node: str, timeout_s: float, dry_run: bool = False
 ) -> ConfigChangeAnswer:
-    """Add an entry to the `stores` of a node, unless it has an equal one. A setting that is None has its default.
+    """Add an entry to the `stores` of a node, unless it has one of this name. A setting that is None is not given.
 
     Raises:
-        Conflict: the node has the store with other settings.
+        Conflict: the node's store is of another kind, or differs in a setting that is given.
     """
     entry = _entry(name, settings)
     wanted = _with_defaults(entry)
 
     def change_of(document: dict[str, Any]) -> dict[str, Any]:
-        entries = {other["name"]: other for other in document.get("stores") or ()}
+        entries = _entries(document)
         if name in entries:
-            _check_same(_with_defaults(entries[name]), wanted)
+            _check_same(_with_defaults(entries[name]), wanted, {"kind", *entry})
             return {}
         # A mapping leaves the other entries as they are written. The node recognizes a new one by its `kind`.
         return {"stores": {name: entry | {"kind": wanted.kind}} if entries else [entry]}
 
     return await read_and_change(client, change_of, node=node, timeout_s=timeout_s, dry_run=dry_run)
+
+
+def _entries(document: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    return {entry["name"]: entry for entry in document.get("stores") or ()}
 
 
 def _entry(name: str, settings: Mapping[str, object]) -> dict[str, object]:
@@ -101,9 +113,13 @@ def _with_defaults(entry: Mapping[str, object]) -> StoreSettings:
         raise InvalidRequest(f"a setting of the store {entry['name']} is invalid: {error}") from None
 
 
-def _check_same(present: StoreSettings, wanted: StoreSettings) -> None:
+def _check_same(present: StoreSettings, wanted: StoreSettings, keys: set[str]) -> None:
     values = asdict(present)
-    differences = [f"{key} is {values[key]!r}, not {value!r}" for key, value in asdict(wanted).items() if value != values[key]]
+    differences = [
+        f"{key} is {values[key]!r}, not {value!r}"
+        for key, value in asdict(wanted).items()
+        if key in keys and value != values[key]
+    ]
     if differences:
         raise Conflict(
             f"the store {present.name!r} exists with other settings ({'; '.join(differences)}); "

@@ -102,14 +102,17 @@ class Verdicts:
         self._consumer = consumer
         self._client = client
         self._batches: dict[Verdict, tuple[list[StoredMessage], asyncio.Task[None]]] = {}
+        self._one_call = asyncio.Lock()
 
-    def send(self, message: StoredMessage, verdict: Verdict) -> asyncio.Task[None]:
+    def send(self, message: StoredMessage, verdict: Verdict, *, may_wait: bool = False) -> asyncio.Task[None]:
         """Send a verdict.
 
         The task ends when the store has it, or never will. Equal ones of a turn of the event loop share a call.
+        may_wait: so do all that are `done` until the previous such call has ended.
         """
         if verdict not in self._batches:
-            self._batches[verdict] = [], self._client.spawn(self._deliver(verdict), name=f"majula settle {self._store.name}")
+            delivery = self._deliver_in_turn(verdict) if may_wait and verdict is DONE else self._deliver(verdict)
+            self._batches[verdict] = [], self._client.spawn(delivery, name=f"majula settle {self._store.name}")
         messages, task = self._batches[verdict]
         messages.append(message)
         return task
@@ -126,6 +129,10 @@ class Verdicts:
                 return await self.tell(messages, instead, timeout_s)
             return is_final(failure) or self._client.state.name == "closed"
         return True
+
+    async def _deliver_in_turn(self, verdict: Verdict) -> None:
+        async with self._one_call:
+            await self._deliver(verdict)
 
     async def _deliver(self, verdict: Verdict) -> None:
         messages, _ = self._batches.pop(verdict)

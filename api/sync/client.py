@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
 from majula.api.sdk.requests import ASK_S
@@ -136,13 +136,14 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         capture: Sequence[str] = (),
         forward: str = "",
         local: bool = False,
+        schedules: Sequence[Mapping[str, object]] = (),
         node: str = "",
         timeout_s: float = CREATE_S,
     ) -> Store:
         """Add a store to the configuration of a node, and return it once it answers. It needs the scope `admin:config`.
 
-        If the node has the store with the same settings, nothing changes, so every worker may call this at its start. A setting
-        that is left out means its default. Workers on several machines give the same `node`, unless the engine is `nats`.
+        If the node has the store already, nothing changes, so every worker may call this at its start. Only `kind` and the
+        settings that are given must be equal. Workers on several machines give the same `node`, unless the engine is `nats`.
         A local store of another node is created too, but this client cannot use it.
 
         Args:
@@ -157,10 +158,11 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             capture: topics and patterns whose publications are stored too.
             forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
             local: only the programs of its node reach it, so every node may have one of this name.
+            schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone` and `payload`.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its steps.
         Raises:
-            Conflict: the store exists with other settings, or at another node.
+            Conflict: the store exists with another kind or other values of these settings, or at another node.
             InvalidRequest, ConfigError: a setting is invalid, or another node offers `NAME-dead`; nothing was changed.
             NoProvider, Unavailable: the store does not answer in time, as while NATS is away. It stays in the configuration.
         """
@@ -178,6 +180,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
                     capture=capture,
                     forward=forward,
                     local=local,
+                    schedules=schedules,
                     node=node,
                     timeout_s=timeout_s,
                 )

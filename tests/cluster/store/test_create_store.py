@@ -82,7 +82,26 @@ async def test_same_settings_change_nothing_however_they_are_written(nodes, clie
 
 async def test_other_settings_are_a_conflict_that_names_them(client):
     with pytest.raises(Conflict, match=r"\(kind is 'queue', not 'log'; max_age_s is 3600.0, not 0.0\)"):
-        await client.create_store("written", kind="log", max_bytes=1 << 20, capture=["meters.*"])
+        await client.create_store("written", kind="log", max_bytes=1 << 20, max_age_s=0)
+
+
+async def test_settings_that_are_not_given_may_differ_but_the_kind_may_not(nodes, client):
+    await client.create_store("history", kind="log", attempts=0)
+    before = (await client.config()).revision
+    await client.create_store("written")
+    assert (await command(nodes[0], "store", "create", "written")).exit_code == 0
+    assert (await client.config()).revision == before
+    with pytest.raises(Conflict, match=r"\(kind is 'log', not 'queue'\)"):
+        await client.create_store("history")
+
+
+async def test_local_store_is_found_without_its_settings_although_another_node_offers_that_name(nodes, client):
+    far = await nodes[1].connect()
+    await client.create_store("twice", attempts=0)
+    await far.store("twice").peek()
+    await far.create_store("twice", local=True, attempts=0)
+    await (await far.create_store("twice")).append("job", 1)
+    assert await client.store("twice").peek() == []
 
 
 @pytest.mark.parametrize(

@@ -223,7 +223,7 @@ def test_a_synchronous_handler_postpones_and_gives_up_also_through_a_future(node
         store.append("job", [1, 2])
         store.consume("workers", lambda message: pool.submit(work, message), type=tuple[int, int])
         (dead,) = client.store(f"{store.name}-dead").fetch("operator", wait_s=60)
-        assert dead.headers["Majula-Error"] == "GiveUp: (1, 2) at attempt 3"
+        assert dead.headers["Majula-Error"].startswith(f"GiveUp: (1, 2) at attempt 3 at {__file__}:")
 
 
 def test_the_job_of_a_synchronous_handler_that_still_runs_is_not_handed_to_another_at_once(node, monkeypatch):
@@ -270,7 +270,7 @@ async def test_a_node_of_version_0_3_loses_no_job_and_its_file_opens(release, tm
         async with asyncio.timeout(PATIENCE_S):
             while len(errors) < 3:
                 errors.add((await first_dead_letter(client, "jobs")).headers["Majula-Error"])
-        assert errors == {"by hand", "RetryLater: in 0 s", "GiveUp: no"}
+        assert {error.partition(" at /")[0] for error in errors} == {"by hand", "RetryLater: in 0 s", "GiveUp: no"}
         await worker.stop()
         await node.stop()
         link.unlink()
@@ -449,7 +449,7 @@ async def test_a_worker_uses_a_store_of_the_last_release_and_goes_on_when_its_no
         await node.start()
         await store.append("job", "after", timeout_s=PATIENCE_S)
         dead = await first_dead_letter(client, "jobs")
-        assert dead.payload == "after" and dead.headers["Majula-Error"] == "ZeroDivisionError: division by zero"
+        assert dead.payload == "after" and dead.headers["Majula-Error"].startswith("ZeroDivisionError: division by zero at ")
         await worker.drain()
 
 

@@ -90,6 +90,9 @@ def raising(error):
     return handler
 
 
+RAISED_AT = f" at {__file__}:{raising(None).__code__.co_firstlineno + 1} in handler"
+
+
 def brief(request):
     return request.how, request.delay_s, *sorted(request.receipts)
 
@@ -110,7 +113,7 @@ async def test_a_job_fails_with_the_work_that_its_handler_returns_and_middleware
 
     client.store = Store("jobs", client, set(), Chain.of([watching]))
     await client.consume(lambda _: IN_A_THREAD[way](pool, raising(OSError("away"))), fetched(1))
-    assert ((await client.verdict()).error, seen) == ("OSError: away", ["away"])
+    assert ((await client.verdict()).error, seen) == (f"OSError: away{RAISED_AT}", ["away"])
 
 
 @pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt, StopIteration])
@@ -217,7 +220,7 @@ async def test_a_failure_beside_a_retry_later_is_a_failure(client):
 async def test_give_up_has_its_reason_and_is_a_failure_where_it_is_refused(client):
     await client.consume(raising(GiveUp("no address")), fetched(1))
     sent = [await client.answer("settle", InvalidRequest()), await client.verdict()]
-    assert [(one.how, one.error) for one in sent] == [("give_up", "GiveUp: no address"), ("retry", "GiveUp: no address")]
+    assert [(one.how, one.error) for one in sent] == [(how, f"GiveUp: no address{RAISED_AT}") for how in ("give_up", "retry")]
 
 
 @pytest.mark.parametrize("delay_s", [-1, nan, 86_401, "30", None, True, timedelta(1)])

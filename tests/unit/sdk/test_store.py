@@ -239,14 +239,15 @@ class UnprintableError(Exception):
     ],
     ids=["plain", "empty", "long", "unprintable", "cancelled"],
 )
-async def test_a_failure_is_settled_with_the_type_and_text_of_its_exception(client, caplog, error, text):
+async def test_a_failure_is_settled_with_the_type_text_and_place_of_its_exception(client, caplog, error, text):
     caplog.set_level("ERROR", "majula.sdk")  # xdist cannot report a log with surrogates
 
     def handler(message):
         raise error
 
     await client.consume(handler, fetched(1))
-    assert fields(await client.verdict())["error"] == text
+    place = f" at {__file__}:{handler.__code__.co_firstlineno + 1} in handler"
+    assert fields(await client.verdict())["error"] == text[: ERROR_CHARACTERS - len(place)] + place
 
 
 async def test_only_a_delay_above_zero_is_sent(client):

@@ -1,0 +1,362 @@
+"""Workers with `processes=True` and real children, against a store whose every answer the test gives."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import re
+import signal
+import sys
+import traceback
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import Annotated
+
+import msgspec
+import psutil
+import pytest
+
+from majula.api.sdk import children, consumer, prefetch
+from majula.api.sdk.callbacks import error_text
+from majula.api.sdk.child import Failure
+from majula.api.sdk.store import Store
+from majula.errors import InvalidRequest, PermissionDenied, Unavailable
+from majula.store.operations import FetchAnswer, FetchedMessage
+from tests import child_jobs
+from tests.patience import PATIENCE_S, POLL_S
+from tests.unit.sdk import test_store
+from tests.unit.sdk.test_store import fetched, idle
+
+pytestmark = pytest.mark.slow
+client = test_store.client
+
+
+def jobs(*pairs):
+    return FetchAnswer([FetchedMessage(n, 1, f"r{n}", *pair) for n, pair in enumerate(pairs, 1)], fetched().ack_s)
+
+
+async def start(client, handler=child_jobs.handle, **options):
+    return await client.consume(handler, fetched(), processes=True, **options)
+
+
+async def verdict_on(client, topic, payload=None):
+    await client.answer("fetch", jobs((topic, payload)))
+    return await client.verdict()
+
+
+async def pid_of_child(client):
+    return int(re.search(r"<(\d+)>", (await verdict_on(client, "tell_pid")).error)[1])
+
+
+def spawned():
+    return [one for one in psutil.Process().children() if one.status() != "zombie" and "spawn_main" in " ".join(one.cmdline())]
+
+
+async def until(condition):
+    async with asyncio.timeout(PATIENCE_S):
+        while not condition():
+            await asyncio.sleep(POLL_S)
+
+
+@asynccontextmanager
+async def meeting():
+    """A port, and a function that waits for a job to connect to it, and returns its pid and both streams."""
+    connections, writers = asyncio.Queue(), []
+
+    async def meet():
+        reader, writer = await connections.get()
+        writers.append(writer)
+        return int(await reader.readline()), reader, writer
+
+    async with await asyncio.start_server(lambda *streams: connections.put_nowait(streams), "127.0.0.1") as server:
+        try:
+            yield server.sockets[0].getsockname()[1], meet
+        finally:
+            for writer in writers:
+                writer.close()
+
+
+# --- what a handler returns and raises
+
+
+async def test_each_end_of_a_handler_gives_its_verdict_and_the_child_lives_on(client):
+    await start(client)
+    pid = await pid_of_child(client)
+    expected = {
+        ("nothing", None): "done",
+        ("returns", "lock"): "done",
+        ("returns", "later"): "postpone 5",
+        ("raises", "throttled"): "postpone 7",
+        ("raises", "refused"): "give_up Refused: refused at .* in raises",
+        ("raises", "needs two"): "retry NeedsTwo: 503 busy at .* in raises",
+        ("raises", "frozen"): "retry FrozenError: 3 at .* in raises",
+        ("raises", "exit"): "retry SystemExit: 2 at .* in raises",
+        ("raises", "stop"): "retry StopIteration: early at .* in raises",
+        ("raises", "group"): "retry OSError: away",
+        ("recurse", None): "retry RecursionError: .* in recurse",
+        ("returns", "coroutine"): "retry TypeError: a child process runs plain functions; .*",
+    }
+    for job, pattern in expected.items():
+        verdict = await verdict_on(client, *job)
+        detail = f"{verdict.delay_s:g}" if verdict.how == "postpone" else verdict.error
+        assert re.fullmatch(pattern, f"{verdict.how} {detail}".strip()), job
+    assert await pid_of_child(client) == pid != os.getpid()
+
+
+async def test_the_log_has_the_childs_exception_with_its_cause_and_their_frames(client, caplog):
+    await start(client)
+    verdict = await verdict_on(client, "chained")
+    line = child_jobs.chained.__code__.co_firstlineno + 4
+    assert verdict.error == f"ValueError: no customer at {child_jobs.__file__}:{line} in chained"
+    _, error, trace = caplog.records[0].exc_info
+    assert (type(error), traceback.extract_tb(trace)[-1].name) == (ValueError, "chained")
+    cause = error.__cause__
+    assert (type(cause), traceback.extract_tb(cause.__traceback__)[-1].line) == (KeyError, 'return customer["email"]')
+
+
+def test_an_exception_keeps_its_text_and_needs_no_import(monkeypatch):
+    class Changed(Exception):
+        def __reduce__(self):
+            return OSError, ("another",)
+
+    assert error_text(Failure.of(Changed("text")).exception()) == "text"
+    failure = Failure.of(psutil.Error("away"))
+    monkeypatch.delitem(sys.modules, "psutil")
+    assert type(failure.exception()).__name__ == "Error" and "psutil" not in sys.modules
+
+
+async def test_the_payload_has_its_type_and_the_initializer_has_run(client):
+    wanted = Annotated[list[child_jobs.Resize], msgspec.Meta(min_length=1)]
+    await start(client, child_jobs.resize, type=wanted, initializer=child_jobs.initialize)
+    assert (await verdict_on(client, "t", [{"photo": 7}])).error.startswith("GiveUp: [Resize(photo=7)] after setup at ")
+    assert "does not fit" in (await verdict_on(client, "t", [])).error
+
+
+async def test_the_handlers_module_is_imported_after_the_initializer(client, tmp_path, monkeypatch):
+    (tmp_path / "needs_setup.py").write_text("import os\nos.environ['INITIALIZED']\ndef handle(message): pass")
+    monkeypatch.syspath_prepend(tmp_path)
+    with monkeypatch.context() as only_here:
+        only_here.setenv("INITIALIZED", "")
+        handler = __import__("needs_setup").handle
+    with pytest.raises(InvalidRequest, match=r"cannot load the handler: KeyError: 'INITIALIZED' at .*needs_setup.py:2"):
+        await client.store.consume("workers", handler, processes=True)
+    await start(client, handler, initializer=child_jobs.initialize)
+    assert (await verdict_on(client, "t")).how == "done"
+
+
+async def test_a_handler_can_terminate_its_own_children(client):
+    await start(client, handler_timeout_s=PATIENCE_S)
+    assert (await verdict_on(client, "terminate_own_children")).how == "done"
+
+
+# --- what is refused
+
+
+def local_class():
+    @dataclass
+    class Local:
+        photo: int
+
+    return Local
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"handler": lambda _: None}, "the handler cannot be sent to a child process.*top level of a module"),
+        ({"handler": partial(print, file=sys.__stderr__)}, "the handler cannot be sent"),
+        ({"handler": child_jobs.coroutine}, "plain functions"),
+        ({"initializer": child_jobs.coroutine}, "plain functions"),
+        ({"initializer": lambda: None}, "the initializer cannot be sent"),
+        ({"initializer": "django.setup"}, "the initializer is not callable"),
+        ({"initializer": print, "processes": False}, "add `processes=True`"),
+        ({"type": list[local_class()]}, "the type cannot be sent"),
+        ({"processes": 4}, "`concurrency` is the number of children"),
+        ({"initializer": partial(child_jobs.exit_at_once, 3)}, "exit code 3 before it had the handler"),
+        ({"initializer": partial(child_jobs.initialize, __file__)}, "OSError: the database is away at .* in initialize"),
+    ],
+)
+async def test_what_a_child_cannot_run_is_refused_before_the_first_fetch(client, options, text):
+    with pytest.raises(InvalidRequest, match=text):
+        await client.store.consume("workers", **{"handler": child_jobs.handle, "processes": True} | options)
+    assert client.asked["fetch"].empty()
+    await until(lambda: not spawned())
+
+
+async def test_an_initializer_that_hangs_is_refused(client, monkeypatch):
+    monkeypatch.setattr(children, "START_S", 0.05)
+    with pytest.raises(InvalidRequest, match="not ready after"):
+        await client.store.consume("workers", child_jobs.handle, processes=True, initializer=partial(child_jobs.hang, None))
+    await until(lambda: not spawned())
+
+
+async def test_no_child_is_left_if_the_first_fetch_fails(client):
+    starting = asyncio.create_task(client.store.consume("workers", child_jobs.handle, processes=True, concurrency=2))
+    asked = await client.asked["fetch"].get()
+    assert len(spawned()) == 2
+    asked.answer.set_exception(PermissionDenied())
+    with pytest.raises(PermissionDenied):
+        await starting
+    await until(lambda: not spawned())
+
+
+# --- children that die or hang
+
+
+async def test_the_death_of_a_child_fails_only_its_own_job(client):
+    await start(client, concurrency=2)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("wait_for_test", port), ("exit_at_once", 0)))
+        *_, writer = await meet()
+        verdict = await client.verdict()
+        assert (verdict.receipts, verdict.error) == (["r2"], "ChildDied: the job's process has ended with exit code 0")
+        writer.close()
+        verdict = await client.verdict()
+        assert (verdict.receipts, verdict.how) == (["r1"], "done")
+
+
+async def test_the_death_of_a_child_is_noticed_although_its_fork_lives(client):
+    await start(client)
+    assert "killed by SIGKILL" in (await verdict_on(client, "die_beside_fork")).error
+
+
+async def test_a_child_that_dies_without_a_job_fails_none(client, caplog):
+    await start(client)
+    pid = await pid_of_child(client)
+    os.kill(pid, signal.SIGKILL)
+    await until(lambda: not psutil.pid_exists(pid))
+    assert (await verdict_on(client, "nothing")).how == "done"
+    assert f"child.lost pid={pid}" in caplog.text
+
+
+async def test_a_child_past_its_limit_is_killed_with_its_programs_and_the_start_of_the_next_does_not_count(client, tmp_path):
+    gate = tmp_path / "gate"
+    await start(client, handler_timeout_s=1.5, initializer=partial(child_jobs.wait_while, gate))
+    gate.touch()
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("hold_lock_beside_program", port)))
+        _, reader, _ = await meet()
+        assert "handler_timeout_s of 1.5 s" in (await client.verdict()).error
+        assert await reader.read() == b""
+    asyncio.get_running_loop().call_later(2, gate.unlink)
+    assert (await verdict_on(client, "nothing")).how == "done"
+
+
+async def test_a_child_that_is_killed_before_it_has_read_a_large_job_leaves_no_thread(client):
+    threads = psutil.Process().num_threads()
+    worker = await start(client, handler_timeout_s=1)
+    os.kill(await pid_of_child(client), signal.SIGSTOP)
+    assert "handler_timeout_s" in (await verdict_on(client, "nothing", "x" * (1 << 20))).error
+    await worker.stop()
+    await until(lambda: psutil.Process().num_threads() <= threads)
+
+
+async def test_a_worker_that_cannot_replace_its_child_hands_the_job_back_and_ends(client, tmp_path, caplog):
+    ends, guard = [], tmp_path / "guard"
+    client.store = Store("jobs", client, set(), on_broken_worker=ends.append)
+    worker = await start(client, initializer=partial(child_jobs.initialize, guard))
+    guard.touch()
+    assert (await verdict_on(client, "killed")).how == "retry"
+    for attempt in range(20, 23):
+        await client.answer("fetch", FetchAnswer([FetchedMessage(2, attempt, f"r2-{attempt}", "nothing", failures=0)], 3_000.0))
+        assert (await client.verdict()).how == "postpone"
+    with pytest.raises(Unavailable, match="the database is away"):
+        await worker.wait()
+    assert len(ends) == 1 and any(record.levelno == logging.ERROR for record in caplog.records)
+
+
+# --- the end
+
+
+async def test_a_job_that_fails_after_a_signal_is_handed_back_but_not_the_next(client):
+    await start(client)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("wait_for_test", port)))
+        pid, _, writer = await meet()
+        os.kill(pid, signal.SIGTERM)
+        writer.write(b"fail")
+        assert (await client.verdict()).how == "postpone"
+    assert (await verdict_on(client, "bug", {})).how == "retry"
+
+
+async def test_a_stop_kills_the_child_and_hands_its_job_back_at_once(client, monkeypatch):
+    monkeypatch.setattr(consumer, "_THREAD_S", 0.01)
+    worker = await start(client)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("hold_lock_beside_program", port)))
+        _, reader, _ = await meet()
+        stopping = asyncio.create_task(worker.stop())
+        verdict = await client.verdict()
+        await stopping
+        assert (verdict.how, verdict.delay_s, spawned(), await reader.read()) == ("postpone", 0, [], b"")
+
+
+async def test_a_stop_lets_a_short_job_finish_and_an_idle_child_end_in_good_order(client, monkeypatch, tmp_path):
+    monkeypatch.setattr(consumer, "_THREAD_S", PATIENCE_S)
+    monkeypatch.setattr(consumer, "_LAST_LINE_S", 0)
+    monkeypatch.setattr(children, "_EXIT_S", PATIENCE_S)
+    worker = await start(client)
+    await verdict_on(client, "note_at_exit", str(tmp_path / "exits"))
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("wait_for_test", port)))
+        pid, _, writer = await meet()
+        stopping = asyncio.create_task(worker.stop())
+        await idle()
+        writer.close()
+        assert (await client.verdict()).how == "done"
+    await stopping
+    assert (spawned(), (tmp_path / "exits").read_text()) == ([], f"{pid}\n")
+
+
+async def test_what_a_job_has_printed_survives_the_kill_of_its_child(client, capfd, monkeypatch):
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    await start(client)
+    await verdict_on(client, "speak", "resized")
+    await verdict_on(client, "killed")
+    assert capfd.readouterr().out == "resized\n"
+
+
+# --- fetching ahead
+
+
+async def learn_that_jobs_are_short(client, monkeypatch):
+    """Work off a backlog until the worker asks for more than its one slot, and return that open fetch."""
+    monkeypatch.setattr(prefetch, "_AHEAD_S", PATIENCE_S)
+    monkeypatch.setattr(prefetch, "_LONG_S", 2 * PATIENCE_S)
+    worker = await start(client)
+    while (asked := await client.asked["fetch"].get()).request.limit == 1 and not worker._ahead():
+        asked.answer.set_result(jobs(("nothing",)))
+        await client.verdict()
+    return asked
+
+
+async def test_jobs_that_were_fetched_behind_a_long_one_are_handed_back(client, monkeypatch):
+    asked = await learn_that_jobs_are_short(client, monkeypatch)
+    monkeypatch.setattr(prefetch, "_WAIT_S", 0.01)
+    asked.answer.set_result(jobs(("hang",), ("nothing",)))
+    verdict = await client.verdict()
+    assert (verdict.receipts, verdict.how, verdict.delay_s) == (["r2"], "postpone", 0)
+
+
+async def test_a_worker_fetches_ahead_only_while_jobs_are_short_and_more_wait(monkeypatch):
+    now = [0.0]
+    monkeypatch.setattr(prefetch.time, "perf_counter", lambda: now[0])
+    slots = prefetch.Prefetch(4)
+
+    async def ahead_after(count, each_s):
+        for _ in range(count):
+            taken_at = await slots.take_slot()
+            now[0] += each_s
+            slots.free_slot(taken_at)
+        return slots.ahead
+
+    slots.has_backlog = True
+    assert [slots.ahead, await ahead_after(50, 0.06), await ahead_after(50, 0.012), await ahead_after(50, 0)] == [0, 0, 16, 64]
+    assert [await ahead_after(1, 3_600), await ahead_after(4, 0.001), await ahead_after(50, 0.001)] == [0, 4, 64]
+    slots.has_backlog = False
+    assert slots.ahead == 0
+    slots.has_backlog = True
+    monkeypatch.setattr(prefetch, "_WAIT_S", 0.001)
+    assert [await slots.take_slot() is None for _ in range(5)] == [False] * 4 + [True] and slots.ahead == 0
