@@ -8,6 +8,7 @@ are those of calls. In reading order:
     engine       what an engine does: it keeps messages, and the progress of each consumer
     attempts     which deliveries of a message count against it
     records      the limits of messages, and dead letters
+    schedules    which due times of a schedule get a job; `cron` finds those times
     health       findings of a store whose engine answers: failing requests, a full queue, deleted messages
     offers       whether several nodes may offer one store
     tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
