@@ -23,6 +23,7 @@ from majula.actors.store.handover import Handover
 from majula.actors.store.jetstream import JetStreamEngine
 from majula.actors.store.other_engine import OtherEngine
 from majula.actors.store.retry import Retry
+from majula.actors.store.scheduler import Scheduler
 from majula.actors.store.sqlite import SqliteEngine
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
@@ -78,6 +79,7 @@ class StoreActor(MajulaActor):
         self._unread_reported = 0
         self._unread_reported_at = -inf
         self._forwarder: Forwarder | None = None
+        self._scheduler: Scheduler | None = None
         self._handover = Handover(self.node_id, config.own_stores)
         self._engine = self._start_engine()
         self._other_engine = OtherEngine(Path(config.data_dir, "stores"), self._store, self._engine)
@@ -86,6 +88,8 @@ class StoreActor(MajulaActor):
         self._fetches = Fetches(self._functions)
         self._capture = Capture(self._store, self._functions.store, record_bytes=self._functions.record_bytes)
         self.spawn(self._capture.write(), name="store.capture")
+        if self._store.schedules:
+            await self._start_scheduler()
         self.spawn(self._watch(), name="store.watch")
         await asyncio.wait([self.spawn(self._offer(), name="store.offer")], timeout=_READY_S)
 
@@ -101,6 +105,12 @@ class StoreActor(MajulaActor):
             self._forwarder = Forwarder(self._store, engine, self._target(), self._bury_forwarded)
             self.spawn(self._forwarder.run(), name="store.forward")
         return engine
+
+    async def _start_scheduler(self) -> None:
+        assert isinstance(self._engine, SqliteEngine)
+        self._scheduler = Scheduler(self._engine, node=self.node_id, record_bytes=self._functions.record_bytes)
+        await self._scheduler.load(self._store.schedules)
+        self.spawn(self._scheduler.run(), name="store.schedules")
 
     def _target(self) -> Target:
         if self._config.nats is not None:
@@ -297,6 +307,8 @@ class StoreActor(MajulaActor):
     def findings(self) -> Iterator[Finding]:
         yield from self._faults()
         yield from self._functions.health.limits(self.loop.time())
+        if self._scheduler is not None:
+            yield from self._scheduler.findings()
         yield from self._functions.health.dead_letters()
 
     def _faults(self) -> Iterator[Finding]:
@@ -341,6 +353,8 @@ class StoreActor(MajulaActor):
         """Answer a DescribeStore. While the engine fails or hangs, the figures are the last known ones."""
         try:
             async with asyncio.timeout(_DESCRIBE_S):
+                if self._scheduler is not None:
+                    await self._scheduler.look()
                 await self._measure()
         except TimeoutError:
             self._unmeasured = f"its engine has not answered within {_DESCRIBE_S:g} s"
@@ -348,6 +362,8 @@ class StoreActor(MajulaActor):
         figures = msgspec.structs.asdict(self._contents)
         del figures["unread_deleted_ago_s"]
         figures |= {"problem": self._problem(), "findings": findings.of_role(self.role, self.findings())}
+        if self._scheduler is not None:
+            figures["schedules"] = self._scheduler.lines()
         line = StoreLine(store.name, store.kind, store.engine, max_bytes=store.max_bytes, local=store.local, **figures)
         self.send(sender, StoreDescribed(number, msgspec.msgpack.encode(line)))
 
@@ -371,7 +387,7 @@ class StoreActor(MajulaActor):
             "oldest_seconds": oldest_s,
             **{f"consumer_backlog|{consumer.name}": consumer.backlog for consumer in consumers[:_SERIES]},
             **{f"consumer_oldest_seconds|{consumer.name}": consumer.oldest_s for consumer in consumers[:_SERIES]},
-            "appended_total": functions.appended,
+            "appended_total": functions.appended + (self._scheduler.added if self._scheduler else 0),
             "delivered_total": functions.delivered,
             "redelivered_total": functions.redelivered,
             "dead_letters_total": functions.dead_letters,

@@ -18,6 +18,7 @@ from majula.inventory import Entry
 from majula.store.database import Database, Request
 from majula.store.engine import Contents, Delivery, Record, Settling
 from majula.store.operations import BackupAnswer, Start
+from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.tables import Tables
 from majula.system import clock
@@ -143,7 +144,7 @@ class SqliteEngine:
         chores: list[Request] = [Tables.skip_downtime]
         if tidies:
             self._database.tidy(clock.now())
-            chores.append(Tables.expire)
+            chores += [Tables.expire, Tables.forget_removed_schedules]
         return self._database.commit([*chores, *requests], clock.now(), time.time(), may_defer=may_defer)[len(chores) :]
 
     async def _between_commits(self, function: Callable[[float, float], T]) -> T:
@@ -170,6 +171,14 @@ class SqliteEngine:
 
     async def append(self, records: Sequence[Record]) -> list[int]:
         return await self._ask(lambda tables: tables.append(records), sum(len(record.data) for record in records))
+
+    async def schedule_states(self) -> dict[str, ScheduleState]:
+        """How far each schedule has come, by name."""
+        return await self._ask(lambda tables: dict(tables.totals.schedules), may_defer=True)
+
+    async def advance_schedule(self, name: str, state: ScheduleState, jobs: Sequence[Record]) -> None:
+        """Append the jobs of a schedule and note its state, in one transaction. It raises as `append` does."""
+        await self._ask(lambda tables: tables.advance_schedule(name, state, jobs))
 
     async def fetch(
         self,

@@ -122,7 +122,7 @@ def _what_is_left(removed: stores.RemovedStore) -> str:
 @store.command("list")
 @mesh_options
 def list_stores(options: NodeOptions) -> None:
-    """List the stores, and the backlogs of their consumers."""
+    """List the stores, the backlogs of their consumers, and the next times of their schedules."""
     show(options, stores.LIST, stores.StoresRequest(), _print_stores)
 
 
@@ -133,6 +133,7 @@ def _print_stores(answer: stores.StoresAnswer) -> None:
     rows = [(line.name, line.kind, _engine_of(line), *_figures(line), line.delayed or "") for line in answer.stores]
     print_table(columns, [row[: len(columns)] for row in rows])
     _print_consumers(answer)
+    _print_schedules(answer)
     for line in answer.stores:
         for finding in line.findings:
             click.echo(printable(f"{line.name}: {finding.text}"))
@@ -153,6 +154,17 @@ def _print_consumers(answer: stores.StoresAnswer) -> None:
     if rows:
         click.echo()
         print_table(("store", "consumer", "backlog", "unsettled", "oldest"), rows)
+
+
+def _print_schedules(answer: stores.StoresAnswer) -> None:
+    rows = [
+        (line.name, schedule.name, schedule.cron, schedule.timezone, schedule.topic, schedule.next_time or "?")
+        for line in answer.stores
+        for schedule in line.schedules
+    ]
+    if rows:
+        click.echo()
+        print_table(("store", "schedule", "cron", "timezone", "topic", "next"), rows)
 
 
 def _figures(line: stores.StoreLine) -> tuple[object, ...]:

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from msgspec import Struct, inspect
 
 from majula.config.document import Located, Mark, Problems, number_in, quote
+from majula.config.plain import plain_values
 from majula.config.schema.node import NodeConfig
 from majula.config.values import READERS
 
@@ -119,6 +120,8 @@ class _Walk:
             extra, kind = kind.extra or {}, kind.type
         if isinstance(kind, inspect.UnionType):
             kind = _choose(kind, found)
+        if isinstance(kind, inspect.AnyType):
+            return plain_values(found)
         if found.value is None:
             label = f"'{path[-1]}'" if path and isinstance(path[-1], str) else "this entry" if path else "the file"
             self._problems.add(found.mark, f"{label} has no value: add one{' or remove the line' if path else ''}")

@@ -209,6 +209,8 @@ def _sentence(problem: str | None, context: str | None) -> str:
     text = ", ".join(part for part in (context, problem) if part) or "syntax error"
     if context == "while scanning a double-quoted scalar" and "escape" in text:
         text += ": write a path with \\ in single quotes"
+    if context == "while scanning an alias" or "'@' that cannot start" in text:  # as in a cron expression
+        text += ": put text that begins with * or @ in quotes"
     return text if text.isprintable() and len(text) <= 160 else quote(text)
 
 

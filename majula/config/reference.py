@@ -72,6 +72,8 @@ _KINDS = {
     "size": "size",
     "name": "name",
     "store": "name",
+    "schedule": "name",
+    "stored_topic": "topic",
     "optional_name": "name",
     "path": "path",
     "optional_path": "path",
@@ -158,6 +160,8 @@ def shown_type(kind: inspect.Type, extra: dict[str, Any]) -> str:
         return f"mapping from {shown_type(*unwrapped(kind.key_type)[:2])} to {shown_type(*unwrapped(kind.value_type)[:2])}"
     if isinstance(kind, inspect.LiteralType):
         return ", ".join(f"`{value}`" for value in kind.values)
+    if isinstance(kind, inspect.AnyType):
+        return "any value"
     if isinstance(kind, inspect.BoolType):
         return "`true`, `false`"
     if isinstance(kind, inspect.IntType | inspect.FloatType):

@@ -7,13 +7,16 @@ from collections.abc import Collection, Iterator, Mapping
 import msgspec
 
 from majula.auth.scopes import overlaps
-from majula.config.decode import Places
-from majula.config.document import Problems, quote
+from majula.config.decode import Path, Places
+from majula.config.document import SECRET_KEYS, Problems, quote
 from majula.config.nats import MOST_PATTERNS
+from majula.config.plain import HIDDEN
 from majula.config.schema.node import NodeConfig
-from majula.config.schema.stores import Store
+from majula.config.schema.stores import Store, StoreSchedule
 from majula.store.operations import DEAD
+from majula.store.schedules import MOST_SCHEDULES, PAYLOAD_BYTES
 from majula.store.settings import StoreSettings
+from majula.wire.values import encode_value
 
 MOST_STORES = 50
 """The most stores of one node, without those for dead letters. Each is a role; see `roles.MOST_RAFT_GROUPS`."""
@@ -37,6 +40,8 @@ def check_stores(config: NodeConfig, places: Places, problems: Problems) -> None
         names.add(store.name)
         for key, problem in _problems_of(store, has_nats=config.nats is not None):
             problems.add(places.mark("stores", at, key), problem)
+        for place, problem in _problems_of_schedules(store):
+            problems.add(places.mark("stores", at, "schedules", *place), problem)
         if store.name.endswith(DEAD) and store.attempts and places.is_given("stores", at, "attempts"):
             problems.add(places.mark("stores", at, "attempts"), "a store of dead letters has none of its own: remove 'attempts'")
 
@@ -70,6 +75,53 @@ def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
                 yield "capture", f"{quote(pattern)} overlaps {quote(other)}, so messages would be stored twice: keep one of them"
 
 
+def _problems_of_schedules(store: Store) -> Iterator[tuple[Path, str]]:
+    if not store.schedules:
+        return
+    if store.kind != "queue":
+        yield (), "only a queue has schedules, and this is a log: give them to a queue that has `forward` to this store"
+    elif store.engine != "sqlite":
+        yield (), "only a queue with engine: sqlite has schedules: give them to one that has `forward` to this store"
+    elif store.name.endswith(DEAD):
+        yield (), "a store of dead letters has no schedules"
+    if len(store.schedules) > MOST_SCHEDULES:
+        yield (MOST_SCHEDULES,), f"a store has at most {MOST_SCHEDULES} schedules"
+        return
+    for at, schedule in enumerate(store.schedules):
+        if any(other.name == schedule.name for other in store.schedules[:at]):
+            yield (at, "name"), f"duplicate schedule {quote(schedule.name)}"
+        for key, problem in _problems_of_schedule(schedule):
+            yield (at, key), problem
+
+
+def _problems_of_schedule(schedule: StoreSchedule) -> Iterator[tuple[str, str]]:
+    from majula.store.cron import Cron, find_zone  # noqa: PLC0415  # only a node with schedules loads the library
+
+    timezone = schedule.timezone
+    try:
+        find_zone(timezone)
+    except ValueError as error:
+        yield "timezone", f"unknown time zone {quote(timezone)}: {error}"
+        timezone = "UTC"
+    try:
+        Cron(schedule.cron, timezone)
+    except ValueError as error:
+        yield "cron", f"invalid cron expression {quote(schedule.cron)}: {error}"
+    _, payload = encode_value(schedule.payload)
+    if len(payload) > PAYLOAD_BYTES:
+        yield "payload", f"the payload has {len(payload)} bytes, and that of a schedule at most {PAYLOAD_BYTES}"
+    if _has_hidden_secret(schedule.payload):
+        yield "payload", f"{HIDDEN} is how `majula config show` hides a token or password: write the value itself"
+
+
+def _has_hidden_secret(value: object, key: str = "") -> bool:
+    if isinstance(value, dict):
+        return any(_has_hidden_secret(inner, name) for name, inner in value.items())
+    if isinstance(value, list):
+        return any(_has_hidden_secret(inner, key) for inner in value)
+    return key in SECRET_KEYS and value == HIDDEN
+
+
 def store_names(config: NodeConfig) -> tuple[str, ...]:
     """The names of the node's stores, with its queues of dead letters."""
     return tuple(store.name for store in with_dead_letters(config.stores))
@@ -93,6 +145,6 @@ def with_dead_letters(entries: tuple[Store, ...]) -> tuple[StoreSettings, ...]:
             found[name] = msgspec.structs.replace(store, attempts=0, local=store.local or is_of_local)
         elif store.attempts and name + DEAD not in found:
             found[name + DEAD] = msgspec.structs.replace(
-                store, name=name + DEAD, kind="queue", max_age_s=0.0, attempts=0, capture=(), forward=""
+                store, name=name + DEAD, kind="queue", max_age_s=0.0, attempts=0, capture=(), forward="", schedules=()
             )
     return tuple(found[name] for name in sorted(found))

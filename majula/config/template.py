@@ -21,7 +21,7 @@ from majula.config.schema.node import Channel, Gateway, MeshPeer, NativePort, No
 from majula.config.schema.proxy import ProxyAcme, ProxyCertificate, ProxyOptions
 from majula.config.schema.signaling import Public
 from majula.config.schema.signaling_server import SignalingServerConfig
-from majula.config.schema.stores import Store
+from majula.config.schema.stores import Store, StoreSchedule
 from majula.config.schema.tunnel import Tunnel, TunnelExpose, TunnelListen, TunnelRule
 
 _WIDTH = 110
@@ -92,6 +92,7 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
     ProxyAcme: ({"email": "you@example.org", "agree_tos": True, "ca_file": "./acme-ca.crt"},),
     ProxyCertificate: ({"cert_file": "./shop.crt", "key_file": "./shop.key"},),
     Store: ({"name": "outbox", "forward": "events"},),
+    StoreSchedule: ({"name": "report", "cron": "0 3 * * *", "topic": "reports.send"},),
     RaftGroup: ({"group": "group-1", "peers": [_NODE, "node2", "node3"], "dbpath": "./raft-group-1"},),
     MeshPeer: ({"id": "node2", "key": "00112233445566778899aabbccddeeff" * 2, "addresses": ["192.0.2.2:29090"]},),
     RemoteRule: ({"nodes": ["*"]},),

@@ -17,8 +17,9 @@ from majula.auth.issuers import parse_issuer_scope
 from majula.auth.scopes import parse_scope
 from majula.config.document import ESCAPE_ADVICE, quote
 from majula.errors import InvalidRequest
-from majula.store.operations import name_problem
-from majula.topics.names import check_pattern
+from majula.nats.subjects import check_subject
+from majula.store.operations import NAME, name_problem
+from majula.topics.names import TOPIC_BYTES, check_pattern
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 PUBLIC_PORT = 18_443
@@ -108,6 +109,24 @@ def store(value: object) -> str:
     if problem := name_problem(text):
         raise ValueError(problem)
     return text
+
+
+def schedule(value: object) -> str:
+    """The name of a schedule."""
+    text = _text(value, "a name")
+    if not re.match(NAME, text):
+        raise ValueError(f"the name of a schedule has 1 to 64 characters of A-Z a-z 0-9 _ -, got {quote(text)}")
+    return text
+
+
+def stored_topic(value: object) -> str:
+    """The topic of a message in a store."""
+    text = _text(value, "a topic")
+    try:
+        return check_subject(text)
+    except InvalidRequest:
+        rule = f"of at most {TOPIC_BYTES} bytes, without blanks, wildcards and empty levels"
+        raise ValueError(f"expected a topic such as invoices.send, {rule}, got {quote(text)}") from None
 
 
 def secret(value: object) -> str:
@@ -368,6 +387,8 @@ READERS: dict[str, Callable[[object], str | int | float]] = {
     "size": size,
     "name": name,
     "store": store,
+    "schedule": schedule,
+    "stored_topic": stored_topic,
     "secret": secret,
     "path": path,
     "address": address,

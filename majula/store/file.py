@@ -38,6 +38,7 @@ from majula.storage import not_stored, other_case_of, sync_directory
 from majula.store.lineage import Counter, is_foreign
 from majula.store.operations import Kind, accept_command
 from majula.store.progress import Progress
+from majula.store.schedules import ScheduleState
 from majula.system import files
 from majula.system.databases import close_file
 
@@ -119,6 +120,8 @@ class Totals(msgspec.Struct, array_like=True):
     """The highest `offset_s`. It is above the present one while the wall clock is in doubt, because it was behind at a start."""
     lost: int | None = 0
     """The messages of the vanished file that this one replaces, until that loss is accepted; None: their number is unknown."""
+    schedules: dict[str, ScheduleState] = {}
+    """By name. Earlier versions skip the field and drop it, so the format of the file is the same."""
 
     def note_time(self, now: float, offset_s: float) -> None:
         self.clock = now

@@ -207,6 +207,17 @@ class ConsumerLine(msgspec.Struct, frozen=True):
     most_unsettled: int = MOST_UNSETTLED
 
 
+class ScheduleLine(msgspec.Struct, frozen=True):
+    """One schedule of a queue, as it is configured. next_time: when its next job is due, by RFC 3339 with the offset of its time
+    zone. It is in the past while the store refuses that job; empty: the store does not work, or the clock is not set."""
+
+    name: str
+    cron: str
+    timezone: str
+    topic: str
+    next_time: str = ""
+
+
 class StoreLine(msgspec.Struct, frozen=True):
     """One store that this node offers.
 
@@ -214,7 +225,7 @@ class StoreLine(msgspec.Struct, frozen=True):
     stored. oldest_s: age of the oldest message that it keeps; a delayed one counts from when it is due. problem: why it does not
     work as configured; empty: it does. unread_deleted: messages that it has deleted for size or age before they were consumed.
     findings: `problem`, and where its limits stop or delete messages. delayed: its messages with a delay that were not delivered
-    yet. local: only the programs of its node reach it.
+    yet. local: only the programs of its node reach it. schedules: they add jobs at set times.
     """
 
     name: str
@@ -231,6 +242,7 @@ class StoreLine(msgspec.Struct, frozen=True):
     findings: tuple[Finding, ...] = ()
     delayed: int = 0
     local: bool = False
+    schedules: tuple[ScheduleLine, ...] = ()
 
 
 class StoresRequest(msgspec.Struct, frozen=True):

@@ -56,6 +56,7 @@ def salvage(file: StoreFile, kind: Kind, wall: float) -> str:
             totals.clock = former.clock
             totals.offset_s = former.offset_s
             totals.highest_offset_s = former.highest_offset_s
+            totals.schedules = former.schedules
         consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in about.items()}
         with file.building() as new:
             _copy_messages(old, new, totals)

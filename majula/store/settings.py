@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -12,6 +12,16 @@ from majula.store.operations import Kind
 
 FORWARDER: Final = "forward"
 """The consumer by which a store with `forward` reads itself."""
+
+
+class Schedule(msgspec.Struct, frozen=True, kw_only=True):
+    """An entry of a store's `schedules`."""
+
+    name: str
+    cron: str
+    timezone: str = "UTC"
+    topic: str
+    payload: Any = None
 
 
 class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,6 +40,7 @@ class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):
     forward: str = ""
     """The name of a store of the mesh, or of a stream if the node has the section `nats`; empty: none."""
     local: bool = False
+    schedules: tuple[Schedule, ...] = ()
 
     def check_delay(self, delay_s: float) -> None:
         """Raise InvalidRequest if the store cannot keep a message back for so long."""

@@ -25,6 +25,7 @@ from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreF
 from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, Start
 from majula.store.progress import Lease, Progress
 from majula.store.receipts import Claim, read_receipts, receipt_head, receipt_tail
+from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.waiting import DELAYED, Waiting
 
@@ -168,6 +169,20 @@ class Tables:
         self._file.claim(size)
         if excess > 0:
             self._drop_oldest(lambda _, __, dropped_bytes: dropped_bytes < excess)
+
+    # --- schedules
+
+    def advance_schedule(self, name: str, state: ScheduleState, jobs: Sequence[Record]) -> None:
+        """Append the jobs of a schedule and note its state: both or neither."""
+        self.append(jobs)
+        self.totals.schedules[name] = state
+        self._changed.add(TOTALS)
+
+    def forget_removed_schedules(self) -> None:
+        """Delete the states of the schedules that the settings no longer have."""
+        for name in self.totals.schedules.keys() - {schedule.name for schedule in self._settings.schedules}:
+            del self.totals.schedules[name]
+            self._changed.add(TOTALS)
 
     # --- deliveries
 

@@ -119,6 +119,8 @@ def backup(options: BackupOptions) -> None:
 
 def named_files(given: Any, key: str = "", place: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], str]]:
     """The place and the path, as it is written, of each secret file, key and certificate that a configuration names."""
+    if key == "payload":  # the value of an application, whose keys mean nothing here
+        return
     if isinstance(given, dict):
         for name, inner in given.items():
             yield from named_files(inner, name, (*place, name))

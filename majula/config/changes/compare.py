@@ -19,7 +19,15 @@ from majula.config.schema.signaling_server import SignalingServerConfig, as_writ
 from majula.config.values import Applies
 from majula.operations import ConfigItem
 
-NAMED_BY = {"majula_servers": "port", "channels": "name", "peers": "id", "rules": "name", "raft": "group", "stores": "name"}
+NAMED_BY = {
+    "majula_servers": "port",
+    "channels": "name",
+    "peers": "id",
+    "rules": "name",
+    "raft": "group",
+    "stores": "name",
+    "schedules": "name",
+}
 """Lists whose entries have a name: such an entry stays the same at another position. Entries of other lists go by position."""
 
 Place = tuple[Any, ...]
@@ -108,12 +116,13 @@ def needs_restart(difference: Difference, waiting: tuple[Difference, ...]) -> bo
 def _walk(path: str, place: Place, key: str, old: Any, new: Any) -> list[Difference]:
     if old == new:
         return []
-    if isinstance(old, dict) and isinstance(new, dict):
+    is_payload = key == "payload"  # the value of an application, whose keys mean nothing here
+    if not is_payload and isinstance(old, dict) and isinstance(new, dict):
         found = []
         for name in [*new, *(name for name in old if name not in new)]:
             found += _walk(f"{path}.{name}" if path else name, (*place, name), name, old.get(name), new.get(name))
         return found
-    if isinstance(old, list) and isinstance(new, list) and _is_of_entries(old) and _is_of_entries(new):
+    if not is_payload and isinstance(old, list) and isinstance(new, list) and _is_of_entries(old) and _is_of_entries(new):
         before, after = _named(key, old), _named(key, new)
         found = []
         for name, (at, entry) in after.items():

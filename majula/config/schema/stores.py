@@ -2,11 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from msgspec import Struct
 
 from majula.config.values import GIB, KIB, meta
+from majula.store.schedules import MOST_SCHEDULES, PAYLOAD_BYTES
+
+
+class StoreSchedule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A job that the queue adds to itself at set times. See [Schedules](../guides/schedules.md)."""
+
+    name: Annotated[str, meta("1 to 64 characters of `A-Za-z0-9_-`. The ids of its jobs begin with it.", "schedule")]
+    cron: Annotated[str, meta("Minute, hour, day, month and weekday, as in a crontab; or a word such as `@daily`.")]
+    timezone: Annotated[str, meta("The time zone of `cron`, such as `Europe/Oslo`.")] = "UTC"
+    topic: Annotated[str, meta("The topic of its jobs.", "stored_topic")]
+    payload: Annotated[Any, meta(f"The payload of its jobs, of at most {PAYLOAD_BYTES // KIB} KiB.", shown="`null`")] = None
 
 
 class Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -50,3 +61,6 @@ class Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     local: Annotated[
         bool, meta("Only the programs of this node reach it and its dead letters, so every node may have one of this name.")
     ] = False
+    schedules: Annotated[
+        tuple[StoreSchedule, ...], meta(f"In a queue with `engine: sqlite`: up to {MOST_SCHEDULES} jobs that recur at set times.")
+    ] = ()
