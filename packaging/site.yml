@@ -56,6 +56,7 @@ nav:
       - docs/migration.md
   - Stores, keys and locks:
       - docs/guides/stores.md
+      - docs/guides/schedules.md
       - docs/guides/jetstream.md
       - docs/guides/raft.md
       - docs/guides/raft-operations.md

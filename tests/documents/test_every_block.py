@@ -44,6 +44,7 @@ RUN_BY = {
     "docs/guides/raft-backups.md": ("documents/test_groups.py", "console yaml"),
     "docs/guides/raft-operations.md": ("documents/test_groups.py", "console yaml"),
     "docs/guides/rpc.md": ("documents/test_guides.py", "console python text"),
+    "docs/guides/schedules.md": ("documents/test_schedules.py", "console yaml"),
     "docs/guides/sdk.md": ("documents/test_guides.py", "python text"),
     "docs/guides/security.md": ("documents/test_operation.py", "console yaml"),
     "docs/guides/signaling.md": ("netns/test_machines.py", "console yaml"),
