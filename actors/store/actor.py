@@ -360,7 +360,7 @@ class StoreActor(MajulaActor):
             self._unmeasured = f"its engine has not answered within {_DESCRIBE_S:g} s"
         store = self._store
         figures = msgspec.structs.asdict(self._contents)
-        del figures["unread_deleted_ago_s"]
+        del figures["unread_deleted_ago_s"], figures["work"]
         figures |= {"problem": self._problem(), "findings": findings.of_role(self.role, self.findings())}
         if self._scheduler is not None:
             figures["schedules"] = self._scheduler.lines()

@@ -22,7 +22,7 @@ from majula.actors.store.jetstream_api import KnownConsumer, Refusal, StreamApi
 from majula.actors.store.stream_memory import StreamMemory
 from majula.errors import Conflict, LimitReached, MajulaError, Unavailable
 from majula.store import streams
-from majula.store.engine import Contents
+from majula.store.engine import Contents, Work
 from majula.store.operations import ConsumerLine, Start
 from majula.store.settings import StoreSettings
 from majula.store.unread import UnreadCount
@@ -121,6 +121,7 @@ class Stream:
             consumers=tuple(_consumer_line(consumer, ages_s.get(consumer["name"], 0.0)) for consumer in consumers),
             unread_deleted=self._unread.total,
             unread_deleted_ago_s=self._clock() - self._unread.last_at,
+            work=streams.work_of(state, consumers) if self._settings.kind == "queue" else Work(),
         )
 
     async def _backlog_ages_s(self, state: dict[str, Any], consumers: list[dict[str, Any]]) -> dict[str, float]:

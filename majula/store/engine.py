@@ -24,6 +24,8 @@ FROZEN_S: Final = 3.0
 """A store that has not run for so long was away, as on a paused machine."""
 RECONNECT_S: Final = 10.0
 """When a store is back, its living workers have reported within this time."""
+MOST_DUE: Final = 1_000
+"""Due retries and delayed messages are counted up to this number."""
 
 Settling = Literal[How, "drop"]
 """The ways to settle a message.
@@ -73,6 +75,19 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
     """Earlier deliveries that count against it."""
 
 
+class Work(msgspec.Struct, frozen=True):
+    """What the engine of a queue knows of its due messages and its workers."""
+
+    due: int = 0
+    """The messages that a fetch would get now. JetStream counts only those that were never delivered."""
+    has_worker: bool = False
+    """Whether a lease runs; on JetStream, whether a fetch waits at any node."""
+    activity: str = ""
+    """On JetStream, a text that changes with each delivery, verdict and sign of life at any node."""
+    deliveries: int = 0
+    """On JetStream, those of all nodes so far."""
+
+
 class Contents(msgspec.Struct, frozen=True):
     """What a store keeps. `StoreLine` explains the fields that it has too."""
 
@@ -85,6 +100,7 @@ class Contents(msgspec.Struct, frozen=True):
     unread_deleted_ago_s: float = inf
     """The time since `unread_deleted` last rose."""
     delayed: int = 0
+    work: Work = Work()
 
 
 def waiting_in(contents: Contents, kind: Kind) -> int:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from majula.store.engine import Work
 from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, Start
 from majula.store.settings import StoreSettings
 
@@ -121,6 +122,19 @@ def most_unsettled(consumer: Mapping[str, Any]) -> int:
     """How many unsettled messages a consumer may have, from the answer to `CONSUMER.INFO`."""
     most = int(consumer["config"].get("max_ack_pending", 0))
     return most if most > 0 else _NO_LIMIT
+
+
+def work_of(state: Mapping[str, Any], consumers: Sequence[Mapping[str, Any]]) -> Work:
+    """The work on a queue, from the state of its stream and the answers to `CONSUMER.INFO`.
+
+    `last_active` of `delivered` also moves with a sign of life and with a delayed retry, but not at the end of a lease.
+    """
+    return Work(
+        due=sum(consumer["num_pending"] for consumer in consumers) if consumers else state["messages"],
+        has_worker=any(consumer["num_waiting"] for consumer in consumers),
+        activity=" ".join(consumer[part].get("last_active", "") for consumer in consumers for part in ("delivered", "ack_floor")),
+        deliveries=sum(consumer["delivered"]["consumer_seq"] for consumer in consumers),
+    )
 
 
 def twin_problem(store: str, twin: str) -> str:

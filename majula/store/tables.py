@@ -20,7 +20,18 @@ from majula.errors import Conflict, LimitReached, TooLarge
 from majula.messages.base import prepare_for_threads
 from majula.sqlite_file import placed_crc
 from majula.store.attempts import WAITING, Attempts
-from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, FROZEN_S, RECONNECT_S, Contents, Delivery, Record, Settling
+from majula.store.engine import (
+    BURY_AGAIN_S,
+    DEAD_BYTES,
+    FROZEN_S,
+    MOST_DUE,
+    RECONNECT_S,
+    Contents,
+    Delivery,
+    Record,
+    Settling,
+    Work,
+)
 from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
 from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, Start
 from majula.store.progress import Lease, Progress
@@ -452,9 +463,17 @@ class Tables:
             lines.append(ConsumerLine(name, backlog, unsettled, oldest_s, MOST_UNSETTLED + progress.retries))
         oldest_s = max(self._age_s(self._undelayed_onwards, first), overdue_s, *(line.oldest_s for line in lines))
         unread_s = self._now - totals.unread_at if totals.unread else inf
+        work = self._work() if totals.kind == "queue" else Work()
         return Contents(
-            totals.messages, totals.bytes, totals.last, oldest_s, tuple(lines), totals.unread, unread_s, totals.delayed
+            totals.messages, totals.bytes, totals.last, oldest_s, tuple(lines), totals.unread, unread_s, totals.delayed, work
         )
+
+    def _work(self) -> Work:
+        consumer, progress = next(iter(self._consumers.items()), ("", Progress()))
+        running = [lease for lease in progress.leases.values() if lease.due_at > self._now]
+        due = self.totals.messages - self.totals.delayed - progress.retries - len(running)
+        due += sum(self._waiting.count_due(name, self._now, MOST_DUE) for name in self._waiting_names(consumer, progress))
+        return Work(due, has_worker=any(lease.attempts.stage != WAITING for lease in running))
 
     def _age_s(self, query: str, sequence: int) -> float:
         """The age of the query's first message from this sequence on, since the end of its delay; 0: there is none."""

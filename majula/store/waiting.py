@@ -57,6 +57,10 @@ class Waiting:
         query = "SELECT * FROM waiting INDEXED BY due WHERE consumer = ? AND due_at <= ? ORDER BY due_at, sequence LIMIT ?"
         return [(row[1], lease_of(*row)) for row in self._run(query, (consumer, now, limit))]
 
+    def count_due(self, consumer: str, now: float, limit: int) -> int:
+        query = "SELECT count(*) FROM (SELECT 1 FROM waiting INDEXED BY due WHERE consumer = ? AND due_at <= ? LIMIT ?)"
+        return int(self._run(query, (consumer, now, limit)).fetchone()[0])
+
     def next_due_at(self, consumer: str) -> float:
         """When the first row of a consumer is due; inf: there is no row."""
         return next((lease.due_at for _, lease in self.due(consumer, inf, 1)), inf)
