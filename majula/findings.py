@@ -445,6 +445,12 @@ UNREAD_DELETED: Final = _declare(
     "A store has deleted messages for their size or age before they were consumed. It ends ten minutes after the last loss.",
     "Start the consumer or forget it, or raise `max_bytes` or `max_age_s`.",
 )
+QUEUE_UNATTENDED: Final = _declare(
+    "queue_unattended",
+    "warning",
+    "Jobs of a queue have been due for five minutes, in which no worker has fetched, settled or held one.",
+    "Start a worker. If workers run, read their logs and restart them; `processes=True` can end a handler that hangs.",
+)
 DEAD_LETTERS: Final = _declare(
     "dead_letters",
     "warning",

@@ -87,7 +87,8 @@ class StoreFunctions:
         if not request.consumer:
             raise InvalidRequest("a fetch needs `consumer`, or `peek`")
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + request.wait_s
+        began_at = loop.time()
+        deadline = began_at + request.wait_s
         limit, limit_bytes = records.fetch_limits(request.limit, self._message_bytes)
         with self._callable(request.worker) as calls:
             while True:
@@ -110,6 +111,7 @@ class StoreFunctions:
                 is_stuck = bool(self.problem) and not wait_s
                 is_called = calls is not None and calls.is_set()
                 if not are_all_sorted_out or is_stuck or is_called:
+                    self.health.attendance.fetched(messages, began_at, loop.time())
                     self.delivered += len(messages)
                     self.redelivered += sum(1 for message in messages if message.attempt > 1)
                     return FetchAnswer(messages, self._settings.ack_s)
@@ -179,7 +181,9 @@ class StoreFunctions:
         if request.worker:
             self.end_fetch(request.worker)
         error = request.error[:ERROR_CHARACTERS]
-        if dead := await self._engine.settle(request.consumer, request.receipts, request.how, request.delay_s, error):
+        dead = await self._engine.settle(request.consumer, request.receipts, request.how, request.delay_s, error)
+        self.health.attendance.settled(request, asyncio.get_running_loop().time())
+        if dead:
             await self._give_up(request.consumer, dead)
 
     async def _give_up(self, consumer: str, deliveries: list[Delivery]) -> None:

@@ -10,6 +10,7 @@ are those of calls. In reading order:
     records      the limits of messages, and dead letters
     schedules    which due times of a schedule get a job; `cron` finds those times
     health       findings of a store whose engine answers: failing requests, a full queue, deleted messages
+    attendance   whether any worker attends to a queue while its jobs are due
     offers       whether several nodes may offer one store
     tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
     receipts     how it names a delivery

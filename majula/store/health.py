@@ -10,6 +10,7 @@ from majula import findings
 from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, MajulaError, TooLarge
 from majula.findings import Finding
 from majula.rates import FailureStreak
+from majula.store.attendance import Attendance
 from majula.store.engine import Contents
 from majula.store.file import Damaged
 from majula.store.operations import DEAD, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine
@@ -32,6 +33,7 @@ class StoreHealth:
 
     def __init__(self, settings: StoreSettings) -> None:
         self._settings = settings
+        self.attendance = Attendance(settings)
         self._contents = Contents()
         self._measured_at = -inf
         self._missed_measurements = 0
@@ -47,6 +49,7 @@ class StoreHealth:
         self._missed_measurements = 0
         self._failing = {who: (streak, reason) for who, (streak, reason) in self._failing.items() if not streak.is_forgotten(now)}
         self._note_consumers_at_limit(contents, now)
+        self.attendance.measured(contents, now)
 
     def _note_consumers_at_limit(self, contents: Contents, now: float) -> None:
         """Note the consumers that have as many unsettled messages as they may, while more are due."""
@@ -65,6 +68,7 @@ class StoreHealth:
         self._missed_measurements += 1
         if self._missed_measurements > 1:
             self._failing.clear()
+            self.attendance.reset()
 
     def succeeded(self, consumer: str) -> None:
         """Note that an append, or a fetch of this consumer, has succeeded."""
@@ -99,13 +103,14 @@ class StoreHealth:
                 yield findings.STORE_FAILING(f"{requests} keep failing: {reason}", subject=consumer)
 
     def limits(self, now: float) -> Iterator[Finding]:
-        """Where the store works as configured, and its limits stop or delete messages."""
+        """Where the store works as configured, and its limits or its workers stop messages, or it deletes them."""
         if full := self._why_full(now):
             yield findings.QUEUE_FULL(full)
         for consumer in self._contents.consumers:
             if self._is_stalled(consumer.name):
                 text = f"the consumer {consumer.name} stands still: {self._why_stalled(consumer)}, so it gets no new ones"
                 yield findings.CONSUMER_STALLED(text, subject=consumer.name)
+        yield from self.attendance.findings()
         if self.last_loss_at + LOSS_SHOWN_S > now:
             count = f"{self._contents.unread_deleted:,} so far"
             yield findings.UNREAD_DELETED(f"unread messages were deleted for {self._why_deleted()} ({count})")

@@ -23,7 +23,7 @@ from majula.rates import FailureStreak
 from majula.routing import duplicates
 from majula.runner import machine_watch, next_start, plan
 from majula.runner.__main__ import main
-from majula.store import health, tables
+from majula.store import attendance, health, tables
 from majula.supervision import PingSettings, SupervisorSettings
 from majula.topics.retained_order import HERE
 from majula.transfer import writing
@@ -73,6 +73,8 @@ if __name__ == "__main__":
         replace(module, BURY_AGAIN_S=0.5)
     replace(capture, _PROBLEM_S=2.0)
     replace(health, LOSS_SHOWN_S=2.0, _STALLED_S=1.0)
+    if "MISSES_WORKERS" in os.environ:  # the queues of other scenes have none either
+        replace(attendance, UNATTENDED_S=2.0)
     replace(FailureStreak, LASTING_S=1.0)
     replace(FailureStreak.__init__, __defaults__=(600.0,))  # a cure must end the failures, and not their age
     replace(writing, PartialFile=FileOnBadDisk)

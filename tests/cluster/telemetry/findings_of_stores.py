@@ -3,6 +3,7 @@
 import asyncio
 import resource
 import shutil
+import threading
 from functools import partial
 
 import nats
@@ -14,6 +15,7 @@ from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
 
 STREAM = {"name": "events", "engine": "nats", "replicas": 1, "max_bytes": "1 MiB", "attempts": 0}
+MISSES_WORKERS = {"MISSES_WORKERS": "1"}
 
 
 async def start(stage, *stores, **settings):
@@ -83,6 +85,30 @@ async def dead_letters_and_captured_messages_find_no_room(stage):
     yield
     for name in ("jobs-dead", "meters"):
         await client.store(name).consume("operator", lambda _: None)
+
+
+@scene(
+    Expected(findings.QUEUE_UNATTENDED, "store:jobs", "21 jobs are due in the queue jobs"),
+    Expected(findings.QUEUE_UNATTENDED, "store:mails", "1 job is due in the queue mails"),
+)
+async def threads_of_a_worker_hang_and_another_queue_never_had_one(stage):
+    client = await start(stage, {"name": "jobs"}, {"name": "mails"}, environment=MISSES_WORKERS)
+    jobs, mails = client.store("jobs"), client.store("mails")
+    answered = threading.Event()
+    stage.callback(answered.set)
+
+    async def hang(_):
+        await asyncio.to_thread(answered.wait)
+
+    await jobs.consume("workers", hang, handler_timeout_s=0.5, backoff_s=0.1)
+    yield
+    await jobs.append_many([NewMessage("job", number) for number in range(21)])
+    await mails.append_many([NewMessage("mail", "soon", delay_s=0.5), NewMessage("mail", "tomorrow", delay_s=86_400)])
+    stage.keep_doing(mails.peek)
+    stage.keep_doing(client.stores)
+    yield
+    answered.set()
+    await mails.consume("workers", lambda _: None)
 
 
 @scene(Expected(findings.STORE_FAILING, "store:jobs", "jobs.sqlite3 cannot be used: disk I/O error"))

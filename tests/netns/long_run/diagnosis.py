@@ -23,7 +23,7 @@ _CONSEQUENCES = (
     *("degraded", "unknown", "not listed", "no list of nodes", "node_not_serving", "role_down", "role_silent"),
     *("no_link", "signaling_unreachable", "certificate_not_renewed", "members_not_renewing", "clock_differs"),
     *("raft_members_missing", "raft_not_working", "raft_no_leader", "tunnel_failing", "proxy_down", "bridge_failing"),
-    "election_no_holder",
+    *("election_no_holder", "queue_unattended"),
 )
 """Codes that follow from almost any fault, also at other machines. Every other code must be one of an injected fault."""
 _RELAY = "vps"
