@@ -79,8 +79,11 @@ class TopicManagerActor(MajulaActor):
         self._arm()
 
     def on_settings(self, config: RetainedSettings) -> None:
-        """A new limit applies to values that are retained from now on, a new policy to all."""
+        """A lower limit applies to values that are retained from now on, a new policy to all."""
         self._order.limit_bytes = config.limit_bytes
+        if self._is_loaded:  # values of other nodes may fit now
+            self._change(self._order.timer(self.loop.time(), _wall_us()))
+            self._arm()
         if (rules := _rules_of(config)) != self._rules:
             self._rules = rules
             self._order.may_publish = _publishers(rules)
@@ -96,7 +99,8 @@ class TopicManagerActor(MajulaActor):
         await self._is_settled.wait()
 
     def findings(self) -> Iterator[Finding]:
-        return self._readers.findings()
+        yield from self._order.findings()
+        yield from self._readers.findings()
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._step(self._tables.role_changed(role, address, incarnation, self.loop.time()))

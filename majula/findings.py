@@ -217,6 +217,12 @@ TOKENS_FULL: Final = _declare(
     "Revoke unused ones: `majula token list`, then `majula token revoke ID`. Give the users of a web application signed tokens "
     "(`token_issuers`), which are not stored.",
 )
+RETAINED_FULL: Final = _declare(
+    "retained_full",
+    "warning",
+    "The retained values are at their limit. The last refused value, one of another node, or one of the usual size does not fit.",
+    "Remove retained values by publishing empty ones, or raise `limits.retained_bytes`. Then publish the refused values again.",
+)
 RETAINED_NOT_SEALED: Final = _declare(
     "retained_not_sealed",
     "warning",

@@ -49,7 +49,9 @@ from math import inf
 
 import msgspec
 
+from majula import findings
 from majula.errors import MajulaError
+from majula.findings import Finding
 from majula.messages.base import DECODE_ERRORS
 from majula.tables.gathering import Changes
 from majula.tables.mesh import split_mesh_key
@@ -84,8 +86,9 @@ _SWEEP_S = 600.0
 # Records that the timer adopts or forgets at a time, and when it goes on. 100,000 at once would block the actor for a second.
 _PORTION = 1_000
 _NEXT_PORTION_S = 0.01
-# Values without room that are tried again after each change. The others follow with later changes.
+# Values without room that are tried again after each change. If there is more room than before, the timer tries the others.
 _RETRIES = 64
+_FULL_SHARE = 0.9
 _FRAME_BYTES = 1 << 30
 
 # These stand for the value of an `Unopened` record, and sort before any real one.
@@ -149,7 +152,7 @@ class RetainedOrder:
 
     def __init__(self, node: str, *, limit_bytes: int = RETAINED_BYTES) -> None:
         self.limit_bytes = limit_bytes
-        """The size limit of all values together. It can be changed; existing values stay."""
+        """The size limit of all values together. After a change, call `timer`; existing values stay."""
         self.may_publish: Callable[[str, str], bool] = lambda node, topic: True
         """Whether another node may publish to a topic here. After a change, `review` all topics."""
         self.unreadable = 0
@@ -163,6 +166,10 @@ class RetainedOrder:
         self._others: dict[str, dict[str, tuple[_Order, str]]] = {}  # topic -> key in `mesh.retained` -> record, announcing node
         self._nodes: set[str] = set()
         self._waiting: dict[str, None] = {}  # topics whose newest value has no room here
+        self._untried = 0  # how many of them were not tried since the room has grown
+        self._retry_at = inf
+        self._free_bytes = limit_bytes  # after the last change
+        self._refused: tuple[str, int] | None = None  # topic and size of the last refused value, until it would fit
         self._orphans: dict[str, float] = {}  # topics whose record no node announces -> since when, oldest first
         self._is_begun = False
         self._begun_at = -inf
@@ -215,7 +222,11 @@ class RetainedOrder:
         sequence = self._choose_sequence(topic, proposal, wall_us)
         value = _encode(RetainedValue(sequence, self._node, frame))
         if not self._has_room(topic, len(value)):
+            if ENTRY_BYTES + len(topic) + len(value) <= self.limit_bytes:  # a larger one says nothing about the table
+                self._refused = (topic, len(value))
             return None
+        if self._refused is not None and self._refused[0] == topic:
+            self._refused = None
         self._store(topic, (sequence, self._node, False, value), now, is_kept=True)
         self._note_proposal(topic, proposal)
         self._waiting.pop(topic, None)
@@ -306,7 +317,7 @@ class RetainedOrder:
 
     def next_deadline(self) -> float:
         """When to call `timer`; inf: not needed."""
-        return min(self._sweep_at, self._adopt_at())
+        return min(self._sweep_at, self._retry_at, self._adopt_at())
 
     # --- what there is
 
@@ -330,6 +341,22 @@ class RetainedOrder:
     @property
     def size_bytes(self) -> int:
         return self._bytes
+
+    def findings(self) -> Iterator[Finding]:
+        """A limit of 0 turns retained values off, and is no finding."""
+        # Also without a refusal, which a restart forgets.
+        is_nearly_full = self._bytes >= _FULL_SHARE * self.limit_bytes
+        fits_no_usual_value = is_nearly_full and (self.limit_bytes - self._bytes) * len(self) < self._bytes
+        effects = []
+        if self._refused is not None or fits_no_usual_value:
+            effects.append("new ones are refused")
+        if self._waiting:
+            effects.append(f"{len(self._waiting):,} of other nodes {'is' if len(self._waiting) == 1 else 'are'} missing here")
+        if effects and self.limit_bytes:
+            yield findings.RETAINED_FULL(
+                f"retained values take {self._bytes:,} of {self.limit_bytes:,} bytes, so {' and '.join(effects)}: "
+                "remove some, or raise `limits.retained_bytes`"
+            )
 
     def statistics(self) -> dict[str, int]:
         return {
@@ -377,9 +404,19 @@ class RetainedOrder:
 
     def _done(self, now: float, wall_us: int) -> RetainedChanges:
         if self._waiting:
-            for topic in [*self._waiting][:_RETRIES]:
-                self._judge(topic, now, wall_us)
+            self._retry_waiting(now, wall_us)
+        self._retry_at = now + _NEXT_PORTION_S if self._waiting and self._untried else inf
+        self._free_bytes = self.limit_bytes - self._bytes
+        if self._refused is not None and self._has_room(*self._refused):
+            self._refused = None
         return self._take()
+
+    def _retry_waiting(self, now: float, wall_us: int) -> None:
+        if self.limit_bytes - self._bytes > self._free_bytes:
+            self._untried = len(self._waiting)
+        for topic in [*islice(self._waiting, _RETRIES)]:
+            self._judge(topic, now, wall_us)  # one that still has no room goes to the end
+        self._untried = max(self._untried - _RETRIES, 0)
 
     def _judge(self, topic: str, now: float, wall_us: int) -> None:
         """The record of a topic has changed here or on another node. Decide which one wins, and who announces it."""

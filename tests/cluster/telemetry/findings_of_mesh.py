@@ -27,6 +27,26 @@ DAY_S = 86_400
 GROUP = "raft_group:orders"
 
 
+@scene(Expected(findings.RETAINED_FULL, "topic_manager", "new ones are refused: remove some, or raise `limits.retained_bytes`"))
+async def publisher_without_ack_fills_the_retained_values(stage):
+    client = await (await stage.start(stage.node(limits={"retained_bytes": "8 KiB"}))).connect()
+    yield
+    for topic in ("first", "second"):
+        await client.publish(topic, bytes(5_000), retain=True)
+    yield
+    await client.publish("first", b"", retain=True)
+
+
+@scene(Expected(findings.RETAINED_FULL, "topic_manager", "199 of other nodes are missing here"))
+async def other_node_retains_more_than_this_one_may(stage):
+    a, b = await stage.pair({"limits": {"retained_bytes": "2 KiB"}})
+    other = await b.connect()
+    yield
+    await asyncio.gather(*(other.publish(f"meter.{at}", bytes(1_000), retain=True, ack=True) for at in range(200)))
+    yield
+    await (await a.connect()).change_config({"limits": {"retained_bytes": "1 MiB"}}, timeout_s=PATIENCE_S)
+
+
 @scene(Expected(findings.RETAINED_NOT_SEALED, "topic_manager", "older than 0.3.0: b"))
 async def older_node_may_read_a_value_that_others_may_not(stage):
     a, b = await stage.pair({"mesh": {"remote_policy": [{"nodes": ["b"]}]}}, {"environment": {"CANNOT_OPEN": "1"}})

@@ -365,6 +365,62 @@ def test_value_that_has_no_room_is_taken_when_there_is_room() -> None:
     assert keeper.values() == {"b": record("b", WALL, "n2", b"y" * 100)}
 
 
+def warnings(keeper: Keeper) -> str:
+    return "\n".join(one.text for one in keeper.order.findings())
+
+
+def test_refusal_is_a_finding_until_that_value_would_fit() -> None:
+    keeper = Keeper(limit_bytes=10_000)
+    assert keeper.put("a", bytes(6_000)) and not warnings(keeper)
+    assert not keeper.put("b", bytes(6_000))
+    assert keeper.put("small")
+    assert "of 10,000 bytes, so new ones are refused" in warnings(keeper)
+    keeper.remove("a")
+    assert not warnings(keeper)
+    assert keeper.put("a", bytes(6_000)) and not warnings(keeper)
+
+
+def test_refusal_ends_when_its_topic_has_a_later_value() -> None:
+    keeper = Keeper(limit_bytes=10_000)
+    assert keeper.put("a", bytes(6_000)) and not keeper.put("b", bytes(6_000))
+    assert keeper.put("b") and not warnings(keeper)
+
+
+def test_full_table_is_a_finding_after_a_restart_and_under_a_lowered_limit() -> None:
+    first = Keeper(limit_bytes=10_000)
+    assert not all(first.put(f"t{number}") for number in range(100))
+    assert "refused" in warnings(Keeper(limit_bytes=10_000, former=first.here))
+    assert "refused" in warnings(Keeper(limit_bytes=5_000, former=first.here))
+    assert not warnings(Keeper(limit_bytes=11_000, former=first.here))
+
+
+@pytest.mark.parametrize("limit_bytes", [0, 1_000])
+def test_value_beyond_the_whole_limit_is_no_finding(limit_bytes: int) -> None:
+    keeper = Keeper(limit_bytes=limit_bytes)
+    assert not keeper.put("a", bytes(2_000)) and not warnings(keeper)
+
+
+def test_node_without_retained_values_does_not_miss_those_of_others() -> None:
+    keeper = Keeper(limit_bytes=0)
+    keeper.hears(far("n2", "a", record("a", WALL, "n2")))
+    assert not warnings(keeper)
+
+
+def test_all_missing_values_of_other_nodes_come_when_there_is_room_and_then_the_timer_rests() -> None:
+    keeper = Keeper(limit_bytes=100_000)
+    assert keeper.put("large", bytes(99_600))
+    for number in range(300):
+        size = 200_000 if number < 100 else 1
+        keeper.hears(far("n2", f"t{number}", record(f"t{number}", WALL, "n2", bytes(size))))
+    assert "300 of other nodes are missing here" in warnings(keeper)
+    keeper.remove("large")
+    for _ in range(10):
+        if keeper.order.next_deadline() < keeper.now + 1:
+            keeper.waits(0.1)
+    assert len(keeper.values()) == 200 and "so 100 of other nodes are missing here" in warnings(keeper)
+    assert keeper.order.next_deadline() > keeper.now + 1
+
+
 def test_value_that_is_outdated_goes_though_the_newer_one_has_no_room() -> None:
     keeper = Keeper(limit_bytes=2 * ENTRY_BYTES)
     keeper.put("a", b"old")
