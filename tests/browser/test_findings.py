@@ -184,7 +184,7 @@ async def test_only_an_unreachable_machine_makes_the_console_ask_for_dependents_
         return Counter(url.partition("/v1/")[2].partition("?")[0] for url in set(console.asked))
 
     await console.open("machines")
-    await console.sees("nothing", console.machine("n1"))
+    await console.sees("Stores", console.machine("n1"))
     assert asked().keys().isdisjoint({"tunnels", "transfers", "raft"})
     for path in ("offers", "proxies", "tunnels", "transfers"):
         await answer_with(console, path, lambda _: {})

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import re
+from types import SimpleNamespace
+
 import pytest
 import pytest_asyncio
 
 from majula import NewMessage
 from majula.testing import Node
 from tests.browser.shown import Console
+from tests.cluster.rigs.findings_rig import Stage
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -73,3 +78,107 @@ async def test_observer_is_told_which_right_is_missing(console, node):
     await console.sees("call:@store.mail.fetch", console.panel("Messages"))
     await console.begin(console.row("Stores", "mail"), "Purge")
     await console.sees("admin:stores", console.dialog)
+
+
+# --- the console of `a`, and stores at `b`
+
+ERROR = f"ValueError: {MARKUP} {'long ' * 150}at /srv/{'folder' * 20}/tasks.py:12 in resize"
+OTHERS = "Stores of other machines"
+
+
+async def bury(client, store, *payloads):
+    await client.store(store).append_many(NewMessage("job", payload) for payload in payloads)
+    receipts = [message.receipt for message in await client.store(store).fetch("workers", limit=len(payloads))]
+    await client.call(f"@store.{store}.settle", {"consumer": "workers", "receipts": receipts, "how": "give_up", "error": ERROR})
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="package")
+async def mesh(tmp_path_factory):
+    """Both have a local `outbox`. `cache` is local only at `a`."""
+    outbox, cache = {"name": "outbox", "local": True}, {"name": "cache"}
+    async with Stage(tmp_path_factory.mktemp("mesh")) as stage:
+        a, b = await stage.pair({"stores": [outbox, cache | {"local": True}]}, {"stores": [outbox, cache, {"name": "jobs"}]})
+        here, there = await a.connect(), await b.connect()
+        for store in ("outbox", "cache"):
+            await bury(here, store, "of a")
+            await bury(there, store, "of b")
+        await bury(there, "jobs", 1, 2, 3)
+        yield SimpleNamespace(url=a.url(), here=here, there=there)
+
+
+@pytest_asyncio.fixture(loop_scope="package")
+async def near(browser, mesh):
+    page = await browser.new_page(viewport={"width": 1180, "height": 760})
+    shown = Console(page, mesh.url)
+    yield shown
+    await page.close()
+    for client in (mesh.here, mesh.there):
+        await set_policy(client)
+    assert [text for text in shown.complaints if not text.startswith("Failed to load resource")] == []
+
+
+async def set_policy(client, **rule):
+    policy = [{"nodes": ["*"], "allow": ["*:*"], **rule}] if rule else None
+    await client.change_config({"mesh": {"remote_policy": policy}}, timeout_s=PATIENCE_S)
+
+
+async def test_first_view_counts_the_dead_letters_of_another_machine_and_leads_to_them(near, mesh):
+    await near.page.goto(near.url)
+    await near.sees(re.compile(r"jobs-dead \d dead letter"), near.machine("b"))
+    await near.machine("b").get_by_role("link", name="jobs-dead").click()
+    await near.press(near.row("Stores", "jobs-dead"), "Messages")
+    await near.sees("tasks.py:12 in resize", near.panel("Messages"))
+
+
+async def test_dead_letters_of_another_machine_show_their_whole_error_and_are_retried_and_purged_with_the_right(near, mesh):
+    await near.open("stores")
+    await near.press(near.row(OTHERS, "jobs-dead"), "Messages")
+    error = near.cells("Messages", "last_error").first
+    assert await error.inner_text() == ERROR
+    assert await error.evaluate(
+        "(cell) => cell.scrollWidth <= cell.clientWidth && cell.getBoundingClientRect().right < innerWidth"
+    )
+    await near.begin(near.row("Messages", "1"), "Retry")
+    await near.finish("Retry", state="majula allow a admin:stores")
+
+    await set_policy(mesh.there, deny=[])
+    await near.begin(near.row("Messages", "1"), "Retry")
+    assert "Moved back: 1" in await near.finish("Retry")
+    await near.row("Messages", "1").wait_for(state="detached")
+    assert [one.payload for one in await mesh.there.store("jobs").peek()] == [1]
+    await near.begin(near.row(OTHERS, "jobs-dead"), "Purge")
+    await near.sees("Preview. Nothing has changed yet.", near.dialog)
+    await near.finish("Apply")
+    assert not await mesh.there.store("jobs-dead").peek()
+    await bury(mesh.there, "jobs", 4)
+
+
+@pytest.mark.parametrize(
+    ("store", "cause"), [("outbox", "This store is local to b"), ("cache", "a has a local store of the same")]
+)
+async def test_local_store_never_stands_in_for_the_store_of_another_machine(near, mesh, store, cause):
+    await set_policy(mesh.there, deny=[])
+    await near.open("stores")
+    await near.press(near.row("Stores", f"{store}-dead"), "Messages")
+    await near.sees("of a", near.panel("Messages"))
+    await near.press(near.row(OTHERS, f"{store}-dead"), "Messages")
+    await near.sees(cause, near.panel("Messages"))
+    assert await near.cells("Messages", "payload").count() == 0
+    await near.begin(near.row(OTHERS, f"{store}-dead"), "Retry all")
+    assert "Moved back: 1" in await near.finish("Retry all")
+    assert [one.payload for one in await mesh.there.store(store).peek()] == ["of b"]
+    assert [one.payload for one in await mesh.here.store(f"{store}-dead").peek()] == ["of a"]
+
+
+async def test_machine_that_hides_its_stores_is_named_with_the_missing_right(near, mesh):
+    await set_policy(mesh.there, deny=["observe:stores"])
+    await near.open("stores")
+    await near.sees(re.compile("The stores of b are not shown: .*observe:stores"), near.panel(OTHERS))
+
+
+@pytest.mark.parametrize(("side", "scope"), [("there", "call"), ("here", "register")])
+async def test_policy_that_keeps_the_messages_of_another_machine_back_is_named(near, mesh, side, scope):
+    await set_policy(getattr(mesh, side), deny=[f"{scope}:@store.>"])
+    await near.open("stores")
+    await near.press(near.row(OTHERS, "jobs-dead"), "Messages")
+    await near.sees(f"{scope}:@store.jobs-dead.fetch", near.panel("Messages"))

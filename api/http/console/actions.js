@@ -231,6 +231,9 @@ async function retryInSteps(name, values) {
   return total;
 }
 
+// A row of another machine names it. Otherwise the answering node has the store.
+const storeOf = (name, node) => ({ name, ...(node && { node }) });
+
 const retrying = {
   ask: retryInSteps,
   notices: ({ refused, missing }) => [
@@ -242,15 +245,17 @@ const retrying = {
 };
 
 export const retryAll = action("Retry all", "stores.retry", {
-  ...retrying, given: pick("name"), when: ({ name, messages }) => name.endsWith("-dead") && messages > 0,
+  ...retrying, given: ({ name, node }) => storeOf(name, node), when: ({ name, messages }) => name.endsWith("-dead") && messages > 0,
 });
 
 export const retryLetter = action("Retry", "stores.retry", {
-  ...retrying, summary: "Move this dead letter back to its store.", given: ({ store, sequence }) => ({ name: store, sequences: [sequence] }),
+  ...retrying, summary: "Move this dead letter back to its store.",
+  given: ({ store, node, sequence }) => ({ ...storeOf(store, node), sequences: [sequence] }),
 });
 
 export const purgeStore = action("Purge", "stores.purge", {
-  given: pick("name"), when: ({ messages }) => messages > 0, confirm: ({ name }) => `Delete all messages of ${name} for good?`,
+  given: ({ name, node }) => storeOf(name, node), when: ({ messages }) => messages > 0,
+  confirm: ({ name, node }) => `Delete all messages of ${name}${node ? ` at ${node}` : ""} for good?`,
 });
 
 // --- groups and files

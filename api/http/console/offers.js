@@ -1,14 +1,15 @@
-// What machines expose, share and serve. Each is asked for itself.
+// What machines expose, share, serve and store. Each is asked for itself.
 import { html, useState } from "./vendor/htm-preact.js";
 import { ask, gateway, useRefresh } from "./api.js";
-import { link } from "./values.js";
+import { link, number } from "./values.js";
 
 const EVERY_MS = 10000;
 const METERED_EVERY_MS = 600000;
 const WAIT_MS = 5000;
 const AT_ONCE = 2; // a browser has six connections to the gateway, and machines that hang must not take them all
 
-const OFFERS = { offers: "offers.list", sites: "proxies.list" };
+export const STORES = { stores: "stores.list" };
+const OFFERS = { offers: "offers.list", sites: "proxies.list", ...STORES };
 const DEPENDENTS = { tunnels: "tunnels.list", transfers: "transfers.list" };
 const OF_MESH = { raft: "raft.list" }; // one machine answers for all
 
@@ -23,8 +24,8 @@ async function read(node, operations, refused) {
 }
 
 // The answers of these machines, by name. withDependents: also those that `dependents.js` needs.
-// metered: the names of those that pay for each answer.
-export function useOffers(names, withDependents, metered) {
+// metered: the names of those that pay for each answer. operations: if not all offers are needed.
+export function useOffers(names, withDependents, metered, operations = OFFERS) {
   const [found, setFound] = useState(new Map());
   const [kept] = useState(new Map()); // the last answers of metered machines, and until when they serve
   useRefresh((isWanted) => {
@@ -36,7 +37,7 @@ export function useOffers(names, withDependents, metered) {
         const more = withDependents && { ...DEPENDENTS, ...(name === names[0] && OF_MESH) };
         const key = `${withDependents} ${name}`;
         const isKept = performance.now() < (kept.get(key)?.until ?? 0);
-        const answers = isKept ? kept.get(key).answers : await read(name, { ...OFFERS, ...more }, refused);
+        const answers = isKept ? kept.get(key).answers : await read(name, { ...operations, ...more }, refused);
         if (!isKept && metered.includes(name)) kept.set(key, { answers, until: performance.now() + METERED_EVERY_MS });
         if (isWanted()) setFound((all) => new Map([...all, [name, answers]].filter(([one]) => names.includes(one))));
       }
@@ -71,26 +72,46 @@ function sitesOf(name, found) {
   }));
 }
 
-function hidden(what, error) {
+// The node's own words for what waits in its stores. Unlike problems, warnings are not announced to other machines.
+export const warningsOf = ({ findings = [] }) => findings.filter(({ level }) => level === "warning");
+
+// A log also keeps those that are consumed, so its finding decides.
+export const deadLetters = ({ name, kind, messages, findings = [] }) => (
+  name.endsWith("-dead") && (kind === "queue" || findings.some(({ code }) => code === "dead_letters")) ? messages : 0
+);
+
+function storesOf(name, stores = []) {
+  const address = `#stores?${new URLSearchParams({ node: name === gateway.name ? "" : name })}`;
+  return stores.filter((store) => !store.name.endsWith("-dead") || deadLetters(store)).map((store) => {
+    const count = deadLetters(store);
+    const warning = count ? `${number(count)} dead letter${count === 1 ? "" : "s"}`
+      : warningsOf(store).map(({ code }) => code.replaceAll("_", " ")).join(", ");
+    return html`<li><a href=${address}>${store.name}</a>${store.local && aside("local")}${warning && html` <span class="warn">${warning}</span>`}</li>`;
+  });
+}
+
+export function hidden(what, error) {
   const why = error.code === "not_found" ? "its version does not list them" : error.message;
   return html`<p class="faint">${what} are not shown: ${why}${error.scope && !why.includes(error.scope) && ` (${error.scope})`}</p>`;
 }
 
 export function Offers({ name, found }) {
-  const { offers = {}, sites = {} } = found.get(name) ?? {};
+  const { offers = {}, sites = {}, stores = {} } = found.get(name) ?? {};
   const kinds = Object.entries({
     Exposes: offers.exposed?.map(service),
     Shares: offers.shared?.map(({ path, write, nodes }) => html`<li>${path}${aside(whom(nodes), write && "writable")}</li>`),
     Serves: sitesOf(name, found),
+    Stores: storesOf(name, stores.stores),
   }).filter(([, lines]) => lines?.length);
-  const isEmpty = !kinds.length && !offers.withheld && !offers.error && !sites.error;
+  const isEmpty = !kinds.length && !offers.withheld && !offers.error && !sites.error && !stores.error;
   return html`<div class="offers">
     ${kinds.length > 0 && html`<dl>${kinds.map(([kind, lines]) => html`<dt>${kind}</dt><dd><ul>${lines}</ul></dd>`)}</dl>`}
     ${offers.withheld > 0 && html`<p class="faint" title="To see all, run there: majula allow ${gateway.name} admin:config">
       ${offers.withheld} not shown: only for other machines than ${gateway.name}
     </p>`}
-    ${offers.error && hidden(sites.error ? "Ports, folders and sites" : "Ports and folders", offers.error)}
+    ${offers.error && hidden(!sites.error ? "Ports and folders" : `Ports, folders${stores.error ? ", stores" : ""} and sites`, offers.error)}
     ${sites.error && !offers.error && hidden("Sites", sites.error)}
+    ${stores.error && !(offers.error && sites.error) && hidden("Stores", stores.error)}
     ${isEmpty && html`<span class="faint nothing">${found.has(name) ? "nothing" : "not known"}</span>`}
   </div>`;
 }

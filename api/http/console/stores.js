@@ -1,14 +1,17 @@
-// The panel of the stores, and below it the messages of one. Reading them takes none.
-import { html, useLayoutEffect, useState } from "./vendor/htm-preact.js";
+// The stores of the answering node and of other machines, and below them the messages of one. Reading them takes none.
+import { html, useLayoutEffect, useRef, useState } from "./vendor/htm-preact.js";
 import { purgeStore, retryAll, retryLetter } from "./actions.js";
-import { ask, useAnswer } from "./api.js";
-import { Panel, Table } from "./table.js";
+import { ask, gateway, useAnswer, useMachines } from "./api.js";
+import { STORES, deadLetters, hidden, useOffers, warningsOf } from "./offers.js";
+import { Pages, Panel, Table } from "./table.js";
 import { payloadText } from "./tail.js";
-import { Problem, number } from "./values.js";
+import { Problem, number, prose } from "./values.js";
 
 const PAGE = 25;
+const PAGE_MACHINES = 25; // each of them is asked for its stores
 const SHOWN_CHARACTERS = 200;
 const SHOW = { label: "Messages" };
+const ROW_ACTIONS = [SHOW, retryAll, purgeStore];
 
 const time = (seconds) => (seconds ? new Date(seconds * 1000).toISOString() : "");
 
@@ -28,30 +31,50 @@ async function readPage(node, store, start) {
   ).result.messages;
   const found = await peek(start, PAGE);
   const [following] = found.length ? await peek(found.at(-1).sequence + 1, 1) : [];
-  return { rows: found.map((message) => rowOf(store, message)), following: following?.sequence };
+  return { rows: found.map((message) => ({ node, ...rowOf(store, message) })), following: following?.sequence };
+}
+
+// Why calls of this gateway cannot reach a store of another machine; empty: they can.
+function obstacle(node, line, ownStores = []) {
+  if (!node || node === gateway.name || !line) return "";
+  const isHidden = ownStores.some(({ name, local }) => local && name === line.name);
+  const cause = line.local ? `This store is local to ${node}` : isHidden && `${gateway.name} has a local store of the same name`;
+  return cause ? `${cause}, so its messages cannot be read here. Open the console of ${node}, or run \`majula store peek ${line.name}\` there.` : "";
 }
 
 function Messages({ node, store, act }) {
   const [starts, setStarts] = useState([1]); // of this page, and of those before it
-  const [{ rows = [], following, error, isRead }, setPage] = useState({});
-  const { answer } = useAnswer("stores.list", { node });
+  const [page, setPage] = useState({});
+  const listed = useAnswer("stores.list", { node });
+  const own = useAnswer("stores.list", { node: "" });
+  const { answer } = listed;
   const line = answer?.stores.find(({ name }) => name === store);
+  const unreadable = obstacle(node, line, own.answer?.stores);
+  const { rows = [], following, error, isRead } = unreadable ? { isRead: true } : page;
   const isDenied = error?.status === 403;
+  const mayRead = Boolean(answer && (own.answer || own.error)) && !unreadable;
   useLayoutEffect(() => {
-    let isWanted = Boolean(answer) && !isDenied;
-    const show = (page) => isWanted && setPage({ ...page, isRead: true });
+    let isWanted = mayRead && !isDenied;
+    const show = (read) => isWanted && setPage({ ...read, isRead: true });
     if (isWanted) readPage(node, store, starts.at(-1)).then(show, (failed) => show({ error: failed }));
     return () => { isWanted = false; };
-  }, [starts, line?.messages, line?.last_sequence, line?.delayed, error && answer]);
+  }, [starts, mayRead, line?.messages, line?.last_sequence, line?.delayed, error && answer]);
+  const section = useRef();
+  useLayoutEffect(() => { section.current.scrollIntoView({ block: "nearest" }); }, [isRead]); // it stands below two lists
   const columns = "sequence stored due from topic id consumer attempts last_error payload".split(" ").filter((name) => rows.some((row) => row[name]));
   const isDead = store.endsWith("-dead");
-  return html`<section aria-label="Messages" class="messages" aria-busy=${!isRead}>
-    <header><h2 title="majula store peek">${isDead ? "Dead letters in" : "Messages of"} ${store} <small>${line && number(line.messages)}</small></h2></header>
-    ${isDenied && html`<p class="notice warn">You may not read these messages. That needs the right to fetch them.</p>`}
-    <${Problem} error=${error} />
+  const isNotAdmitted = error?.code === "no_provider" && line && !line.problem && node && node !== gateway.name;
+  const warning = unreadable || (isDenied && `You may not read these messages. That needs the right \`call:@store.${store}.fetch\`.`)
+    || (isNotAdmitted && `${gateway.name} does not use this store. Its \`mesh.remote_policy\` must allow ${node} \`register:@store.${store}.fetch\`.`);
+  return html`<section ref=${section} aria-label="Messages" class="messages ${listed.error ? "stale" : ""}" aria-busy=${!isRead && !listed.error}>
+    <header><h2 title="majula store peek">
+      ${isDead ? "Dead letters in" : "Messages of"} ${store}${node && ` at ${node}`} <small>${line && number(line.messages)}</small>
+    </h2></header>
+    ${warning && html`<p class="notice warn">${prose(warning)}</p>`}
+    <${Problem} error=${listed.error ?? error} />
     <div class="content">
       ${rows.length > 0 && html`<${Table} columns=${columns} rows=${rows} rowActions=${isDead ? [retryLetter] : undefined} act=${act} />`}
-      ${!rows.length && !error && html`<p class="empty">${isRead ? "None." : "Reading …"}</p>`}
+      ${!rows.length && !error && !listed.error && !unreadable && html`<p class="empty">${isRead ? "None." : "Reading …"}</p>`}
     </div>
     ${(following || starts.length > 1) && html`<footer>
       <button disabled=${starts.length < 2} onClick=${() => setStarts(starts.slice(0, -1))}>Previous</button>
@@ -60,9 +83,37 @@ function Messages({ node, store, act }) {
   </section>`;
 }
 
+function otherRow(node, store) {
+  const notes = deadLetters(store) ? ["dead letters"] : warningsOf(store).map(({ text }) => text);
+  return { ...store, node, machine: node, problem: [store.problem, ...notes].filter(Boolean).join("; ") };
+}
+
+function OtherStores({ node, act }) {
+  const [turnedTo, turn] = useState(0);
+  const others = (useMachines(node).answer?.nodes ?? []).filter((one) => one.is_reachable && !one.is_self);
+  const offset = turnedTo < others.length ? turnedTo : 0;
+  const names = (machines) => [...new Set(machines.map((one) => one.node))];
+  const asked = others.slice(offset, offset + PAGE_MACHINES);
+  const found = [...useOffers(names(asked), false, names(asked.filter((one) => one.is_metered)), STORES)];
+  const rows = found.flatMap(([name, { stores }]) => (stores.stores ?? []).map((store) => otherRow(name, store)));
+  const failed = found.filter(([, { stores }]) => stores.error);
+  if (!rows.length && !failed.length && others.length <= PAGE_MACHINES) return null;
+  return html`<section aria-label="Stores of other machines">
+    <header><h2 title="majula store list --node NODE">Stores of other machines <small>${number(rows.length)}</small></h2></header>
+    <div class="content">
+      ${rows.length > 0 && html`<${Table} columns=${"name machine local messages oldest_s problem".split(" ")}
+        rows=${rows.toSorted((a, b) => Boolean(b.problem) - Boolean(a.problem))} rowActions=${ROW_ACTIONS} act=${act} />`}
+      ${failed.map(([name, { stores }]) => html`<div class="empty">${hidden(`The stores of ${name}`, stores.error)}</div>`)}
+    </div>
+    <${Pages} offset=${offset} total=${others.length} size=${PAGE_MACHINES} onTurn=${turn} />
+  </section>`;
+}
+
 export function Stores({ node, act, ...panel }) {
-  const [store, choose] = useState("");
+  const [chosen, choose] = useState(null);
+  const press = ({ action, row }) => (action === SHOW ? choose({ node: row.node ?? node, store: row.name }) : act({ action, row }));
   return html`
-    <${Panel} ...${panel} node=${node} rowActions=${[SHOW, retryAll, purgeStore]} act=${(one) => (one.action === SHOW ? choose(one.row.name) : act(one))} />
-    ${store && html`<${Messages} key=${store} node=${node} store=${store} act=${act} />`}`;
+    <${Panel} ...${panel} node=${node} rowActions=${ROW_ACTIONS} act=${press} />
+    <${OtherStores} node=${node} act=${press} />
+    ${chosen && html`<${Messages} key=${JSON.stringify(chosen)} ...${chosen} act=${act} />`}`;
 }
