@@ -177,7 +177,7 @@ async def test_a_job_that_throws_or_hangs_comes_again_and_becomes_a_dead_letter(
         return seen.sort();
     """)
     assert seen == ["hangs 1", "hangs 2", "throws 1", "throws 2"]
-    assert {one.topic: one.headers["Majula-Error"] for one in await py.store("jobs-dead").peek()} == {
+    assert {one.topic: one.headers["Majula-Error"].partition(" at ")[0] for one in await py.store("jobs-dead").peek()} == {
         "throws": "RangeError: no such mailbox",
         "hangs": "DeadlineExceeded: the handler has not returned within its handlerTimeoutMs of 10",
     }

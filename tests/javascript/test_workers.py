@@ -55,7 +55,9 @@ async def owner(js, node, engine):
 
 
 async def errors_of_letters(owner, name):
-    return {one.topic: one.headers["Majula-Error"] for one in await owner.store(f"{name}-dead").peek()}
+    """The errors by topic, without their places."""
+    letters = await owner.store(f"{name}-dead").peek()
+    return {one.topic: one.headers["Majula-Error"].partition(" at ")[0] for one in letters}
 
 
 @runs_in("node")

@@ -3,7 +3,7 @@
 // A message whose workers fell silent twice is a *suspect*, and runs alone. A crash ends all workers of a program, so it has a
 // *turn* in which no worker of its client fetches or begins anything. The turn is limited, because the suspect may take hours or
 // wait for another job. It doubles with each attempt, until it is long enough to convict.
-import { Attempt, RetryLater } from "./attempt.js";
+import { Attempt, GiveUp, RetryLater } from "./attempt.js";
 import { WAIT_OPTIONS, checkOptions } from "./checks.js";
 import { Cancelled, ConnectionLost, DeadlineExceeded, Draining } from "./errors.js";
 import { Leases, isFinalRefusal } from "./leases.js";
@@ -313,7 +313,7 @@ class Consumer {
     const turnTimer = delivery.message.alone ? await this.#isolate(delivery) : undefined;
     const attempt = this.#isStopping ? undefined : new Attempt(delivery.message, this.#handler, this.#options);
     /** @type {Outcome} */
-    const outcome = attempt ? await this.#outcomeOf(attempt) : { kind: "cancelled" };
+    const outcome = attempt ? await this.#outcomeOf(attempt, delivery.message) : { kind: "cancelled" };
     // A message that is handed back would go to this worker's own open fetch.
     if (this.#isStopping && outcome.kind !== "returned") await all.until(() => this.#fetching.signal.aborted);
     await this.#leases.settle(delivery, outcome);
@@ -327,12 +327,17 @@ class Consumer {
     all.changed.announce();
   }
 
-  /** @param {Attempt} attempt */
-  async #outcomeOf(attempt) {
+  /**
+   * @param {Attempt} attempt
+   * @param {api.StoredMessage} message
+   */
+  async #outcomeOf(attempt, { topic, id, isLastAttempt }) {
     this.#attempts.add(attempt);
     const outcome = await attempt.outcome;
     this.#attempts.delete(attempt);
-    if (outcome.kind === "threw" && !(outcome.error instanceof RetryLater)) this.#session.report(outcome.error);
+    if (outcome.kind === "threw" && !(outcome.error instanceof RetryLater)) {
+      this.#session.report(outcome.error, { topic, id, isLastFailure: isLastAttempt || outcome.error instanceof GiveUp });
+    }
     return outcome;
   }
 

@@ -13,6 +13,12 @@ const SETTLE_MS = 15_000;
 const SETTLE_AGAIN_MS = 250; // some errors come at once, and must not make a busy loop
 const BACKOFF_DOUBLINGS = 8;
 const DEAD_LETTER_CHARACTERS = 1000;
+const PLACE_CHARACTERS = 200; // of a file, and of a function
+
+/** A line of a stack: `at FUNCTION (FILE:LINE:COLUMN)` or `at FILE:LINE:COLUMN` in V8, `FUNCTION@FILE:LINE:COLUMN` elsewhere. */
+const STACK_LINE = /^(?: +at (?:async )?(?:(.+?) \()?|([^@ ]*)@)(?:file:\/\/)?(.+):(\d+):\d+\)?$/;
+/** The files of Node.js, and of this client: as a package, from a gateway, and in its source tree. */
+const NOT_THE_PROGRAM = /^node:|\/node_modules\/majula\/|\/majula\/client\.js|\/api\/javascript\/src\//;
 
 /** @type {Record<string, string>} By the `how` that a store may refuse. */
 const IF_REFUSED = {
@@ -97,7 +103,8 @@ export class Leases {
       return alone ? [handBack, { how: "beside" }] : [handBack]; // the silence that follows is not the suspect's fault
     }
     const fullText = error instanceof Error ? `${error.name}: ${messageOf(error)}` : messageOf(error);
-    const text = fullText.slice(0, DEAD_LETTER_CHARACTERS);
+    const place = error instanceof Error ? placeOf(error) : "";
+    const text = fullText.slice(0, DEAD_LETTER_CHARACTERS - place.length) + place;
     if (error instanceof RetryLater) {
       const delayS = error.delayMs / 1000;
       return [{ how: "postpone", delay_s: delayS }, { how: "retry", delay_s: delayS, error: text }];
@@ -184,6 +191,21 @@ export class Leases {
       this.#session.report(new InvalidRequest(`the store refuses \`${how}\`, so ${IF_REFUSED[how]}: ${error.message}`));
     } else this.#session.report(error);
   }
+}
+
+/**
+ * The innermost line of the program's own code, else of a library: ` at FILE:LINE in FUNCTION`. Empty if the stack has none.
+ *
+ * @param {Error} error
+ */
+function placeOf(error) {
+  const stack = typeof error.stack === "string" ? error.stack : "";
+  // V8 begins with the message, which may quote another stack.
+  const lines = stack.replace(`: ${messageOf(error)}\n`, "\n").split("\n");
+  const frames = lines.map((line) => STACK_LINE.exec(line) ?? []).filter(([, , , file]) => file && !NOT_THE_PROGRAM.test(file));
+  const [, inV8, elsewhere, file, line] = frames.find(([text]) => !text?.includes("/node_modules/")) ?? frames[0] ?? [];
+  const name = inV8 || elsewhere || "<anonymous>";
+  return file ? ` at ${file.slice(-PLACE_CHARACTERS)}:${line} in ${name.slice(-PLACE_CHARACTERS)}` : "";
 }
 
 /**

@@ -263,10 +263,14 @@ export class Session {
 
   // --- reports to the program
 
-  /** @param {unknown} error that no promise can report. */
-  report(error) {
-    const { onError = (one) => console.error("majula:", one) } = this.#options;
-    guarded(() => onError(error), (failure) => console.error("majula: onError failed:", failure));
+  /**
+   * @param {unknown} error that no promise can report.
+   * @param {import("../types/index.js").FailedJob} [job] whose handler has thrown it.
+   */
+  report(error, job) {
+    const about = job ? ` the job ${job.id} (${job.topic}) has failed${job.isLastFailure ? " for good" : ""}:` : "";
+    const { onError = () => console.error("%s", `majula:${about}`, error) } = this.#options;
+    guarded(() => (job ? onError(error, job) : onError(error)), (failure) => console.error("majula: onError failed:", failure));
   }
 
   /**

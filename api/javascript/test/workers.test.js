@@ -70,7 +70,7 @@ async function verdictOf(t, handler, options) {
 
 test("a thenable is awaited, and its rejection is a failure", async (t) => {
   const { how, error } = await verdictOf(t, () => ({ then: (_, reject) => setTimeout(() => reject(new Error("late")), 10) }));
-  assert.deepEqual([how, error], ["retry", "Error: late"]);
+  assert.deepEqual([how, error.split(" at ")[0]], ["retry", "Error: late"]);
 });
 
 test("a generator function is refused, and a returned generator is a failure", async (t) => {
@@ -83,8 +83,56 @@ test("a generator function is refused, and a returned generator is a failure", a
 
 test("RetryLater and GiveUp count also if they are returned, and only GiveUp is reported", async (t) => {
   assert.deepEqual(await verdictOf(t, () => new RetryLater({ delayMs: 1500 })), { ...HANDED_BACK, delay_s: 1.5, errors: [] });
-  const giveUp = new GiveUp("why");
+  const giveUp = Object.assign(new GiveUp("why"), { stack: "" });
   assert.deepEqual(await verdictOf(t, () => giveUp), { receipts: ["1"], how: "give_up", error: "GiveUp: why", errors: [giveUp] });
+});
+
+test("a failure ends with its place, also if its text is cut", async (t) => {
+  function resize() {
+    throw new TypeError("x".repeat(2000));
+  }
+  const { error } = await verdictOf(t, resize);
+  assert.match(error, /^TypeError: x+ at \/.*workers\.test\.js:\d+ in resize$/);
+  assert.equal(error.length, 1000);
+});
+
+test("the place is the first of the program, in the stack of any engine", async (t) => {
+  const stacks = [
+    ["Error: no\n    at JSON.parse (<anonymous>)\n    at open (node:fs:1:2)\n    at /b.js:3:4", "/b.js:3 in <anonymous>"],
+    ["Error: no\n    at query (/node_modules/pg/a.js:1:2)\n    at async A.b (/a (1)/b.js:3:4)", "/a (1)/b.js:3 in A.b"],
+    ["Error: no\n    at file:///node_modules/@a/b.js:3:4", "/node_modules/@a/b.js:3 in <anonymous>"],
+    ["resize@https://host:8/@a/b.js:3:4\n@https://host/c.js:5:6", "https://host:8/@a/b.js:3 in resize"],
+  ];
+  for (const [stack, place] of stacks) {
+    const { error } = await verdictOf(t, () => Promise.reject(Object.assign(new Error("no"), { stack })));
+    assert.equal(error, `Error: no at ${place}`);
+  }
+  const quoting = new Error("no\n    at other (/other.js:1:2)");
+  assert.match((await verdictOf(t, () => Promise.reject(quoting))).error, /workers\.test\.js:\d+ in \S+$/);
+});
+
+test("onError gets the topic and id of a failed job, and whether that was its last failure", async (t) => {
+  const reports = [];
+  const [failure, giveUp] = [new Error("no"), new GiveUp("never")];
+  const messages = [{ id: "1" }, { id: "2", is_last_attempt: true }, { id: "3" }].map((one) => ({ topic: "a.b", ...one }));
+  const store = Object.assign(new FakeStore(t), { messages });
+  const client = await store.connect({ onError: (...report) => reports.push(report) });
+  await client.store("jobs").consume("workers", ({ id }) => Promise.reject(id === "3" ? giveUp : failure), { concurrency: 3 });
+  await store.pass(100);
+  assert.deepEqual(reports, [
+    [failure, { topic: "a.b", id: "1", isLastFailure: false }],
+    [failure, { topic: "a.b", id: "2", isLastFailure: true }],
+    [giveUp, { topic: "a.b", id: "3", isLastFailure: true }],
+  ]);
+});
+
+test("without onError, a failed job is printed with its topic, id and exception", async (t) => {
+  const printed = t.mock.method(console, "error", () => {});
+  const giveUp = new GiveUp("never");
+  const store = Object.assign(new FakeStore(t), { messages: [{ topic: "a.b", id: "7" }] });
+  await (await store.connect({ onError: undefined })).store("jobs").consume("workers", () => giveUp);
+  await store.pass(100);
+  assert.deepEqual(printed.mock.calls.at(-1).arguments, ["%s", "majula: the job 7 (a.b) has failed for good:", giveUp]);
 });
 
 test("RetryLater takes only a delay from 0 to a day", () => {

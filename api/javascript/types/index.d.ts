@@ -4,7 +4,7 @@
 import type { MajulaError } from "./errors.js";
 import type { Answer, OperationName, Request } from "./operations.js";
 import type { RaftGroup } from "./raft.js";
-import type { CreateStoreOptions, Store } from "./store.js";
+import type { CreateStoreOptions, FailedJob, Store } from "./store.js";
 
 export * from "./errors.js";
 export type * from "./operations.js";
@@ -50,7 +50,7 @@ export interface ConnectOptions {
   /** Called at each change of the connection, and when messages were dropped. Without it, `onError` gets the drops. */
   onState?: ((state: State) => unknown) | undefined;
   /** Called with each error that no promise can report, such as that of a callback. Default: `console.error`. */
-  onError?: ((error: any) => unknown) | undefined;
+  onError?: ((error: any, job?: FailedJob) => unknown) | undefined;
   /** Limit for the first connection. Default: 5,000. `Infinity` waits until a gateway answers. */
   timeoutMs?: number | undefined;
   /** Ends the wait for the first connection. */

@@ -47,8 +47,8 @@ export class RetryLater extends Error {
 }
 
 /**
- * A worker's handler throws it to make the message a dead letter at once, with the error `GiveUp: reason`. It goes to `onError`
- * too. It is an ordinary failure at an older node, and in a store without dead letters.
+ * A worker's handler throws it to make the message a dead letter at once, with the error `GiveUp: reason at …`. It goes to
+ * `onError` too. It is an ordinary failure at an older node, and in a store without dead letters.
  */
 export class GiveUp extends Error {
   constructor(reason: string, options?: ErrorOptions);
@@ -153,6 +153,14 @@ export interface StoredMessage<T = any> {
   readonly sourceStoredAt: Date | null;
   /** Its workers fell silent twice, so it may have killed them. The client runs no other message beside it. */
   readonly alone: boolean;
+}
+
+/** The second argument of `onError`, if the error is the failure of a worker's handler. */
+export interface FailedJob {
+  readonly topic: string;
+  readonly id: string;
+  /** It was the last attempt, or the handler has thrown `GiveUp`. */
+  readonly isLastFailure: boolean;
 }
 
 /** A running worker of a store. It ends with `drain`, `stop`, or its client. */
