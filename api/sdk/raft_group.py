@@ -63,7 +63,7 @@ class RaftGroup:
 
     def __init__(self, name: str, ask: Ask, election: Callable[..., AbstractAsyncContextManager[Duty]] | None = None) -> None:
         self._election = election
-        self._name = name
+        self._name = check_name(name, what="group")
         self._ask = ask
         self._writer = secrets.token_hex(8)
         self._writes = 0

@@ -17,6 +17,7 @@ import msgspec
 
 from majula.errors import InvalidRequest, ProtocolError, TooLarge
 from majula.wire.headers import AnyHeader, Call, Encoding, Header, Result
+from majula.wire.scalars import exact_scalar
 
 _PREFIX = struct.Struct("<IH")
 _LENGTH = struct.Struct("<I")
@@ -35,7 +36,7 @@ _pairs: dict[int, struct.Struct] = {}
 # Separate chunks of an incomplete frame. A peer that sends two bytes at a time must not cost 50 bytes for each.
 _MAX_PARTS = 512
 
-_encode = msgspec.msgpack.Encoder().encode
+_encode = msgspec.msgpack.Encoder(enc_hook=exact_scalar).encode
 _decoder: msgspec.msgpack.Decoder[AnyHeader] = msgspec.msgpack.Decoder(AnyHeader)
 _decode = _decoder.decode
 

@@ -11,6 +11,7 @@ refused: by an ERROR with `method`.
 
 from __future__ import annotations
 
+from enum import Enum
 from typing import Literal
 
 import msgspec
@@ -55,8 +56,11 @@ def check_name(name: str, *, what: str = "function", may_be_empty: bool = False)
     Raises:
         InvalidRequest: it is invalid.
     """
-    if not isinstance(name, str):
-        raise InvalidRequest(f"the {what}'s name is a text")
+    if type(name) is not str:
+        if not isinstance(name, str):
+            raise InvalidRequest(f"the {what}'s name is a text")
+        if not isinstance(name, Enum):  # the locks of running programs are named by an enum's format
+            name = str.__str__(name)  # a subclass may format itself as another text
     # Printable ASCII is the common case. Everything else gets the exact check.
     if name.isascii() and name.isprintable() and 0 < len(name) <= NAME_BYTES:
         return name

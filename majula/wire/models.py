@@ -24,6 +24,7 @@ from typing import Any
 import msgspec
 
 from majula.wire.arrays import is_numpy, plain_array
+from majula.wire.scalars import exact_scalar
 from majula.wire.serializers import SCALARS, Schema, fits_json, serializer_of
 
 Place = tuple[str | int, ...]
@@ -67,7 +68,7 @@ class Unfit(ValueError):
 
 
 def plain(value: Any) -> Any:
-    """msgspec's `enc_hook`: a value of Pydantic or numpy in types that msgspec encodes.
+    """msgspec's `enc_hook`: a value of Pydantic or numpy, or of a subclass of a scalar, in types that msgspec encodes.
 
     Raises:
         TypeError, ValueError: it has no such form.
@@ -85,9 +86,10 @@ def plain(value: Any) -> Any:
             return str(value)
         if isinstance(value, deque):
             return list(value)
-        with suppress(ValueError):  # paths, and the other types that Pydantic knows
-            return sys.modules["pydantic_core"].to_jsonable_python(value)
-    raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+        if not isinstance(value, str | int | float | bytes):
+            with suppress(ValueError):  # paths, and the other types that Pydantic knows
+                return sys.modules["pydantic_core"].to_jsonable_python(value)
+    return exact_scalar(value)
 
 
 def encodable(value: Any) -> Any:
