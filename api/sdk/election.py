@@ -46,6 +46,7 @@ _LAST_TRY_S = 2.0  # the same, after a wait
 _TRY_AGAIN_S = 0.05
 _RESUME_S = 1.0  # timers stand still in suspend, so a holder reads the clock this often
 _IN_ONE_WAIT = 16  # shared heartbeats at most: each duty that ends also ends the wait at the node
+_UNCONFIRMED = "the node has not confirmed the duty in time"
 
 
 def _retrieve(task: asyncio.Task[Any]) -> None:
@@ -85,6 +86,7 @@ class Duty:
         self._ends_at = clock.now() - time.monotonic() + valid_until
         self._reason = ""
         self._is_lost = asyncio.Event()
+        self._on_loss: Callable[[str], None] | None = None  # gets the reason, once, if the duty ends before its block
 
     @property
     def group(self) -> str:
@@ -120,6 +122,17 @@ class Duty:
         self._ends_at = min(self._ends_at, clock.now())
         self._reason = self._reason or reason
         self._is_lost.set()
+        on_loss, self._on_loss = self._on_loss, None
+        if on_loss is not None:
+            on_loss(reason)
+
+    def _release(self) -> None:
+        """End the duty with its block. The clock tells of a loss that no timer could report, because the loop was held up."""
+        if self.is_valid:
+            self._on_loss = None
+            self._end("the program has left the group")
+        else:
+            self._end(_UNCONFIRMED)
 
 
 class SharedHeartbeat:
@@ -228,7 +241,7 @@ class Candidate:
             try:
                 yield duty
             finally:
-                duty._end("the program has left the group")
+                duty._release()
                 beating.cancel()
         finally:
             if self._leaving is None:
@@ -346,7 +359,7 @@ class Candidate:
                 raise
 
     async def _hold(self, duty: Duty) -> None:
-        reason = "the node has not confirmed the duty in time"
+        reason = _UNCONFIRMED
         while duty.is_valid:
             try:
                 async with asyncio.timeout(duty.valid_until - time.monotonic()):

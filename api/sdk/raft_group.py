@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import secrets
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from random import Random
 from typing import Generic, TypeVar, overload
 
@@ -23,6 +25,10 @@ from majula.raft import operations as raft
 from majula.raft.operations import Change, ChangeLine, GetAnswer, KeyLine, ScanAnswer, StatusAnswer, WriteAnswer
 from majula.wire.headers import check_name
 from majula.wire.outcomes import NOT_APPLIED, with_outcome
+
+_log = logging.getLogger("majula.sdk")
+
+_LOCK_LOST = "lock.lost group=%s key=%s reason=%s; another program may hold the lock while this block runs"
 
 # How long one request waits for changes: at first, and at most. The time doubles while none come. A request that is lost
 # unnoticed delays the watch by its wait, and each answer moves the watch on to the group's present revision.
@@ -232,7 +238,8 @@ class RaftGroup:
         """Wait for a lock, and hold it until the end of the block or of the connection. It is not reentrant.
 
         The lock is the duty of the election group `GROUP.lock.NAME`, backed by this group. The block is not interrupted when it
-        is lost: give it to writes as `duty`, and its fencing `token` to other resources.
+        is lost, and only the log has an error: ask `is_valid`, give the lock to writes as `duty`, and its fencing `token` to
+        other resources.
 
         Args:
             name: the name of the lock.
@@ -245,7 +252,7 @@ class RaftGroup:
             NotFound: there is no such group.
             PermissionDenied: the token lacks the scope `elect:GROUP.lock.NAME` or `raft:GROUP`.
         """
-        return self._locked(lock_group(self._name, check_name(name, what="lock")), base_overtime_ms, wait_s)
+        return self._locked(check_name(name, what="lock"), base_overtime_ms, wait_s)
 
     @overload
     def scan(
@@ -466,13 +473,15 @@ class RaftGroup:
         return await GroupDestruction(self._name, self._ask, timeout_s).destroy(node, is_dry=dry_run)
 
     @asynccontextmanager
-    async def _locked(self, group: str, base_overtime_ms: int, wait_s: float | None) -> AsyncIterator[Duty]:
+    async def _locked(self, name: str, base_overtime_ms: int, wait_s: float | None) -> AsyncIterator[Duty]:
         if self._election is None:
             raise InvalidRequest("a lock needs a group that `client.raft` has made")
         candidate = secrets.token_hex(8)  # tasks of one client exclude each other too
+        group = lock_group(self._name, name)
         async with self._election(
             group, candidate=candidate, base_overtime_ms=base_overtime_ms, backed_by=self._name, wait_s=wait_s
         ) as duty:
+            duty._on_loss = partial(_log.error, _LOCK_LOST, self._name, name)
             yield duty
 
     async def _write(self, changes: list[Change], duty: Fence | None, timeout_s: float) -> WriteAnswer:

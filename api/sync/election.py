@@ -60,12 +60,27 @@ class Duty:
             return None if self.is_valid else await self._async.lost()
 
 
+async def _enter(election: contextlib.AbstractAsyncContextManager[AsyncDuty], entered: contextlib.AsyncExitStack) -> AsyncDuty:
+    duty = await entered.enter_async_context(election)
+
+    async def leave_with_loop() -> None:
+        """If the client is closed within the block. Its loop would close the nested generators at once, and log their errors."""
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await duty.lost()
+            await entered.aclose()
+
+    entered.callback(asyncio.create_task(leave_with_loop(), name="majula election").cancel)
+    return duty
+
+
 @contextlib.contextmanager
 def on_duty(election: contextlib.AbstractAsyncContextManager[AsyncDuty], thread: LoopThread) -> Iterator[Duty]:
     """The block of an election or a lock, for another thread."""
     entered = contextlib.AsyncExitStack()  # Ctrl-C may come when the duty has begun, but has not reached this thread
     try:
-        yield Duty(thread.wait(entered.enter_async_context(election)), thread)
+        yield Duty(thread.wait(_enter(election, entered)), thread)
     finally:
         with contextlib.suppress(ConnectionLost):  # the candidate has ended with the client
             thread.wait(entered.aclose())
