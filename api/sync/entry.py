@@ -5,8 +5,9 @@ from __future__ import annotations
 import atexit
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from functools import partial
 from types import TracebackType
 from typing import Any, Literal
@@ -24,7 +25,7 @@ from majula.api.sdk.trust import Trust
 from majula.api.sync.client import Client
 from majula.api.sync.session import open_sessions
 from majula.api.sync.thread import LoopThread, join_callbacks
-from majula.errors import ConnectionLost, MajulaError
+from majula.errors import ConnectionLost, InvalidRequest, MajulaError
 
 THREADS = 16
 
@@ -63,7 +64,7 @@ def connect(
     """
     make = partial(
         connect_async,
-        address,
+        address=address,
         client_id=client_id,
         token=token,
         trust=trust,
@@ -80,10 +81,10 @@ def connect(
     return _PerProcess(start) if per_process else start()
 
 
-def _start(make: Callable[..., AsyncClient], on_state: StateCallback | None, threads: int) -> Client:
+def _start(make: Callable[..., AsyncClient], on_state: StateCallback | None, threads: int, **changed: Any) -> Client:
     thread = LoopThread("majula", threads=threads)
     try:
-        made = make(on_state=None if on_state is None else thread.in_order(on_state))
+        made = make(on_state=None if on_state is None else thread.in_order(on_state), **changed)
         client = Client(thread.wait(_connected(made)), thread)
     except BaseException:
         thread.stop()
@@ -99,7 +100,7 @@ async def _connected(client: AsyncClient) -> AsyncClient:
 class _PerProcess(Client):
     """Stands for another client in each process."""
 
-    def __init__(self, start: Callable[[], Client]) -> None:
+    def __init__(self, start: Callable[..., Client]) -> None:
         self._start = start
         self._by_pid: dict[int, Future[Client]] = {}  # no lock: one from before a fork may be held, or unknown to gevent
         self._closed_in = 0
@@ -141,6 +142,23 @@ class _PerProcess(Client):
                     new.set_exception(error if isinstance(error, MajulaError) else ConnectionLost("connecting was interrupted"))
                     raise
         return attempt.result()
+
+
+@contextmanager
+def redirected(client: Client, address: str, token: str) -> Iterator[None]:
+    """Within the block, a client with `per_process` has another session, at this address. For `SyncNode.redirect`."""
+    if not isinstance(client, _PerProcess):
+        raise InvalidRequest("only a client of `majula.sync.connect(per_process=True)` can be redirected")
+    former = client._start, client._by_pid, client._closed_in
+    client._start = partial(client._start, address=address, token=token, trust=None)
+    client._by_pid, client._closed_in = {}, 0
+    try:
+        yield
+    finally:
+        try:
+            client.close()
+        finally:
+            client._start, client._by_pid, client._closed_in = former
 
 
 @atexit.register

@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
 from majula.api import sync
+from majula.api.sdk.address import ENVIRONMENT
+from majula.api.sync.entry import redirected
 from majula.api.sync.thread import LoopThread
 from majula.testing.node import Node
+
+
+def _set_address(address: str | None) -> None:
+    if address is None:
+        os.environ.pop(ENVIRONMENT, None)
+    else:
+        os.environ[ENVIRONMENT] = address
 
 
 class SyncNode:
@@ -77,6 +87,21 @@ class SyncNode:
     def connect(self, gateway: int = 0, **options: Any) -> sync.Client:
         """A client of a gateway, closed with the node. `options` are those of `majula.sync.connect`."""
         return self._clients.enter_context(sync.connect(self.address(gateway), **options))
+
+    def redirect(self, client: sync.Client, gateway: int = 0, *, token: str = "") -> None:
+        """Let a client of `majula.sync.connect(per_process=True)` use this node until the node ends, whatever its address is.
+
+        It gets a new session at its next use, and is as before afterwards. MAJULA_ADDRESS names the node for that time too, so
+        that child processes find it.
+
+        Args:
+            token: replaces the client's own.
+        Raises:
+            InvalidRequest: the client is of another kind.
+        """
+        self._clients.enter_context(redirected(client, self.address(gateway), token))
+        self._clients.callback(_set_address, os.environ.get(ENVIRONMENT))
+        _set_address(self.address(gateway))
 
     def status(self) -> dict[str, Any]:
         """The status, as in `majula status --json`."""

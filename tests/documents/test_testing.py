@@ -30,4 +30,4 @@ async def test_the_tests_of_the_guide_and_of_the_example_pass(tmp_path: Path) ->
     shutil.copytree(REPOSITORY / "examples" / "stock", tmp_path / "stock")
     options = ("-p", "majula.testing.plugin", "-p", "no:cacheprovider", "-q", "--rootdir", ".", "-c", "/dev/null", ".")
     code, said = await said_by(tmp_path, environment_of(tmp_path), "-m", "pytest", "-p", "no:schemathesis", *options)
-    assert (code, "7 passed" in said) == (0, True), said
+    assert (code, "8 passed" in said) == (0, True), said
