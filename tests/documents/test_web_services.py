@@ -20,6 +20,7 @@ import majula
 from majula.testing import SyncNode
 from tests.cluster.rigs.node_rig import free_ports
 from tests.documents.blocks import Block, replaced
+from tests.documents.test_django import DJANGO_PROJECT
 from tests.documents.walking import document, environment_of
 from tests.named import REPOSITORY
 from tests.patience import PATIENCE_S
@@ -107,7 +108,8 @@ async def follow(blocks: Sequence[Block], folder: Path, node: SyncNode, function
 
 
 async def test_the_guide_to_web_services_is_true(node: SyncNode, tmp_path: Path) -> None:
-    await follow(document("docs/guides/web-services.md"), tmp_path, node, ["price"])
+    blocks = [block for block in document("docs/guides/web-services.md") if block not in DJANGO_PROJECT]
+    await follow(blocks, tmp_path, node, ["price"])
 
 
 async def test_the_shop_works_as_its_readme_says(node: SyncNode, tmp_path: Path) -> None:
