@@ -7,6 +7,7 @@ an upgrade has taken away meanwhile.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
@@ -34,6 +35,7 @@ ENTRANCES = frozenset({"/", *API_ROOTS})
 """Paths that lead to a page: `/` leads a browser to the console. None of them can be a mapped path."""
 
 _TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
+_COMMENT_LINE = re.compile(rb"^ *//.*$", re.MULTILINE)
 
 
 class PageFile(NamedTuple):
@@ -49,7 +51,10 @@ def _read() -> Iterator[tuple[str, PageFile]]:
         folder = Path(__file__).parent / name
         for file in sorted(folder.rglob("*")):
             if file.suffix in _TYPES:
-                served = PageFile(_TYPES[file.suffix], file.read_bytes())
+                body = file.read_bytes()
+                if file.suffix == ".js" and file.parent == folder:  # the lines keep their numbers, and `vendor` its credits
+                    body = _COMMENT_LINE.sub(b"", body)
+                served = PageFile(_TYPES[file.suffix], body)
                 if file.name == "page.html":
                     yield page, served
                     yield f"{page}/", served
