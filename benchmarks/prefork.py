@@ -24,7 +24,7 @@ JOBS = 4_000
 
 _REDIS = {CELERY: [], CELERY_SYNCED: ["--appendonly", "yes", "--appendfsync", "always"]}
 _SYNCS = {
-    MAJULA: "each append and each verdict",
+    MAJULA: "each append, delivery and verdict",
     CELERY: "nothing; a snapshot after a minute or more",
     CELERY_SYNCED: "each change",
 }

@@ -244,7 +244,7 @@ class Consumer:
 
     async def _fetch(self) -> None:
         while not self._is_draining:
-            await self._until(lambda: self._free_slots() > 0)
+            await self._until(lambda: self._free_slots() > self._ahead() // 2)
             if turns := self._open_turns():
                 await asyncio.wait(turns)
                 continue

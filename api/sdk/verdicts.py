@@ -19,6 +19,7 @@ _log = logging.getLogger("majula.sdk")
 
 AFTER_ERROR_S = 0.5
 _SETTLE_S = 15.0
+_GATHER_S = 0.01
 _DOUBLINGS = 8
 
 
@@ -102,16 +103,15 @@ class Verdicts:
         self._consumer = consumer
         self._client = client
         self._batches: dict[Verdict, tuple[list[StoredMessage], asyncio.Task[None]]] = {}
-        self._one_call = asyncio.Lock()
 
     def send(self, message: StoredMessage, verdict: Verdict, *, may_wait: bool = False) -> asyncio.Task[None]:
         """Send a verdict.
 
         The task ends when the store has it, or never will. Equal ones of a turn of the event loop share a call.
-        may_wait: so do all that are `done` until the previous such call has ended.
+        may_wait: so do all that are `done` within `_GATHER_S`.
         """
         if verdict not in self._batches:
-            delivery = self._deliver_in_turn(verdict) if may_wait and verdict is DONE else self._deliver(verdict)
+            delivery = self._deliver(verdict, _GATHER_S if may_wait and verdict is DONE else 0.0)
             self._batches[verdict] = [], self._client.spawn(delivery, name=f"majula settle {self._store.name}")
         messages, task = self._batches[verdict]
         messages.append(message)
@@ -130,11 +130,9 @@ class Verdicts:
             return is_final(failure) or self._client.state.name == "closed"
         return True
 
-    async def _deliver_in_turn(self, verdict: Verdict) -> None:
-        async with self._one_call:
-            await self._deliver(verdict)
-
-    async def _deliver(self, verdict: Verdict) -> None:
+    async def _deliver(self, verdict: Verdict, after_s: float) -> None:
+        if after_s:
+            await asyncio.sleep(after_s)
         messages, _ = self._batches.pop(verdict)
         while not await self.tell(messages, verdict):  # noqa: ASYNC110  # nothing announces that a store is back
             await asyncio.sleep(AFTER_ERROR_S)
