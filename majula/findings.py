@@ -418,7 +418,8 @@ STORE_CONFLICT: Final = _declare(
 STORE_FAILING: Final = _declare(
     "store_failing",
     "problem",
-    "All appends to a store, or all fetches of a consumer, have failed for 3 s. It ends with a success, or after two minutes.",
+    "All appends to a store, or all fetches of a consumer, have failed for 3 s. It ends with a success, or after two minutes. "
+    "Or a schedule cannot add its job, or waits until the clock is set.",
     "Remove the cause that the engine names in the text.",
 )
 STORE_LOSS: Final = _declare(

@@ -35,6 +35,8 @@ LONG_FILES = (
     "tests/cluster/faults/test_stalls.py",
     "tests/cluster/store/test_store_events.py",
     "tests/cluster/store/test_devices.py",
+    "tests/cluster/store/test_child_workers.py",
+    "tests/unit/sdk/test_children.py",
     "tests/netns/test_machines.py",
     "tests/cluster/raft/test_raft_restore.py",
     "tests/cluster/backup/test_restored_group.py",

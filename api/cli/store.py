@@ -80,8 +80,8 @@ def _name(text: str) -> str:
 def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> None:
     """Add the store NAME to a node. The node's file is changed, too.
 
-    If the store exists with the same settings, nothing changes. Other settings are a conflict. Unless it is local, it is refused
-    if another node offers a store of this name.
+    If the store exists, nothing changes. Another kind, or another value of an option that you give, is a conflict. Unless it is
+    local, it is refused if another node offers a store of this name.
     """
     from majula.api.sdk.store_operations import configure  # noqa: PLC0415  # the help needs no client
 

@@ -127,7 +127,7 @@ class Store:
         on_broken_worker: Callable[[MajulaError], None] | None = None,
     ) -> None:
         check_store_name(name)
-        self._name = name
+        self._name = str.__str__(name)  # a subclass may format itself as another text
         self._client = client
         self._consumers = consumers
         self._middleware = middleware

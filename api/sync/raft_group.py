@@ -164,7 +164,8 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         """Wait for a lock, and hold it until the end of the block or of the connection. It is not reentrant.
 
         The lock is the duty of the election group `GROUP.lock.NAME`, backed by this group. The block is not interrupted when it
-        is lost: give it to writes as `duty`, and its fencing `token` to other resources.
+        is lost, and only the log has an error: ask `is_valid`, give the lock to writes as `duty`, and its fencing `token` to
+        other resources.
 
         Args:
             name: the name of the lock.

@@ -463,6 +463,18 @@ majula_servers:
 ##     Only the programs of this node reach it and its dead letters, so every node may have one of this name.
 ##     `true`, `false`.
 #    local: false
+##     In a queue with `engine: sqlite`: up to 50 jobs that recur at set times.
+#    schedules:
+##         1 to 64 characters of `A-Za-z0-9_-`. The ids of its jobs begin with it. Name.
+#      - name: "report"
+##         Minute, hour, day, month and weekday, as in a crontab; or a word such as `@daily`. Text.
+#        cron: "0 3 * * *"
+##         The time zone of `cron`, such as `Europe/Oslo`. Text.
+#        timezone: "UTC"
+##         The topic of its jobs. Topic.
+#        topic: "reports.send"
+##         The payload of its jobs, of at most 2 KiB. Any value. Default: `null`.
+#        payload: null
 
 ## The bridge to NATS.
 #nats:

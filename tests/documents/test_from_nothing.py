@@ -128,7 +128,8 @@ def test_a_synchronous_handler_that_raises_runs_again_and_leaves_a_dead_letter(m
         while not (letters := client.store("mail-dead").peek()):
             time.sleep(POLL_S)
     headers = letters[0].headers
-    assert (attempts, headers["Majula-Id"], headers["Majula-Error"]) == ([1, 2], "welcome-ann", "OSError: no such mailbox")
+    error = f"OSError: no such mailbox at {__file__}:{send.__code__.co_firstlineno + 2} in send"
+    assert (attempts, headers["Majula-Id"], headers["Majula-Error"]) == ([1, 2], "welcome-ann", error)
 
 
 @NEEDS_NATS

@@ -187,22 +187,22 @@ async def test_programs_that_create_stores_at_once_all_succeed(js, node):
 
 
 @runs_in("node")
-async def test_a_store_is_created_again_only_with_the_same_settings(js, node, name):
+async def test_a_store_is_created_again_only_if_its_kind_and_the_given_settings_are_the_same(js, node, name):
     await connect_to(js, node)
     changes, conflict, *invalid = await js.run("""
         const settings = { kind: "log", maxAgeMs: 1500, capture: [`${name}.>`] };
         const { revision } = await client.ask("config.show");
         await client.createStore(name, settings);
-        await client.createStore(name, { ...settings, attempts: 5, ackMs: undefined });
+        await client.createStore(name, { kind: "log", attempts: 5, ackMs: undefined });
         const errors = [
-            await failure(client.createStore(name, { ...settings, maxAgeMs: undefined })),
+            await failure(client.createStore(name, { maxAgeMs: 0 })),
             await failure(client.createStore("other", { ack_s: 1 })),
             await failure(client.createStore("other", { kind: "heap" })),
         ];
         return [(await client.ask("config.show")).revision - revision, ...errors];
     """)
     assert (changes, conflict["code"]) == (1, "conflict")
-    assert "(max_age_s is 1.5, not 0)" in conflict["message"]
+    assert '(kind is "log", not "queue"; max_age_s is 1.5, not 0)' in conflict["message"]
     assert [error["code"] for error in invalid] == ["invalid_request", "config_invalid"]
 
 
@@ -216,7 +216,7 @@ async def test_a_store_that_another_node_offers_is_created_only_as_a_local_one(j
     assert (
         await js.run("""
         const jobs = await client.createStore("jobs", { local: true });
-        await client.createStore("jobs", { local: true });
+        await client.createStore("jobs");
         const sequence = await jobs.append("own", 1);
         await client.ask("stores.remove", { name: "jobs", delete: true, force: true });
         return sequence;

@@ -12,12 +12,6 @@ import { pause } from "./waiting.js";
 const CREATE_MS = 30_000;
 const CONFIG_BUSY_MS = 250;
 
-/** Those of the node, to compare with a store that exists. */
-const STORE_DEFAULTS = {
-  kind: "queue", engine: "sqlite", max_bytes: 2 ** 30, max_age_s: 0, ack_s: 30, attempts: 5, replicas: 3, capture: [],
-  forward: "", local: false,
-};
-
 /** @type {Check} */
 const ANY_NUMBER = ["a number", Number.isFinite];
 
@@ -46,13 +40,8 @@ export async function createStore(client, store, options) {
   const { node: named, timeoutMs = CREATE_MS, signal, ...settings } = checkOptions(options, CREATE_OPTIONS);
   const node = named || client.nodeId; // after a reconnection, the client's own node may be another
   const entry = storeEntryOf(store.name, settings);
-  try {
-    if (!entry.local) await checkNoOtherOffer(client, entry, node, { timeoutMs, signal });
-  } catch (error) {
-    if (!(error instanceof PermissionDenied)) throw error;
-  }
-  await addStoreEntry(client, entry, { node, timeoutMs, signal });
-  if (entry.local && node !== client.nodeId) return; // this client cannot reach it
+  const { local } = await addStoreEntry(client, entry, { node, timeoutMs, signal });
+  if (local && node !== client.nodeId) return; // this client cannot reach it
   try {
     await store.untilAnswering({ timeoutMs, signal });
   } catch (error) {
@@ -76,11 +65,15 @@ function storeEntryOf(name, { maxBytes, maxAgeMs, ackMs, local, ...rest }) {
 /**
  * @param {api.Client} client
  * @param {StoreEntry} entry
- * @param {string} node
- * @param {api.WaitOptions} limits
+ * @param {api.AskOptions} options
  */
-async function checkNoOtherOffer(client, { name, engine }, node, limits) {
-  const { services } = await client.ask("rpc.services", { function: `@store.${name}.append` }, limits);
+async function checkNoOtherOffer(client, { name, engine, local }, { node, timeoutMs, signal }) {
+  if (local) return;
+  const asking = client.ask("rpc.services", { function: `@store.${name}.append` }, { timeoutMs, signal });
+  const { services } = await asking.catch((error) => {
+    if (error instanceof PermissionDenied) return { services: [] };
+    throw error;
+  });
   const shared = services.filter((offer) => !offer.note?.endsWith(", local"));
   const other = shared.find((offer) => offer.node !== node && !(engine === "nats" && offer.note?.endsWith("nats")));
   if (!other) return;
@@ -89,7 +82,7 @@ async function checkNoOtherOffer(client, { name, engine }, node, limits) {
 }
 
 /**
- * Begins again if another change comes between, or too many wait.
+ * Begins again if another change comes between, or too many wait. Returns the entry that the node has then.
  *
  * @param {api.Client} client
  * @param {StoreEntry} entry
@@ -102,11 +95,15 @@ async function addStoreEntry(client, entry, options) {
       const { document, revision } = await client.ask("config.show", {}, options);
       const entries = /** @type {StoreEntry[]} */ (document.stores ?? []);
       const present = entries.find(({ name }) => name === entry.name);
-      if (present) return checkSameSettings({ local: false, ...present }, entry);
+      await checkNoOtherOffer(client, present ?? entry, options);
+      if (present) {
+        checkSameSettings({ local: false, ...present }, entry);
+        return present;
+      }
       // A mapping leaves the other entries as they are written. The node recognizes a new one by its `kind`.
-      const stores = entries.length ? { [entry.name]: { ...entry, kind: entry.kind ?? STORE_DEFAULTS.kind } } : [entry];
+      const stores = entries.length ? { [entry.name]: { ...entry, kind: entry.kind ?? "queue" } } : [entry];
       await client.ask("config.change", { change: { stores }, revision }, options);
-      return;
+      return entry;
     } catch (error) {
       if (performance.now() >= deadline) throw error;
       if (error instanceof Overloaded) await pause(CONFIG_BUSY_MS, options.signal);
@@ -120,7 +117,7 @@ async function addStoreEntry(client, entry, options) {
  * @param {StoreEntry} entry
  */
 function checkSameSettings(present, entry) {
-  const differences = Object.entries({ ...STORE_DEFAULTS, ...entry })
+  const differences = Object.entries({ kind: "queue", ...entry })
     .map(([key, value]) => ({ key, found: JSON.stringify(present[key]), wanted: JSON.stringify(value) }))
     .filter(({ found, wanted }) => found !== wanted)
     .map(({ key, found, wanted }) => `${key} is ${found}, not ${wanted}`);

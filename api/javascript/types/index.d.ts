@@ -174,7 +174,7 @@ export interface Client extends AsyncDisposable {
 
   /**
    * Adds a store to the configuration of a node, and resolves to it once it answers. It needs the scope `admin:config`. If the node
-   * has the store with the same settings, nothing changes, so every worker may call this at its start.
+   * has the store, nothing changes, so every worker may call this at its start. Only `kind` and the given settings must be equal.
    *
    * @throws Conflict: the store exists with other settings, or at another node.
    * @throws InvalidRequest, ConfigError: a setting is invalid; nothing was changed.

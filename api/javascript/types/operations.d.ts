@@ -2412,6 +2412,18 @@ interface ScanAnswer {
   /** Names the count of revisions, as in the answer of `raft.changes`. */
   readonly origin: string;
 }
+/** One schedule of a queue, as it is configured. */
+interface ScheduleLine {
+  readonly name: string;
+  readonly cron: string;
+  readonly timezone: string;
+  readonly topic: string;
+  /**
+   * When its next job is due, by RFC 3339 with the offset of its time zone. It is in the past while the store
+   * refuses that job; empty: the store does not work, or the clock is not set.
+   */
+  readonly next_time: string;
+}
 /** One function of one provider. */
 interface Service {
   readonly name: string;
@@ -2516,6 +2528,8 @@ interface StoreLine {
   readonly delayed: number;
   /** Only the programs of its node reach it. */
   readonly local: boolean;
+  /** They add jobs at set times. */
+  readonly schedules: readonly ScheduleLine[];
 }
 /** The stores that this node offers, by name. */
 interface StoresAnswer {

@@ -95,6 +95,15 @@ async def test_settings_that_are_not_given_may_differ_but_the_kind_may_not(nodes
         await client.create_store("history")
 
 
+async def test_schedules_are_created_and_compared(client):
+    schedule = {"name": "report", "cron": "@daily", "timezone": "europe/oslo", "topic": "report", "payload": {"days": [1, 2]}}
+    for schedules in ([schedule], [schedule], ()):
+        await client.create_store("timed", attempts=0, schedules=schedules)
+    assert [one.name for line in (await client.stores()).stores for one in line.schedules] == ["report"]
+    with pytest.raises(Conflict, match="schedules"):
+        await client.create_store("timed", schedules=[schedule | {"cron": "@hourly"}])
+
+
 async def test_local_store_is_found_without_its_settings_although_another_node_offers_that_name(nodes, client):
     far = await nodes[1].connect()
     await client.create_store("twice", attempts=0)

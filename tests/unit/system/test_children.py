@@ -1,0 +1,58 @@
+"""The child processes of a worker, on each system."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from majula import GiveUp, StoredMessage
+from majula.api.sdk.children import Children
+from majula.api.sdk.jobs import ChildDied
+from tests import child_jobs
+from tests.patience import PATIENCE_S
+
+pytestmark = pytest.mark.slow
+
+WORKER = """
+import asyncio, sys
+from majula import StoredMessage
+from majula.api.sdk.children import Children
+from tests.child_jobs import handle
+job = StoredMessage("wait_for_test", int(sys.argv[1]), {}, "", 1, 1, "")
+asyncio.run(Children(handle, None, None, count=1, timeout_s=None).run(job))
+"""
+
+
+async def test_a_child_that_hangs_or_dies_is_replaced():
+    children = Children(child_jobs.handle, None, None, count=1, timeout_s=3)
+    try:
+        await children.start()
+        for topic, error in (("hang", TimeoutError), ("exit_at_once", ChildDied), ("tell_pid", GiveUp)):
+            with pytest.raises(error):
+                await children.run(StoredMessage(topic, 3, {}, "", 1, 1, ""))
+    finally:
+        await asyncio.wait_for(children.close(), PATIENCE_S)
+
+
+def test_a_busy_child_ends_with_its_killed_worker():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(2 * PATIENCE_S)
+        command = [sys.executable, "-c", WORKER, str(server.getsockname()[1])]
+        with subprocess.Popen(command, cwd=Path(child_jobs.__file__).parent.parent, stderr=subprocess.DEVNULL) as worker:
+            try:
+                connection, _ = server.accept()
+                connection.settimeout(PATIENCE_S)
+                assert connection.recv(64)
+            finally:
+                worker.kill()
+        with connection:
+            try:
+                rest = connection.recv(1)
+            except ConnectionResetError:  # as on Windows
+                rest = b""
+            assert rest == b""
