@@ -85,6 +85,8 @@ class _Child:
                 self.work = pool.submit(inside.load, *setup)
         except (OSError, RuntimeError, AssertionError) as error:  # the last: this is a daemonic process of multiprocessing
             raise NoChild(f"no child process can be started: {' '.join(str(error).split())}") from error
+        if sys.version_info < (3, 11, 5):  # or the pool waits for ever to write a large job to a dead child (CPython's gh-94777)
+            vars(pool)["_call_queue"]._reader.close()
         self._process = context.process
         return pool
 
@@ -175,10 +177,7 @@ class _Child:
         if self._process is not None:
             self._kill_group()
             self._process.kill()  # one that starts has no group yet
-            pool = spawned.result()
-            if sys.version_info < (3, 11, 5) and (queue := vars(pool)["_call_queue"]):
-                queue._reader.close()  # or the pool waits for ever to write the rest of a large job (CPython's gh-94777)
-            pool.shutdown(wait=False)
+            spawned.result().shutdown(wait=False)
         if self._lifeline is not None:
             self._lifeline.close()
 

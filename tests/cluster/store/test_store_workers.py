@@ -19,6 +19,7 @@ from benchmarks.before import unpack
 from majula import NewMessage
 from majula.errors import DeadlineExceeded, InvalidRequest, ProviderLost
 from majula.testing import Node, SyncNode
+from tests import child_jobs
 from tests.cluster.store.test_store_contract import take
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
@@ -277,6 +278,29 @@ async def test_a_node_of_version_0_3_loses_no_job_and_its_file_opens(release, tm
         await node.start()
         (job,) = await store.fetch("workers", wait_s=60)
         assert (job.payload, job.failures, job.alone) == ("running", 0, False)
+
+
+async def test_child_processes_work_at_a_store_of_3f7f57fb_and_its_workers_at_a_store_with_schedules(tmp_path):
+    release, link = release_tree("3f7f57fb"), tmp_path / "installed"
+    link.symlink_to(release)
+    extra = "processes: compact\nstores: [{name: jobs, attempts: 1}]"
+    async with Node(extra=extra, environment={"PYTHONPATH": str(link)}, prefix=("env", "-C", "/")) as node:
+        client = await node.connect()
+        store = await client.create_store("jobs")
+        await store.append_many([NewMessage("nothing")] * 100 + [NewMessage("bug", {})])
+        worker = await store.consume("workers", child_jobs.handle, processes=True)
+        assert (await first_dead_letter(client, "jobs")).headers["Majula-Error"].endswith(" in bug")
+        await worker.drain()
+        assert [message.topic for message in await store.peek()] in ([], ["bug"])
+        await node.stop()
+        link.unlink()
+        await node.start()
+        await node.wait_ready()
+        store = await client.create_store("timed", attempts=1, schedules=[{"name": "n", "cron": "@yearly", "topic": "t"}])
+        await store.append("job", "postponed")
+        program = RELEASED.replace("assert not hasattr", "assert hasattr")
+        async with asyncio.timeout(PATIENCE_S), running(program, node.address(), "timed", cwd=release):
+            assert (await first_dead_letter(client, "timed")).headers["Majula-Error"] == "later"
 
 
 @pytest.mark.parametrize("how", ["retry", "postpone"])
