@@ -217,6 +217,8 @@ async def test_a_store_that_another_node_offers_is_created_only_as_a_local_one(j
         await js.run("""
         const jobs = await client.createStore("jobs", { local: true });
         await client.createStore("jobs");
+        const { message } = await failure(client.createStore("jobs", { local: false }));
+        if (!message.includes("local is true, not false")) throw new Error(message);
         const sequence = await jobs.append("own", 1);
         await client.ask("stores.remove", { name: "jobs", delete: true, force: true });
         return sequence;

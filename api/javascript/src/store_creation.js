@@ -55,10 +55,9 @@ export async function createStore(client, store, options) {
  * @param {api.CreateStoreOptions} settings
  * @returns {StoreEntry}
  */
-function storeEntryOf(name, { maxBytes, maxAgeMs, ackMs, local, ...rest }) {
+function storeEntryOf(name, { maxBytes, maxAgeMs, ackMs, ...rest }) {
   const times = { max_age_s: maxAgeMs && maxAgeMs / 1000, ack_s: ackMs && ackMs / 1000 };
-  // An older node does not know `local`.
-  const entry = { name, ...rest, max_bytes: maxBytes, ...times, local: local || undefined };
+  const entry = { name, ...rest, max_bytes: maxBytes, ...times };
   return Object.fromEntries(Object.entries(entry).filter(([, value]) => value !== undefined));
 }
 
@@ -100,8 +99,10 @@ async function addStoreEntry(client, entry, options) {
         checkSameSettings({ local: false, ...present }, entry);
         return present;
       }
+      const { local, ...rest } = entry;
+      const added = local ? entry : rest; // an older node does not know `local`
       // A mapping leaves the other entries as they are written. The node recognizes a new one by its `kind`.
-      const stores = entries.length ? { [entry.name]: { ...entry, kind: entry.kind ?? "queue" } } : [entry];
+      const stores = entries.length ? { [entry.name]: { ...added, kind: entry.kind ?? "queue" } } : [added];
       await client.ask("config.change", { change: { stores }, revision }, options);
       return entry;
     } catch (error) {
