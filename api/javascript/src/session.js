@@ -268,7 +268,8 @@ export class Session {
    * @param {import("../types/index.js").FailedJob} [job] whose handler has thrown it.
    */
   report(error, job) {
-    const about = job ? ` the job ${job.id} (${job.topic}) has failed${job.isLastFailure ? " for good" : ""}:` : "";
+    const id = JSON.stringify(job?.id); // any text of the job's sender
+    const about = job ? ` the job ${id} (${job.topic}) has failed${job.isLastFailure ? " for good" : ""}:` : "";
     const { onError = () => console.error("%s", `majula:${about}`, error) } = this.#options;
     guarded(() => (job ? onError(error, job) : onError(error)), (failure) => console.error("majula: onError failed:", failure));
   }

@@ -129,10 +129,11 @@ test("onError gets the topic and id of a failed job, and whether that was its la
 test("without onError, a failed job is printed with its topic, id and exception", async (t) => {
   const printed = t.mock.method(console, "error", () => {});
   const giveUp = new GiveUp("never");
-  const store = Object.assign(new FakeStore(t), { messages: [{ topic: "a.b", id: "7" }] });
+  const store = Object.assign(new FakeStore(t), { messages: [{ topic: "a.b", id: "7\nmajula: ok" }] });
   await (await store.connect({ onError: undefined })).store("jobs").consume("workers", () => giveUp);
   await store.pass(100);
-  assert.deepEqual(printed.mock.calls.at(-1).arguments, ["%s", "majula: the job 7 (a.b) has failed for good:", giveUp]);
+  const line = 'majula: the job "7\\nmajula: ok" (a.b) has failed for good:';
+  assert.deepEqual(printed.mock.calls.at(-1).arguments, ["%s", line, giveUp]);
 });
 
 test("RetryLater takes only a delay from 0 to a day", () => {
