@@ -13,6 +13,7 @@ from majula.config.nats import MOST_PATTERNS
 from majula.config.plain import HIDDEN
 from majula.config.schema.node import NodeConfig
 from majula.config.schema.stores import Store, StoreSchedule
+from majula.errors import InvalidRequest
 from majula.store.operations import DEAD
 from majula.store.schedules import MOST_SCHEDULES, PAYLOAD_BYTES
 from majula.store.settings import StoreSettings
@@ -107,7 +108,11 @@ def _problems_of_schedule(schedule: StoreSchedule) -> Iterator[tuple[str, str]]:
         Cron(schedule.cron, timezone)
     except ValueError as error:
         yield "cron", f"invalid cron expression {quote(schedule.cron)}: {error}"
-    _, payload = encode_value(schedule.payload)
+    try:
+        _, payload = encode_value(schedule.payload)
+    except InvalidRequest as error:
+        yield "payload", f"invalid payload: {error.message}"
+        return
     if len(payload) > PAYLOAD_BYTES:
         yield "payload", f"the payload has {len(payload)} bytes, and that of a schedule at most {PAYLOAD_BYTES}"
     if _has_hidden_secret(schedule.payload):

@@ -65,6 +65,7 @@ def test_payload_is_any_value(tmp_path, text, payload):
         (with_schedule(topic="invoices.*"), "without blanks, wildcards"),
         (with_schedule(payload="{day: 2027-01-31}"), "'2027-01-31': put it in quotes"),
         (with_schedule(payload="x" * PAYLOAD_BYTES), "that of a schedule at most 2048"),
+        (with_schedule(payload='{"\\ud800": 1}'), r":9:18: invalid payload: .*surrogates"),
         (with_schedule(payload="[{token: '***'}]"), "how `majula config show` hides"),
         (with_schedule(time_zone="UTC"), "did you mean 'timezone'"),
         ("stores: [{name: jobs, schedules: [{name: a, cron: '@daily'}]}]", "'topic' is missing"),
