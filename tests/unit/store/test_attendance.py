@@ -6,7 +6,7 @@ import pytest
 
 from majula.store.attendance import Attendance
 from majula.store.engine import Contents, Work
-from majula.store.operations import LONGEST_RETRY_S, ConsumerLine, FetchedMessage, SettleRequest
+from majula.store.operations import LONGEST_RETRY_S, MOST_UNSETTLED, ConsumerLine, FetchedMessage, SettleRequest
 from majula.store.settings import StoreSettings
 
 
@@ -117,3 +117,15 @@ def test_empty_fetch_shows_that_no_earlier_retry_is_due():
     queue.after(2, unsettled=1)
     queue.fetch()
     assert not queue.after(1_000, unsettled=1)
+
+
+def test_node_remembers_only_so_many_deliveries():
+    queue = Queue(engine="nats")
+    queue.fetch(*range(MOST_UNSETTLED + 5))
+    assert f"{MOST_UNSETTLED:,} jobs" in queue.after(340, unsettled=MOST_UNSETTLED + 5)
+
+
+def test_delivery_that_was_settled_at_another_node_is_not_counted():
+    queue = Queue(engine="nats")
+    queue.fetch(1, 2, 3)
+    assert queue.after(340, unsettled=1).startswith("1 job is due")

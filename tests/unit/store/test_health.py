@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, TooLarge, Unavailable
-from majula.store.engine import Contents
+from majula.store.engine import Contents, Work
 from majula.store.health import APPENDS, StoreHealth
 from majula.store.operations import ConsumerLine
 from majula.store.settings import StoreSettings
@@ -81,6 +81,16 @@ def test_failures_during_an_outage_end_with_it():
     health.failed(APPENDS, BROKEN, 13)
     health.measured(Contents(), 14)
     assert codes(health, 14) == []
+
+
+def test_queue_is_not_unattended_while_its_engine_does_not_answer():
+    health = health_of()
+    for now in range(302):
+        health.measured(Contents(work=Work(due=1)), now)
+    assert codes(health, 302) == ["queue_unattended"]
+    health.not_measured()
+    health.not_measured()
+    assert codes(health, 304) == []
 
 
 def test_queue_is_full_until_the_refused_message_would_fit():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import time
 from contextlib import asynccontextmanager
 
@@ -11,7 +12,7 @@ import pytest
 from majula.actors.store.scheduler import Scheduler
 from majula.actors.store.sqlite import SqliteEngine
 from majula.store.engine import Record
-from majula.store.settings import Schedule, StoreSettings
+from majula.store.settings import FORWARDER, Schedule, StoreSettings
 from majula.system import files
 from tests.patience import PATIENCE_S, POLL_S
 from tests.unit.store.test_cron import at
@@ -70,6 +71,7 @@ async def test_job_waits_until_a_full_disk_has_room(tmp_path, set_clock, monkeyp
             patch.setattr(files, "disk_of", lambda _: full)
             await scheduler.look()
             assert "is full" in engine.problem and await ids(engine) == []
+            assert codes(scheduler) == []  # the store reports its disk
         async with asyncio.timeout(PATIENCE_S):
             while engine.problem:
                 await asyncio.sleep(POLL_S)
@@ -105,3 +107,45 @@ async def test_idle_schedule_writes_nothing(tmp_path, set_clock):
         for _ in range(3):
             await scheduler.look()
         assert before and before == {path: path.read_bytes() for path in before}
+
+
+async def test_idle_schedule_does_not_write_the_deferred_progress_of_a_forwarder(tmp_path, set_clock):
+    async with started(tmp_path, spares_disk=True) as (engine, scheduler):
+        await engine.append([Record("t", 0, b"")])
+        before = (tmp_path / "jobs.sqlite3-wal").read_bytes()
+        await engine.fetch(FORWARDER, limit=1, limit_bytes=1_024, wait_s=0, start="first")
+        await scheduler.look()
+        assert (tmp_path / "jobs.sqlite3-wal").read_bytes() == before
+
+
+async def test_job_is_on_disk_at_once_also_in_a_store_that_defers_commits(tmp_path, set_clock):
+    running, crashed = tmp_path / "running", tmp_path / "crashed"
+    running.mkdir()
+    async with started(running, spares_disk=True) as (_, scheduler):
+        set_clock("01:05")
+        await scheduler.look()
+        shutil.copytree(running, crashed)
+    async with started(crashed, ()) as (engine, _):
+        assert await ids(engine) == ["a@2027-01-01T01:00:00Z"]
+
+
+async def test_new_schedule_gets_the_job_of_a_first_time_that_it_was_down_for(tmp_path, set_clock):
+    async with started(tmp_path):
+        pass
+    set_clock("01:05")
+    async with started(tmp_path) as (engine, _):
+        assert await ids(engine) == ["a@2027-01-01T01:00:00Z"]
+
+
+async def test_two_looks_at_once_add_one_job(tmp_path, set_clock):
+    async with started(tmp_path) as (_, scheduler):
+        set_clock("01:05")
+        await asyncio.gather(scheduler.look(), scheduler.look())
+        assert scheduler.added == 1
+
+
+async def test_job_that_is_larger_than_its_queue_is_a_problem(tmp_path, set_clock):
+    async with started(tmp_path, (Schedule(name="a", cron="@hourly", topic="t", payload="x" * 2_000),)) as (_, scheduler):
+        set_clock("01:05")
+        await scheduler.look()
+        assert codes(scheduler) == ["store_failing"]

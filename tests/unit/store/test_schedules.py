@@ -105,6 +105,12 @@ def test_changed_schedule_adds_no_job_for_the_past():
     assert schedule.jump_to(5 * HOUR + 60) + schedule.run_to(6 * HOUR) == [6 * HOUR]
 
 
+def test_changed_time_zone_adds_no_job_for_the_past():
+    schedule = Running("0 3 * * *")
+    schedule.cron = Cron("0 3 * * *", "Europe/Oslo")
+    assert schedule.jump_to(2 * HOUR + 60) == []
+
+
 @given(st.lists(st.tuples(st.integers(0, 20 * HOUR), st.integers(0, 4 * HOUR)), max_size=4))
 def test_within_a_day_each_time_that_the_clock_passes_has_exactly_one_job(stretches):
     schedule = Running()
