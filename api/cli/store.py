@@ -85,6 +85,8 @@ def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> N
     """
     from majula.api.sdk.store_operations import configure  # noqa: PLC0415  # the help needs no client
 
+    settings["local"] = settings["local"] or None  # a flag that is left out
+
     async def run() -> config.ConfigChangeAnswer:
         async with connect(options) as client:
             return await configure(client, name, settings, node=options.node, timeout_s=options.timeout_s, dry_run=dry_run)

@@ -87,7 +87,7 @@ async def configure(
     def change_of(document: dict[str, Any]) -> dict[str, Any]:
         entries = _entries(document)
         if name in entries:
-            _check_same(_with_defaults(entries[name]), wanted, {"kind", *entry})
+            _check_same(_with_defaults(entries[name]), wanted, {"kind", *_given(settings)})
             return {}
         # A mapping leaves the other entries as they are written. The node recognizes a new one by its `kind`.
         return {"stores": {name: entry | {"kind": wanted.kind}} if entries else [entry]}
@@ -99,8 +99,12 @@ def _entries(document: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return {entry["name"]: entry for entry in document.get("stores") or ()}
 
 
+def _given(settings: Mapping[str, object]) -> dict[str, object]:
+    return {key: value for key, value in settings.items() if value not in (None, ())}
+
+
 def _entry(name: str, settings: Mapping[str, object]) -> dict[str, object]:
-    given = {key: value for key, value in settings.items() if value not in (None, ())}
+    given = _given(settings)
     if given.get("local") is False:  # an older node does not know the key
         del given["local"]
     return {"name": name} | given

@@ -135,7 +135,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         replicas: int | None = None,
         capture: Sequence[str] = (),
         forward: str = "",
-        local: bool = False,
+        local: bool | None = None,
         schedules: Sequence[Mapping[str, object]] = (),
         node: str = "",
         timeout_s: float = CREATE_S,
@@ -157,7 +157,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             replicas: copies in JetStream. Default: 3.
             capture: topics and patterns whose publications are stored too.
             forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
-            local: only the programs of its node reach it, so every node may have one of this name.
+            local: only the programs of its node reach it, so every node may have one of this name. Default: false.
             schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone` and `payload`.
             node: the node that offers the store; empty: this client's.
             timeout_s: seconds to wait for each of its steps.

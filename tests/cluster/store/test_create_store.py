@@ -86,7 +86,9 @@ async def test_other_settings_are_a_conflict_that_names_them(client):
 
 
 async def test_settings_that_are_not_given_may_differ_but_the_kind_may_not(nodes, client):
-    await client.create_store("history", kind="log", attempts=0)
+    await client.create_store("history", kind="log", attempts=0, local=True, schedules=[])
+    assert (await command(nodes[0], "store", "create", "history", "--kind=log")).exit_code == 0
+    assert "schedules: []" not in await asyncio.to_thread(Path((await client.config()).file).read_text)
     before = (await client.config()).revision
     await client.create_store("written")
     assert (await command(nodes[0], "store", "create", "written")).exit_code == 0
@@ -111,6 +113,8 @@ async def test_local_store_is_found_without_its_settings_although_another_node_o
     await far.create_store("twice", local=True, attempts=0)
     await (await far.create_store("twice")).append("job", 1)
     assert await client.store("twice").peek() == []
+    with pytest.raises(Conflict, match="local is True, not False"):
+        await far.create_store("twice", local=False)
 
 
 @pytest.mark.parametrize(
