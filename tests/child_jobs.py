@@ -95,6 +95,11 @@ def die_beside_fork(_):
     killed(None)
 
 
+def give_up_after_signal(_):
+    signal.raise_signal(signal.SIGTERM)
+    raise majula.GiveUp("invalid")
+
+
 def terminate_own_children(_):
     context = multiprocessing.get_context("fork")
     running = context.Event()

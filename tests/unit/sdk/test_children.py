@@ -244,6 +244,16 @@ async def test_a_child_past_its_limit_is_killed_with_its_programs_and_the_start_
     assert (await verdict_on(client, "nothing")).how == "done"
 
 
+async def test_a_dead_child_is_replaced_at_once_and_a_ready_one_gets_the_next_job(client, tmp_path):
+    gate = tmp_path / "gate"
+    await start(client, concurrency=2, initializer=partial(child_jobs.wait_while, gate))
+    first = set(spawned())
+    gate.touch()
+    await verdict_on(client, "killed")
+    await until(lambda: set(spawned()) - first)
+    assert await pid_of_child(client) in {one.pid for one in first}
+
+
 async def test_a_child_that_is_killed_before_it_has_read_a_large_job_leaves_no_thread(client):
     threads = psutil.Process().num_threads()
     worker = await start(client, handler_timeout_s=1)
@@ -279,6 +289,18 @@ async def test_a_job_that_fails_after_a_signal_is_handed_back_but_not_the_next(c
         writer.write(b"fail")
         assert (await client.verdict()).how == "postpone"
     assert (await verdict_on(client, "bug", {})).how == "retry"
+
+
+async def test_a_job_may_give_up_after_a_signal(client):
+    await start(client)
+    assert (await verdict_on(client, "give_up_after_signal")).how == "give_up"
+
+
+async def test_the_children_end_when_the_tasks_of_their_client_are_cancelled(client):
+    worker = await start(client)
+    client.tasks.cancel()
+    await worker.wait()
+    await until(lambda: not spawned())
 
 
 async def test_a_stop_kills_the_child_and_hands_its_job_back_at_once(client, monkeypatch):
@@ -322,22 +344,47 @@ async def test_what_a_job_has_printed_survives_the_kill_of_its_child(client, cap
 
 
 async def learn_that_jobs_are_short(client, monkeypatch):
-    """Work off a backlog until the worker asks for more than its one slot, and return that open fetch."""
+    """Work off a backlog until the worker asks for more than its one slot, and return the worker and that open fetch."""
     monkeypatch.setattr(prefetch, "_AHEAD_S", PATIENCE_S)
     monkeypatch.setattr(prefetch, "_LONG_S", 2 * PATIENCE_S)
     worker = await start(client)
     while (asked := await client.asked["fetch"].get()).request.limit == 1 and not worker._ahead():
         asked.answer.set_result(jobs(("nothing",)))
         await client.verdict()
-    return asked
+    return worker, asked
 
 
 async def test_jobs_that_were_fetched_behind_a_long_one_are_handed_back(client, monkeypatch):
-    asked = await learn_that_jobs_are_short(client, monkeypatch)
+    _, asked = await learn_that_jobs_are_short(client, monkeypatch)
     monkeypatch.setattr(prefetch, "_WAIT_S", 0.01)
     asked.answer.set_result(jobs(("hang",), ("nothing",)))
     verdict = await client.verdict()
     assert (verdict.receipts, verdict.how, verdict.delay_s) == (["r2"], "postpone", 0)
+
+
+async def test_a_stop_hands_back_the_jobs_that_were_fetched_ahead_and_begins_none(client, monkeypatch, tmp_path):
+    monkeypatch.setattr(consumer, "_THREAD_S", PATIENCE_S)
+    monkeypatch.setattr(consumer, "_LAST_LINE_S", PATIENCE_S)
+    monkeypatch.setattr(prefetch, "_WAIT_S", PATIENCE_S)
+    worker, asked = await learn_that_jobs_are_short(client, monkeypatch)
+    async with meeting() as (port, meet):
+        asked.answer.set_result(jobs(("wait_for_test", port), ("good", [str(tmp_path / "ledger")])))
+        *_, writer = await meet()
+        stopping = asyncio.create_task(worker.stop())
+        await idle()
+        writer.close()
+        verdicts = {}
+        while len(verdicts) < 2:
+            verdict = await client.verdict()
+            verdicts |= dict.fromkeys(verdict.receipts, verdict.how)
+    await stopping
+    assert (verdicts, list(tmp_path.iterdir())) == ({"r1": "done", "r2": "postpone"}, [])
+
+
+async def test_a_worker_that_has_emptied_its_queue_asks_only_for_what_it_can_begin(client, monkeypatch):
+    _, asked = await learn_that_jobs_are_short(client, monkeypatch)
+    asked.answer.set_result(jobs())
+    assert (await client.asked["fetch"].get()).request.limit == 1
 
 
 async def test_a_worker_fetches_ahead_only_while_jobs_are_short_and_more_wait(monkeypatch):

@@ -251,6 +251,18 @@ async def test_a_job_that_is_refused_between_successes_is_not_handed_back_for_ev
     ]
 
 
+async def test_a_refusal_within_a_task_group_is_no_failure_either(client):
+    async def part(message):
+        Pool().submit(message)
+
+    async def handler(message):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(part(message))
+
+    await client.consume(handler, refused(1))
+    assert (await client.verdict()).how == "postpone"
+
+
 async def test_jobs_under_which_the_pool_breaks_fail_as_others_do(pooled):
     assert await pooled(*(job(sequence, topic="breaks") for sequence in range(1, 5))) == ["retry"] * 4
     assert not pooled.ends
