@@ -95,6 +95,16 @@ def die_beside_fork(_):
     killed(None)
 
 
+def start_daemon(port):
+    """Leave a fork in a session of its own. It ends when the test closes its connection."""
+    if not os.fork():
+        try:
+            os.setsid()
+            wait_for_test(port)
+        finally:
+            os._exit(0)
+
+
 def give_up_after_signal(_):
     signal.raise_signal(signal.SIGTERM)
     raise majula.GiveUp("invalid")

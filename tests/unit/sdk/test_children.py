@@ -222,6 +222,14 @@ async def test_the_death_of_a_child_is_noticed_although_its_fork_lives(client):
     assert "killed by SIGKILL" in (await verdict_on(client, "die_beside_fork")).error
 
 
+async def test_the_death_of_a_child_is_noticed_although_its_daemon_lives(client):
+    await start(client)
+    async with meeting() as (port, meet):
+        await verdict_on(client, "start_daemon", port)
+        await meet()
+        assert "killed by SIGKILL" in (await verdict_on(client, "killed")).error
+
+
 async def test_a_child_that_dies_without_a_job_fails_none(client, caplog):
     await start(client)
     pid = await pid_of_child(client)
