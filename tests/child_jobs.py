@@ -105,6 +105,10 @@ def start_daemon(port):
             os._exit(0)
 
 
+def run_failing_script(_):
+    subprocess.run(["sh", "-c", "trap 'kill 0' EXIT; exit 1"], check=True)
+
+
 def give_up_after_signal(_):
     signal.raise_signal(signal.SIGTERM)
     raise majula.GiveUp("invalid")

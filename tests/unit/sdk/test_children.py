@@ -299,6 +299,12 @@ async def test_a_job_that_fails_after_a_signal_is_handed_back_but_not_the_next(c
     assert (await verdict_on(client, "bug", {})).how == "retry"
 
 
+async def test_a_job_that_signals_its_own_group_is_not_handed_back_for_ever(client):
+    await start(client)
+    await client.answer("fetch", FetchAnswer([FetchedMessage(1, 50, "r1", "run_failing_script", failures=0)], 3_000.0))
+    assert (await client.verdict()).how == "retry"
+
+
 async def test_a_job_may_give_up_after_a_signal(client):
     await start(client)
     assert (await verdict_on(client, "give_up_after_signal")).how == "give_up"
