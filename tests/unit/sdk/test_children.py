@@ -239,6 +239,17 @@ async def test_a_child_that_dies_without_a_job_fails_none(client, caplog):
     assert f"child.lost pid={pid}" in caplog.text
 
 
+async def test_a_child_that_dies_without_a_job_fails_none_although_its_fork_lives(client):
+    await start(client)
+    child = psutil.Process(await pid_of_child(client))
+    async with meeting() as (port, meet):
+        await verdict_on(client, "start_daemon", port)
+        await meet()
+        child.kill()
+        await until(lambda: child not in spawned())
+        assert (await verdict_on(client, "nothing")).how == "done"
+
+
 async def test_a_child_past_its_limit_is_killed_with_its_programs_and_the_start_of_the_next_does_not_count(client, tmp_path):
     gate = tmp_path / "gate"
     await start(client, handler_timeout_s=1.5, initializer=partial(child_jobs.wait_while, gate))
