@@ -263,6 +263,14 @@ async def test_a_refusal_within_a_task_group_is_no_failure_either(client):
     assert (await client.verdict()).how == "postpone"
 
 
+async def test_a_handler_named_submit_is_not_taken_for_a_pool(client):
+    async def submit(message):
+        await asyncio.wrap_future(Pool().submit(message))
+
+    await client.consume(submit, job(topic="breaks"))
+    assert (await client.verdict()).how == "retry"
+
+
 async def test_jobs_under_which_the_pool_breaks_fail_as_others_do(pooled):
     assert await pooled(*(job(sequence, topic="breaks") for sequence in range(1, 5))) == ["retry"] * 4
     assert not pooled.ends
