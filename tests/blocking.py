@@ -44,6 +44,7 @@ ARGUED = {
     "runner/control.py:start": "the same",
     "runner/control.py:close": "the same",
     "api/sdk/children.py:submit": "a few bytes to a pipe, which wake the pool's thread",
+    "api/sdk/children.py:_break_pool": "the same",
     "api/sdk/children.py:dismiss": "the same",
     "api/sdk/children.py:kill": "the same, or tell the resource tracker of multiprocessing",
     "api/sdk/pool.py:": "a lock that its holders keep for a few instructions",

@@ -89,7 +89,9 @@ def hold_lock_beside_program(port):
     hold_lock(None)
 
 
-def die_beside_fork(_):
+def die_beside_fork(port):
+    connection = socket.create_connection(("127.0.0.1", port))
+    connection.sendall(f"{os.getpid()}\n".encode())
     if not os.fork():
         time.sleep(FOREVER_S)
     killed(None)
@@ -103,6 +105,12 @@ def start_daemon(port):
             wait_for_test(port)
         finally:
             os._exit(0)
+
+
+def exit_in_fork(_):
+    if not (pid := os.fork()):
+        sys.exit(3)
+    raise majula.GiveUp(f"the fork has ended with {os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])}")
 
 
 def run_failing_script(_):

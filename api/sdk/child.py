@@ -8,6 +8,7 @@ from __future__ import annotations
 import concurrent.futures
 import faulthandler
 import inspect
+import os
 import pickle
 import signal
 import sys
@@ -40,6 +41,8 @@ class Failure(NamedTuple):
     pickled: bytes
     frames: dict[str, Any] | None
     cause: Failure | None
+    follows_signal: bool = False
+    """Whether the child got SIGTERM or SIGINT during the job."""
 
     @classmethod
     def of(cls, error: BaseException, causes: int = _MOST_CAUSES) -> Failure:
@@ -131,23 +134,25 @@ def load(initializer: bytes, handler: bytes, classes: bytes) -> Failure | None:
 def run(message: bytes) -> Failure | None:
     """Run one job."""
     _state.was_signalled = False
+    pid, exit_code = os.getpid(), 0
     try:
         _finish(_state.handler(pickle.loads(message)))  # noqa: S301 - the worker has pickled what it had decoded
     except BaseException as raised:
+        exit_code = (raised.code or 0) if isinstance(raised, SystemExit) and isinstance(raised.code, int | None) else 1
         failure = _failure_of_job(leading(raised))
         free_locals(raised)
         return failure
     finally:
         _flush()
+        if os.getpid() != pid:  # a fork of the handler must not answer for the job
+            os._exit(exit_code)
     return None
 
 
 def _failure_of_job(error: BaseException) -> Failure:
     if isinstance(error, RetryLater):
         return Failure.of(RetryLater(error.delay_s))  # a subclass might not survive the way
-    if _state.was_signalled and not isinstance(error, GiveUp):
-        return Failure.of(RetryLater(0))  # the signal that stops a service also ends the programs that its job has started
-    return Failure.of(error)
+    return Failure.of(error)._replace(follows_signal=_state.was_signalled)
 
 
 def _finish(result: object) -> None:

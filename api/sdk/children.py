@@ -31,8 +31,7 @@ from majula.api.sdk import forks
 from majula.api.sdk.callbacks import is_async
 from majula.api.sdk.child import Failure
 from majula.api.sdk.failures import NoChild, describe
-from majula.api.sdk.jobs import PLAIN_ONLY, ChildDied, StoredMessage, overdue
-from majula.api.sdk.pool import Pool
+from majula.api.sdk.jobs import PLAIN_ONLY, ChildDied, RetryLater, StoredMessage, overdue
 from majula.api.sdk.subscription import DRAIN_S
 from majula.errors import InvalidRequest
 from majula.system.programs import KILL, signal_group
@@ -43,10 +42,13 @@ START_S = 300.0
 """The time in which a child must be ready. An initializer may load a large model."""
 _EXIT_S = 1.0  # for an idle child to end by itself, and for a killed one to be gone
 _WATCH_S = 1.0
+_SIGNAL_S = 1.0  # for the worker to begin its drain, after a signal has reached a child
 _POLL_S = 0.005
 _SAME_PID_S = 5.0  # so soon after a process was seen alive, no other has its pid
 
-_WHERE = 'define it at the top level of a module, and start the worker below `if __name__ == "__main__":`'
+_WHERE = (
+    'define it at the top level of a module other than `__main__.py`, and start the worker below `if __name__ == "__main__":`'
+)
 _PROGRAM_ENDS = "the program's main thread has ended, and its child processes end with it"
 
 
@@ -61,30 +63,41 @@ class _Context(SpawnContext):
 
 
 class _Child:
-    """One process. It starts at once, by a thread of `starter`, and loads the handler."""
+    """One process. It starts at once, and loads the handler."""
 
-    def __init__(self, setup: tuple[bytes, ...], starter: Pool) -> None:
+    def __init__(self, setup: tuple[bytes, ...]) -> None:
         self.is_ready = False
         self.is_killed = False
         self._seen_at = time.monotonic()
         self._process: SpawnProcess | None = None
         self._lifeline: Any = None
-        self._spawned = starter.submit(self._spawn, setup)
+        self._spawned: Future[ProcessPoolExecutor] = Future()
         self.work: Future[Failure | None]
         _living.add(self)
         forks.register(self)
+        try:
+            # The pool's thread inherits `daemon`. As a daemon it could be cut off while it removes the pool's semaphores.
+            threading.Thread(target=self._start, args=(setup,), name="majula child", daemon=False).start()
+        except RuntimeError as error:
+            self._spawned.set_exception(_not_started(error))
+
+    def _start(self, setup: tuple[bytes, ...]) -> None:
+        try:
+            pool = self._spawn(setup)
+        except Exception as error:  # a limit of the system, a daemonic process, or a script that a child has run again
+            self._spawned.set_exception(_not_started(error))
+        else:
+            self._spawned.set_result(pool)
 
     def _spawn(self, setup: tuple[bytes, ...]) -> ProcessPoolExecutor:
         if _program_ends.is_set():
             raise NoChild(_PROGRAM_ENDS)
         context = _Context()
-        try:
-            lifeline, self._lifeline = context.Pipe(duplex=False)
-            with lifeline:
-                pool = ProcessPoolExecutor(1, context, inside.begin, (lifeline, os.getpid()))
-                self.work = pool.submit(inside.load, *setup)
-        except (OSError, RuntimeError, AssertionError) as error:  # the last: this is a daemonic process of multiprocessing
-            raise NoChild(f"no child process can be started: {' '.join(str(error).split())}") from error
+        lifeline, self._lifeline = context.Pipe(duplex=False)
+        with lifeline:
+            pool = ProcessPoolExecutor(1, context, inside.begin, (lifeline, os.getpid()))
+            self._results = vars(pool)["_result_queue"]._writer
+            self.work = pool.submit(inside.load, *setup)
         if sys.version_info < (3, 11, 5):  # or the pool waits for ever to write a large job to a dead child (CPython's gh-94777)
             vars(pool)["_call_queue"]._reader.close()
         self._process = context.process
@@ -105,7 +118,9 @@ class _Child:
                 raise NoChild(f"a child process was not ready after {START_S:g} s")
             failure = self.work.result()
         except BrokenProcessPool:
-            raise NoChild(f"a child process {await self._cause_of_death()} before it had the handler: {_WHERE}") from None
+            cause = await self._cause_of_death()
+            hint = f": {_WHERE}" if self._process and self._process.exitcode == 1 else ""  # as after an exception at the import
+            raise NoChild(f"a child process {cause} before it had the handler{hint}") from None
         if failure is not None:
             error = failure.exception()
             hint = f"; {_WHERE}" if isinstance(error, AttributeError) and "__m" in str(error) else ""
@@ -114,11 +129,12 @@ class _Child:
 
     def submit(self, message: bytes) -> bool:
         """Begin a job. False: the process has ended."""
+        if not self._is_alive():
+            return False
         try:
             self.work = self._spawned.result().submit(inside.run, message)
         except RuntimeError:  # the pool is broken, or the program ends
             return False
-        self._seen_at = time.monotonic()
         return True
 
     async def outcome(self, timeout_s: float) -> Failure | None:
@@ -144,8 +160,8 @@ class _Child:
         work.add_done_callback(wake)
         while not work.done() and (left_s := deadline - loop.time()) > 0:
             await asyncio.wait([done], timeout=min(left_s, _WATCH_S))
-            if not work.done() and not self._is_alive():
-                self._kill_group()  # the pool misses a death for as long as forks of the child hold its pipes
+            if self._process is not None and not work.done() and not self._is_alive():
+                self._break_pool()
         return work.done()
 
     async def _cause_of_death(self) -> str:
@@ -156,11 +172,15 @@ class _Child:
         name = next((one.name for one in signal.Signals if one == -code), f"signal {-code}")
         return f"was killed by {name}" + (", perhaps for lack of memory" if name == "SIGKILL" else "")
 
+    @property
+    def is_gone(self) -> bool:
+        return self._spawned.done() and not self._is_alive()
+
     async def wait_for_exit(self) -> None:
         """Return when the process has ended, or after `_EXIT_S`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _EXIT_S
-        while (not self._spawned.done() or self._is_alive()) and loop.time() < deadline:  # noqa: ASYNC110
+        while not self.is_gone and loop.time() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)  # only the pool's thread may wait for it
 
     def dismiss(self) -> None:
@@ -177,9 +197,15 @@ class _Child:
         if self._process is not None:
             self._kill_group()
             self._process.kill()  # one that starts has no group yet
+            self._break_pool()
             spawned.result().shutdown(wait=False)
         if self._lifeline is not None:
             self._lifeline.close()
+
+    def _break_pool(self) -> None:
+        """End the pool by a result that it cannot read. It misses a death for as long as forks of the child hold its pipes."""
+        with suppress(OSError):
+            self._results.send_bytes(b"")
 
     def _kill_group(self) -> None:
         if self.pid and (self._is_alive() or time.monotonic() < self._seen_at + _SAME_PID_S):
@@ -217,8 +243,9 @@ class Children:
         self._setup = tuple(_pickled(value, what) for what, value in parts.items())
         self._count = count
         self._timeout_s = inf if timeout_s is None else timeout_s
-        self._starter = Pool("majula children", threads=1)
-        self._children: set[_Child] = set()
+        self.is_ending = asyncio.Event()
+        """Set by the worker when it drains or stops."""
+        self._children: set[_Child] = set()  # also those that are killed, until the next one starts
         self._idle: deque[_Child] = deque()  # the last one has run a job most recently; those that start come first
 
     async def start(self) -> None:
@@ -249,45 +276,49 @@ class Children:
         try:
             failure = await child.outcome(self._timeout_s)
         except BaseException as error:
-            self._remove(child)
+            child.kill()
             if isinstance(error, TimeoutError | ChildDied):
                 self._idle.appendleft(self._new_child())
             raise
         self._idle.append(child)
-        if failure is not None:
-            raise failure.exception()
+        if failure is None:
+            return
+        if failure.follows_signal and not failure.is_give_up:
+            # The signal that stops a service also ends the programs that its jobs have started. But a job may signal itself.
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self.is_ending.wait(), _SIGNAL_S)
+                raise RetryLater(0)
+        raise failure.exception()
 
     async def _hand_over(self, message: bytes) -> _Child:
         """Give a job to a child. One that has died while it was idle is no fault of the job."""
-        while True:
-            child = self._idle.pop() if self._idle else self._new_child()
-            was_ready = child.is_ready
+        while self._idle:
+            child = self._idle.pop()
             try:
-                await child.wait_until_ready()
-            except BaseException:
-                self._remove(child)
-                raise
-            if child.submit(message):
-                return child
-            self._remove(child)
-            if _program_ends.is_set():
-                raise NoChild(_PROGRAM_ENDS)
-            if not was_ready:
-                raise NoChild("a child process has ended before its first job")
-            _log.warning("child.lost pid=%d: it had no job, and is replaced", child.pid)
+                return await self._begin(child, message)
+            except NoChild as error:
+                if self.is_ending.is_set() or _program_ends.is_set():
+                    raise
+                _log.warning("child.lost pid=%s error=%s", child.pid, error)
+        return await self._begin(self._new_child(), message)
 
-    def _new_child(self) -> _Child:
-        child = _Child(self._setup, self._starter)
-        self._children.add(child)
+    async def _begin(self, child: _Child, message: bytes) -> _Child:
+        try:
+            await child.wait_until_ready()
+            if not child.submit(message):
+                raise NoChild(_PROGRAM_ENDS if _program_ends.is_set() else "a child process has ended while it had no job")
+        except BaseException:
+            child.kill()
+            raise
         return child
 
-    def _remove(self, child: _Child) -> None:
-        child.kill()
-        self._children.discard(child)
+    def _new_child(self) -> _Child:
+        child = _Child(self._setup)
+        self._children = {child, *(other for other in self._children if not (other.is_killed and other.is_gone))}
+        return child
 
     async def close(self) -> None:
         """End all children, and return when they are gone."""
-        children = list(self._children)
         idle = [child for child in self._idle if child.is_ready]
         try:
             for child in idle:
@@ -295,14 +326,17 @@ class Children:
             await asyncio.gather(*(child.wait_for_exit() for child in idle))
         finally:
             self.kill()
-        await asyncio.gather(*(child.wait_for_exit() for child in children))
+        await asyncio.gather(*(child.wait_for_exit() for child in self._children))
 
     def kill(self) -> None:
         """End all children now."""
         self._idle.clear()
-        for child in list(self._children):
-            self._remove(child)
-        self._starter.shutdown(wait=False)
+        for child in self._children:
+            child.kill()
+
+
+def _not_started(error: Exception) -> NoChild:
+    return NoChild(f"no child process can be started: {' '.join(str(error).split())}")
 
 
 def _classes_in(annotation: Any) -> Iterator[type]:

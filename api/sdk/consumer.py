@@ -282,6 +282,8 @@ class Consumer:
         return 0 if self._prefetch is None else self._prefetch.ahead
 
     def _fetch_no_more(self, timeout_s: float) -> None:
+        if self._children is not None:
+            self._children.is_ending.set()
         if not self._is_fetch_open or self._client.state.name != "connected":
             self._fetching.cancel()
         elif not self._is_draining:

@@ -6,7 +6,7 @@ import gc
 import os
 import re
 import traceback
-from concurrent.futures import BrokenExecutor
+from concurrent.futures import BrokenExecutor, Executor
 from contextlib import suppress
 from pathlib import Path
 
@@ -80,5 +80,6 @@ class NoChild(Exception):
 def is_refused_by_pool(error: BaseException) -> bool:
     """Whether a pool of the program was broken before it got the job. One that breaks under a job fails its future instead."""
     return isinstance(error, BrokenExecutor) and any(
-        frame.f_code.co_name == "submit" for frame, _ in traceback.walk_tb(error.__traceback__)
+        frame.f_code.co_name == "submit" and isinstance(frame.f_locals.get("self"), Executor)
+        for frame, _ in traceback.walk_tb(error.__traceback__)
     )

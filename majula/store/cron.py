@@ -115,7 +115,7 @@ def _five_fields(expression: str) -> str:
         advice = ": leave out seconds, years and commands" if len(fields) > len(_FIELDS) else ""
         raise ValueError(f"expected five fields (minute, hour, day, month, weekday), {_EXAMPLE}, not {len(fields)}{advice}")
     minute, hour, day, month, weekday = fields
-    weekday = re.sub(r"(?<!SUN)-SUN", "-7", weekday)  # else `SAT-SUN` would run backwards
+    weekday = re.sub(r"(?<!SUN)(?<!0)-SUN", "-7", weekday)  # else `SAT-SUN` would run backwards
     fields = [minute, hour, "*" if day == "?" else day, month, "*" if weekday == "?" else weekday]
     for at, field in enumerate(fields):
         _check_field(at, field)
@@ -144,6 +144,8 @@ def find_zone(name: str) -> tzinfo:
     wanted = name[:64].strip().lower()
     if wanted in zones:
         return zoneinfo.ZoneInfo(zones[wanted])
+    if re.fullmatch(r"(gmt|utc)? ?[+-][0-9:]+", wanted):  # the sign of Etc/GMT+2 is the opposite
+        raise ValueError("expected a time zone by the name of a place, such as Europe/Oslo, which also knows its summer time")
     near = [zone for zone in zones if zone.endswith(f"/{wanted}")] or get_close_matches(wanted, zones, n=1, cutoff=0.8)
     meant = f" (did you mean '{zones[near[0]]}'?)" if near else ""
     raise ValueError(f"expected a time zone such as Europe/Oslo or UTC{meant}")

@@ -9,7 +9,7 @@ import re
 import signal
 import sys
 import traceback
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Annotated
@@ -51,7 +51,12 @@ async def pid_of_child(client):
 
 
 def spawned():
-    return [one for one in psutil.Process().children() if one.status() != "zombie" and "spawn_main" in " ".join(one.cmdline())]
+    found = []
+    for one in psutil.Process().children():
+        with suppress(psutil.NoSuchProcess):
+            if one.status() != "zombie" and "spawn_main" in " ".join(one.cmdline()):
+                found.append(one)
+    return found
 
 
 async def until(condition):
@@ -95,6 +100,7 @@ async def test_each_end_of_a_handler_gives_its_verdict_and_the_child_lives_on(cl
         ("raises", "exit"): "retry SystemExit: 2 at .* in raises",
         ("raises", "stop"): "retry StopIteration: early at .* in raises",
         ("raises", "group"): "retry OSError: away",
+        ("exit_in_fork", None): "give_up GiveUp: the fork has ended with 3 at .*",
         ("recurse", None): "retry RecursionError: .* in recurse",
         ("returns", "coroutine"): "retry TypeError: a child process runs plain functions; .*",
     }
@@ -217,9 +223,12 @@ async def test_the_death_of_a_child_fails_only_its_own_job(client):
         assert (verdict.receipts, verdict.how) == (["r1"], "done")
 
 
-async def test_the_death_of_a_child_is_noticed_although_its_fork_lives(client):
+async def test_the_death_of_a_child_is_noticed_although_its_fork_lives_which_is_killed(client):
     await start(client)
-    assert "killed by SIGKILL" in (await verdict_on(client, "die_beside_fork")).error
+    async with meeting() as (port, meet):
+        assert "killed by SIGKILL" in (await verdict_on(client, "die_beside_fork", port)).error
+        _, reader, _ = await meet()
+        assert await reader.read() == b""
 
 
 async def test_the_death_of_a_child_is_noticed_although_its_daemon_lives(client):
@@ -263,6 +272,17 @@ async def test_a_child_past_its_limit_is_killed_with_its_programs_and_the_start_
     assert (await verdict_on(client, "nothing")).how == "done"
 
 
+async def test_a_replacement_that_is_killed_before_its_first_job_fails_none(client):
+    await start(client)
+    first = set(spawned())
+    await verdict_on(client, "killed")
+    await until(lambda: set(spawned()) - first)
+    (replacement,) = set(spawned()) - first
+    replacement.kill()
+    await until(lambda: not spawned())
+    assert (await verdict_on(client, "nothing")).how == "done"
+
+
 async def test_a_dead_child_is_replaced_at_once_and_a_ready_one_gets_the_next_job(client, tmp_path):
     gate = tmp_path / "gate"
     await start(client, concurrency=2, initializer=partial(child_jobs.wait_while, gate))
@@ -299,26 +319,25 @@ async def test_a_worker_that_cannot_replace_its_child_hands_the_job_back_and_end
 # --- the end
 
 
-async def test_a_job_that_fails_after_a_signal_is_handed_back_but_not_the_next(client):
-    await start(client)
+@pytest.mark.parametrize(("is_signalled", "how"), [(True, "postpone"), (False, "retry")])
+async def test_a_job_that_fails_in_a_drain_is_handed_back_if_its_child_got_a_signal(client, monkeypatch, is_signalled, how):
+    monkeypatch.setattr(children, "_SIGNAL_S", PATIENCE_S)
+    worker = await start(client)
+    assert (await verdict_on(client, "give_up_after_signal")).how == "give_up"
     async with meeting() as (port, meet):
         await client.answer("fetch", jobs(("wait_for_test", port)))
         pid, _, writer = await meet()
-        os.kill(pid, signal.SIGTERM)
+        if is_signalled:
+            os.kill(pid, signal.SIGTERM)
         writer.write(b"fail")
-        assert (await client.verdict()).how == "postpone"
-    assert (await verdict_on(client, "bug", {})).how == "retry"
+        draining = asyncio.create_task(worker.drain())
+        assert (await client.verdict()).how == how
+    await draining
 
 
-async def test_a_job_that_signals_its_own_group_is_not_handed_back_for_ever(client):
+async def test_a_job_that_signals_its_own_group_fails(client):
     await start(client)
-    await client.answer("fetch", FetchAnswer([FetchedMessage(1, 50, "r1", "run_failing_script", failures=0)], 3_000.0))
-    assert (await client.verdict()).how == "retry"
-
-
-async def test_a_job_may_give_up_after_a_signal(client):
-    await start(client)
-    assert (await verdict_on(client, "give_up_after_signal")).how == "give_up"
+    assert (await verdict_on(client, "run_failing_script")).how == "retry"
 
 
 async def test_the_children_end_when_the_tasks_of_their_client_are_cancelled(client):

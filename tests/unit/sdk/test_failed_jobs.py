@@ -7,7 +7,7 @@ import gc
 import json
 import logging
 import weakref
-from concurrent.futures import BrokenExecutor, Future, ProcessPoolExecutor
+from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor
 from multiprocessing import get_context
 
 import pytest
@@ -183,7 +183,7 @@ async def test_a_task_that_has_passed_its_exception_to_a_job_goes_on(client):
 # --- a broken pool
 
 
-class Pool:
+class Pool(Executor):
     """It refuses jobs of the topic `refused`, and breaks under those of `breaks`."""
 
     def submit(self, message):

@@ -6,6 +6,7 @@ import asyncio
 import socket
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,14 @@ from tests.child_jobs import handle
 job = StoredMessage("wait_for_test", int(sys.argv[1]), {}, "", 1, 1, "")
 asyncio.run(Children(handle, None, None, count=1, timeout_s=None).run(job))
 """
+
+
+@pytest.fixture(autouse=True)
+def semaphores():
+    """macOS has named semaphores without /dev/shm. Under `tests/systems/macos`, glibc needs that folder back for them."""
+    if Path("/sys/dev/shm").exists():
+        with suppress(FileExistsError):
+            Path("/dev/shm").symlink_to("/sys/dev/shm")  # this /dev ends with the run
 
 
 async def test_a_child_that_hangs_or_dies_is_replaced():
