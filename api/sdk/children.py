@@ -188,7 +188,7 @@ class _Child:
         self._spawned.result().shutdown(wait=False)
 
     def kill(self) -> None:
-        """End the process, and all that it has started."""
+        """End the process and its group."""
         if not self.is_killed:
             self.is_killed = True
             self._spawned.add_done_callback(self._kill_spawned)

@@ -212,7 +212,7 @@ def end_with_parent(parent: int) -> None:
 def isolate_child(lifeline: int, parent: int) -> None:
     """Keep the signals of the terminal and of the parent's group from this process, and let it end with its parent.
 
-    The kernel kills it and all that it starts, also while it holds the interpreter's lock. `end_with_parent` would leave those.
+    The kernel kills its whole group, also while it holds the interpreter's lock. `end_with_parent` would leave the others.
 
     Args:
         lifeline: the reading end of a pipe that the parent holds open, and never writes to. It must stay open.
