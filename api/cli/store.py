@@ -124,7 +124,7 @@ def _what_is_left(removed: stores.RemovedStore) -> str:
 @store.command("list")
 @mesh_options
 def list_stores(options: NodeOptions) -> None:
-    """List the stores, the backlogs of their consumers, and the next times of their schedules."""
+    """List the stores with their backlogs and schedules."""
     show(options, stores.LIST, stores.StoresRequest(), _print_stores)
 
 

@@ -15,7 +15,6 @@ import sys
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
-from multiprocessing.connection import Connection
 from types import TracebackType
 from typing import Any, NamedTuple
 
@@ -90,14 +89,14 @@ def _innermost(trace: TracebackType | None) -> TracebackType | None:
 
 class _State:
     handler: Callable[[StoredMessage], object]
-    lifeline: Connection
+    lifeline: Any  # a connection of multiprocessing, whose class differs by system
     was_signalled = False
 
 
 _state = _State()
 
 
-def begin(lifeline: Connection, worker: int) -> None:
+def begin(lifeline: Any, worker: int) -> None:
     """Leave the signals to the worker, and end with it. lifeline: a pipe that only the worker can write. worker: its pid."""
     _state.lifeline = lifeline
     # systemd signals each process of a service. With SIG_IGN, the programs that a handler starts would ignore the signals too.
