@@ -28,6 +28,7 @@ SKIPPED = {
 ARGUED = {
     # All addresses.
     ("actors/io/loopback.py", "B104"): "the remote address of a listener, in a question to the kernel",
+    ("actors/io/resolving.py", "B104"): "compared with, not bound to",
     ("api/cli/control.py", "B104"): "compared with, not bound to",
     ("api/console_address.py", "B104"): "compared with, not bound to",
     ("majula/config/families.py", "B104"): "only where the configuration asks for all addresses",
@@ -60,7 +61,7 @@ ARGUED = {
     ("majula/system/programs/worker.py", "B403"): "between a command and its own child, through private pipes",
     ("majula/system/programs/worker.py", "B301"): "the same",
     ("api/sdk/children.py", "B403"): "a worker pickles its handler, and jobs that it has decoded, for its own children",
-    ("api/sdk/child.py", "B403"): "between a worker and its own child, through private pipes; a payload is never read as a pickle",
+    ("api/sdk/child.py", "B403"): "between a worker and its own child, by private pipes; no payload is read as a pickle",
     ("api/sdk/child.py", "B301"): "the same",
     # Numbers that can be predicted.
     ("actors/io/nats.py", "B311"): "the order of the configured servers, and jitter",
@@ -71,6 +72,7 @@ ARGUED = {
     ("actors/transfer/actor.py", "B311"): "jitter",
     ("api/sdk/calls.py", "B311"): "jitter",
     ("api/sdk/raft_group.py", "B311"): "jitter",
+    ("api/sdk/renewal.py", "B311"): "jitter",
     ("api/sdk/session.py", "B311"): "jitter, and numbers of flows as below",
     ("majula/gateway/raft/requests.py", "B311"): "its argument `random`, which in a node is the system's",
     ("majula/gateway/switch.py", "B311"): "numbers of flows: they have to differ, whoever knows one can do nothing with it (A15)",
@@ -84,6 +86,7 @@ ARGUED = {
     ("api/cli/ssh_config.py", "B603"): "the user's ssh with the user's options; the name of the node is checked, and follows --",
     ("api/generate.py", "B603"): "a tool of development, run by hand and in tests",
     ("majula/admin/machine/restart.py", "B603"): "our own interpreter with fixed code; the folders are its arguments",
+    ("majula/runner/next_start.py", "B603"): "our own interpreter with fixed code",
     ("majula/runner/watchdog.py", "B603"): "our own interpreter",
     ("majula/system/process/linux.py", "B606"): "our own interpreter",
     ("majula/system/programs/job.py", "B603"): "the command that the user has given to `elect join` or `raft lock`",
