@@ -167,5 +167,5 @@ def _finish(result: object) -> None:
 def _flush() -> None:
     """Write what the job has printed: this process may be killed during a later one."""
     for stream in (sys.stdout, sys.stderr):
-        with suppress(AttributeError, OSError, ValueError):  # there is none, or it is closed
+        with suppress(AttributeError, OSError, ValueError):  # the stream is missing or closed
             stream.flush()

@@ -138,7 +138,7 @@ class _Child:
         return True
 
     async def outcome(self, timeout_s: float) -> Failure | None:
-        """The result of the job. Raises TimeoutError or ChildDied if there is none."""
+        """The failure of the job; None: it has succeeded. Raises TimeoutError or ChildDied if its handler has not ended."""
         if not await self._wait(self.work, timeout_s):
             raise overdue(timeout_s)
         try:

@@ -48,7 +48,7 @@ class ScheduleState(msgspec.Struct, frozen=True, array_like=True):
     """How far one schedule has come. The store writes it in the transaction of the job."""
 
     checksum: int
-    """That of the `DueTimes` that it is for."""
+    """The checksum of the schedule's `DueTimes`. With another one, the schedule is new."""
     since: int
     """The clock has passed the due times up to this time."""
     runs: tuple[Run, ...] = ()
