@@ -29,7 +29,10 @@ class Prefetch:
     @property
     def ahead(self) -> int:
         """The number of jobs to hold besides those that run."""
-        return min(self._concurrency * int(_AHEAD_S / self._job_s), _MOST_AHEAD) if self.has_backlog else 0
+        # A single slot keeps the order of the jobs. Later ones could pass those that are handed back.
+        if self._concurrency == 1 or not self.has_backlog:
+            return 0
+        return min(self._concurrency * int(_AHEAD_S / self._job_s), _MOST_AHEAD)
 
     async def take_slot(self) -> float | None:
         """Wait for a free slot, and return the time for `free_slot`. None: the job should go to another worker."""

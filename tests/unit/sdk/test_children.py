@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 import os
 import re
@@ -388,22 +389,27 @@ async def test_what_a_job_has_printed_survives_the_kill_of_its_child(client, cap
 
 
 async def learn_that_jobs_are_short(client, monkeypatch):
-    """Work off a backlog until the worker asks for more than its one slot, and return the worker and that open fetch."""
+    """Work off a backlog until the worker asks for more than its two slots, and return the worker and that open fetch."""
     monkeypatch.setattr(prefetch, "_AHEAD_S", PATIENCE_S)
     monkeypatch.setattr(prefetch, "_LONG_S", 2 * PATIENCE_S)
-    worker = await start(client)
-    while (asked := await client.asked["fetch"].get()).request.limit == 1 and not worker._ahead():
-        asked.answer.set_result(jobs(("nothing",)))
-        await client.verdict()
-    return worker, asked
+    worker = await start(client, concurrency=2)
+    numbers = itertools.count(100)
+    while True:
+        asked = await client.asked["fetch"].get()
+        if worker._ahead():
+            return worker, asked
+        due = {next(numbers) for _ in range(asked.request.limit)}
+        asked.answer.set_result(FetchAnswer([FetchedMessage(n, 1, f"r{n}", "nothing") for n in due], fetched().ack_s))
+        while due:
+            due -= {int(receipt[1:]) for receipt in (await client.verdict()).receipts}
 
 
 async def test_jobs_that_were_fetched_behind_a_long_one_are_handed_back(client, monkeypatch):
     _, asked = await learn_that_jobs_are_short(client, monkeypatch)
     monkeypatch.setattr(prefetch, "_WAIT_S", 0.01)
-    asked.answer.set_result(jobs(("hang",), ("nothing",)))
+    asked.answer.set_result(jobs(("hang",), ("hang",), ("nothing",)))
     verdict = await client.verdict()
-    assert (verdict.receipts, verdict.how, verdict.delay_s) == (["r2"], "postpone", 0)
+    assert (verdict.receipts, verdict.how, verdict.delay_s) == (["r3"], "postpone", 0)
 
 
 async def test_a_stop_hands_back_the_jobs_that_were_fetched_ahead_and_begins_none(client, monkeypatch, tmp_path):
@@ -412,23 +418,33 @@ async def test_a_stop_hands_back_the_jobs_that_were_fetched_ahead_and_begins_non
     monkeypatch.setattr(prefetch, "_WAIT_S", PATIENCE_S)
     worker, asked = await learn_that_jobs_are_short(client, monkeypatch)
     async with meeting() as (port, meet):
-        asked.answer.set_result(jobs(("wait_for_test", port), ("good", [str(tmp_path / "ledger")])))
-        *_, writer = await meet()
+        asked.answer.set_result(jobs(("wait_for_test", port), ("wait_for_test", port), ("good", [str(tmp_path / "ledger")])))
+        running = [await meet(), await meet()]
         stopping = asyncio.create_task(worker.stop())
         await idle()
-        writer.close()
+        for *_, writer in running:
+            writer.close()
         verdicts = {}
-        while len(verdicts) < 2:
+        while len(verdicts) < 3:
             verdict = await client.verdict()
             verdicts |= dict.fromkeys(verdict.receipts, verdict.how)
     await stopping
-    assert (verdicts, list(tmp_path.iterdir())) == ({"r1": "done", "r2": "postpone"}, [])
+    assert (verdicts, list(tmp_path.iterdir())) == ({"r1": "done", "r2": "done", "r3": "postpone"}, [])
 
 
 async def test_a_worker_that_has_emptied_its_queue_asks_only_for_what_it_can_begin(client, monkeypatch):
     _, asked = await learn_that_jobs_are_short(client, monkeypatch)
     asked.answer.set_result(jobs())
-    assert (await client.asked["fetch"].get()).request.limit == 1
+    assert (await client.asked["fetch"].get()).request.limit == 2
+
+
+async def test_a_worker_with_one_slot_fetches_nothing_ahead_and_so_keeps_the_order():
+    several, one = prefetch.Prefetch(2), prefetch.Prefetch(1)
+    for slots in (several, one):
+        slots.has_backlog = True
+        for _ in range(50):
+            slots.free_slot(await slots.take_slot() + PATIENCE_S)  # as if the job had taken no time
+    assert (several.ahead, one.ahead) == (64, 0)
 
 
 async def test_a_worker_fetches_ahead_only_while_jobs_are_short_and_more_wait(monkeypatch):
