@@ -520,6 +520,8 @@ def _proxy(config: NodeConfig) -> ProxySettings:
         public_https_port=proxy.public_https_port,
         trusted_networks=proxy.trusted_networks,
         public_hosts=_public_hosts(config),
+        upload_buffer_bytes=proxy.upload_buffer_bytes,
+        visitor_uploads=proxy.visitor_uploads,
     )
 
 

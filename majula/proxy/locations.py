@@ -13,6 +13,7 @@ from majula.proxy.headers import headers_for_service
 from majula.proxy.operations import Proxy
 from majula.proxy.passwords import password_file
 from majula.proxy.prefixes import add_closing_slash, path_below, prefix_of, prefix_variables, restore_prefix
+from majula.proxy.uploads import upload_exceptions
 from majula.proxy.upstreams import upstream_name
 from majula.wire.http_head import SERVICE_HEAD_BYTES
 
@@ -71,6 +72,7 @@ def locations_of(proxy: Proxy, ca_file: str) -> Iterator[Directive]:
         line("set", "$stripped", prefix),
         line("access_log", ACCESS_LOG, "traffic", "buffer=64k", "flush=500ms"),
         *(line(name, f"{proxy.timeout_s}s") for name in timeouts),
+        *upload_exceptions(proxy),
         *_admission(proxy),
         *_target_tls(proxy, ca_file),
         *_passing(proxy),

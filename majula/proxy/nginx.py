@@ -14,6 +14,7 @@ from majula.proxy.operations import Proxy
 from majula.proxy.settings import ProxySettings
 from majula.proxy.signaling_route import ENVELOPE, signaling_route, signaling_upstream
 from majula.proxy.traffic import LOG_FORMAT
+from majula.proxy.uploads import upload_rules, upload_variables
 from majula.proxy.upstreams import permit_check, upstream
 from majula.wire.addresses import bracketed
 
@@ -40,7 +41,7 @@ def configuration(
     """The whole file."""
     by_host = proxies_by_host(proxies)
     rules = request_rules(proxies, settings.trusted_networks, machine.nginx_version)
-    http = [*_defaults(), *rules, *_authorities(proxies, machine)]
+    http = [*_defaults(), *rules, *upload_variables(settings), *_authorities(proxies, machine)]
     public_hosts = settings.public_hosts if settings.https else ()
     for_addresses = without_name(by_host, certificates)
     if for_addresses is None and any(map(is_address, public_hosts)):
@@ -126,7 +127,7 @@ def _servers(
     named = [line("server_name", *hosts), block("if", "$is_climbing", of=[line("return", 400)])]
     if served.certificate is not None:
         files, route = _certificate_files(served.certificate), signaling_route() if served.is_public else ()
-        yield from _server(_listen(settings, machine, "https", "ssl"), *files, *named, *route, *locations)
+        yield from _server(_listen(settings, machine, "https", "ssl"), *files, *named, *route, *upload_rules(settings), *locations)
         locations = [everything(308, origin("https", "$host", settings) + "$request_uri")]
     yield from _server(_listen(settings, machine, "http"), *named, *_challenges(settings), *locations)
 

@@ -35,6 +35,8 @@ class ProxySettings(Struct, frozen=True, kw_only=True):
     trusted_networks: tuple[str, ...] = ()
     public_hosts: tuple[str, ...] = ()
     """The hosts by which members reach this node; empty: it is not public."""
+    upload_buffer_bytes: int = 1 << 20
+    visitor_uploads: int = 128
 
     def addresses(self, scheme: str) -> tuple[str, ...]:
         """Where nginx listens for `http` or `https`. `[::]` stands for both families, which have a socket each."""

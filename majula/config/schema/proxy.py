@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from majula.config.values import meta
+from majula.config.values import KIB, MIB, meta
 
 
 class ProxyCertificate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -54,6 +54,12 @@ class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         tuple[Annotated[str, meta("", "network")], ...],
         meta("Addresses and networks of load balancers, whose `X-Forwarded-For` and `X-Forwarded-Proto` count."),
     ] = ()
+    upload_buffer_bytes: Annotated[
+        int, meta("Buffer of an upload by HTTPS. HTTP/2 moves at most this in a round trip.", "size", ge=64 * KIB, le=64 * MIB)
+    ] = 1 * MIB
+    visitor_uploads: Annotated[
+        int, meta("Most large uploads of one address at a time, by HTTPS. Further ones get 429.", ge=1, le=65_535)
+    ] = 128
 
     @property
     def addresses(self) -> dict[str, str]:
