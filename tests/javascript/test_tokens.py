@@ -112,6 +112,7 @@ async def test_a_renewal_ends_what_the_token_forbids_and_loses_nothing_else(js, 
 
 
 @runs_in("node")
+@pytest.mark.parametrize("new_token", ["stored"], indirect=True)
 async def test_the_token_of_another_user_is_reported_and_the_session_stays(js, new_token):
     await js.run(RENEWING, first=await new_token())
     script = """

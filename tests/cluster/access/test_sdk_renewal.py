@@ -178,10 +178,11 @@ async def test_what_the_new_token_forbids_ends(site, way, kind):
 
 
 @every_way
-async def test_a_token_of_another_user_is_refused_and_the_session_keeps_its_own(site, way, caplog):
-    service = Service(sign())
+async def test_a_session_with_a_stored_token_outlasts_a_logout_and_a_token_of_another_user(site, way, caplog):
+    service = Service(await site.token("stored"))
     async with site.connect(way, service) as client:
         await service.give(sign(sub="bob"))
+        await service.give(Unauthorized("logged out"))
         await client.publish("news.own", 1, ack=True)
         assert (client.statistics().reconnects, caplog.text.count("token.not_renewed")) == (0, 1)
 
