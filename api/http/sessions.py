@@ -297,9 +297,15 @@ async def open_session(context: GatewayContext, http: web.Request, request: Sess
     """Serve `POST /majula/v1/sessions`."""
     session = await http.app[SESSIONS].open(http, request)
     owner = session.session
-    limit = context.settings.limits.message_bytes
     answer = SessionOpenAnswer(
-        session.name, owner.client_id, context.node_id, owner.secret, session.idle_s, msgpack=True, message_bytes=limit
+        session.name,
+        owner.client_id,
+        context.node_id,
+        owner.secret,
+        session.idle_s,
+        msgpack=True,
+        message_bytes=context.settings.limits.message_bytes,
+        pending_calls=context.switch.calls.users.most_calls(owner),
     )
     return json_answer(answer, 201, location=f"/majula/v1/sessions/{session.name}")
 

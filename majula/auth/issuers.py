@@ -26,6 +26,7 @@ class Issuer(Struct, frozen=True, kw_only=True):
 
     key: the secret itself, or the public key in PEM.
     connections, messages_per_s, bytes_per_s: limits of each user at one gateway; a rate of 0 is unlimited.
+    pending_calls: the limit of each session.
     """
 
     name: str
@@ -35,6 +36,7 @@ class Issuer(Struct, frozen=True, kw_only=True):
     audience: str = "majula"
     max_lifetime_s: float = 86_400.0
     connections: int = 32
+    pending_calls: int = 256
     messages_per_s: float = 0.0
     bytes_per_s: float = 0.0
 
@@ -50,6 +52,7 @@ class Issuer(Struct, frozen=True, kw_only=True):
             includes(self.scopes, other.scopes)
             and self.max_lifetime_s >= other.max_lifetime_s
             and self.connections >= other.connections
+            and self.pending_calls >= other.pending_calls
             and (self.messages_per_s or inf) >= (other.messages_per_s or inf)
             and (self.bytes_per_s or inf) >= (other.bytes_per_s or inf)
         )

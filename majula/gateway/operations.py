@@ -26,7 +26,7 @@ class SessionOpenRequest(msgspec.Struct, frozen=True):
 class SessionOpenAnswer(msgspec.Struct, frozen=True):
     """The new session. session: its name in the paths. secret: the value for the header `Majula-Session` of every request to it;
     it also takes the client id over. msgpack: the gateway knows `args.msgpack` of REGISTER_CLIENT. message_bytes: the largest
-    payload."""
+    payload. pending_calls: the most calls of the session that run at a time."""
 
     session: str
     client: str
@@ -35,6 +35,7 @@ class SessionOpenAnswer(msgspec.Struct, frozen=True):
     idle_s: float
     msgpack: bool = False
     message_bytes: int = 0
+    pending_calls: int = 0
 
 
 class SessionRequest(msgspec.Struct, frozen=True):

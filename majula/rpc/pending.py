@@ -153,6 +153,11 @@ class PendingCalls(Generic[O, T]):
         """The open calls of a caller."""
         return [self._calls[number] for number in self._origins.get(origin, {}).values()]
 
+    def oldest(self, origin: O) -> PendingCall[O, T] | None:
+        """The first of a caller's open calls."""
+        numbers = self._origins.get(origin)
+        return self._calls[next(iter(numbers.values()))] if numbers else None
+
     def find_target(self, target: T) -> list[PendingCall[O, T]]:
         """The open calls of a provider."""
         return [self._calls[number] for number in self._targets.get(target, ())]

@@ -42,6 +42,10 @@ class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     connections: Annotated[
         int, meta("Most sessions, event streams and open HTTP requests of one user at one gateway.", ge=1, le=1_000_000)
     ] = 32
+    # A quarter of what a worker runs. Released clients queue four times as many, so their bursts of 1,000 calls succeed.
+    pending_calls: Annotated[
+        int, meta("Most calls of one session that run at a time; further ones wait. A stream counts twice.", ge=4, le=1_000_000)
+    ] = 256
     messages_per_s: Annotated[
         float,
         meta("Messages, calls and results that one user may send per second at one gateway. 0: no limit.", ge=0, le=10_000_000),

@@ -1,6 +1,7 @@
 """Calls in a gateway. Modules in reading order:
 
 - `calls`: from a call to its one answer. `plans`: calls under way, and headers that repeat.
+- `user_calls`: the bound on the calls and streams of a session with a signed token.
 - `failed_calls`: which calls count as failed, and under which code.
 - `builtin`: the functions of the node itself.
 """

@@ -4,50 +4,14 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from majula.auth import TokenEntry, digest_of, make_token
-from majula.auth.book import encode_entry
+from majula.auth import TokenEntry, digest_of
 from majula.errors import LimitReached, Overloaded, Unauthorized
 from majula.gateway.accounts import Identity
 from majula.gateway.operations import EndedFunction, EndedSubscription, SessionRenewAnswer
-from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import encode_frame, encode_run
-from majula.wire.headers import MSGPACK, Call, Cancel, Error, Publish, Register, Request, Subscribe
+from majula.wire.headers import MSGPACK, Call, Cancel, Publish, Register, Request, Subscribe
 from tests.signing import SHOP, WALL, signed
-from tests.unit.gateway.world import Node
-
-
-class Shop(Node):
-    def __init__(self, issuer=SHOP, **limits):
-        super().__init__(limits=GatewayLimits(**limits))
-        (self.switch,) = self.switches
-        self.switch.accounts.is_open = False
-        self.list(issuer)
-
-    def list(self, *issuers):
-        self.switch.apply_settings(replace(self.settings(1), token_issuers=issuers))
-        self.switch.end_signed_sessions(self.now)
-
-    def identify(self, token):
-        return self.switch.accounts.identify(token, "127.0.0.1", self.now)
-
-    def tab(self, token, client_id="shop.ann.1"):
-        return self.client(client_id, identity=self.identify(token))
-
-    def stored(self, name, *scopes):
-        token = make_token(name.encode().ljust(32)).reveal()
-        self.switch.accounts.update({digest_of(token): encode_entry(TokenEntry(name, scopes, ("*",)))}, ())
-        return token
-
-
-def ask_renewal(client, token, node=""):
-    client.send(Request(9, "sessions.renew", MSGPACK, node), msgspec.msgpack.encode({"token": token}))
-    return client.frames()
-
-
-def renew(client, token, node=""):
-    """The answer, or the code of the refusal."""
-    header, body = ask_renewal(client, token, node)[-1]
-    return header.code if isinstance(header, Error) else msgspec.msgpack.decode(body, type=SessionRenewAnswer)
+from tests.unit.gateway.shop import Shop, ask_renewal, renew
 
 
 @pytest.mark.parametrize(
@@ -76,6 +40,7 @@ def test_pattern_of_the_token_gives_the_client_id(patterns, client_id):
         {"scopes": (*SHOP.scopes, "-call:cart.pay")},
         {"max_lifetime_s": 60},
         {"connections": 1},
+        {"pending_calls": 8},
         {"messages_per_s": 10},
         {"bytes_per_s": 10},
     ],
