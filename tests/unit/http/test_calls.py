@@ -150,7 +150,7 @@ async def test_too_many_calls_are_refused(web: aiohttp.ClientSession, monkeypatc
 
 async def test_results_that_are_kept_are_bounded(web: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("majula.api.http.calls._RESULT_BYTES", 1_000)
-    await line(web, await begin(web, "longtext", provider="init"), wait_s=10)
+    await begin(web, "longtext", provider="init")
     async with web.post(BASE, json={"function": "add", "wait": False}) as response:
         assert (response.status, (await response.json())["code"]) == (503, "overloaded")
 
