@@ -30,7 +30,7 @@ from majula.wire.frames import (
     unpack_length,
 )
 from majula.wire.headers import JSON, MSGPACK, RAW, Encoding, Publish
-from majula.wire.values import BASE64, WRAPPED_MSGPACK, from_exact_json, to_exact_json
+from majula.wire.values import BASE64, WRAPPED_MSGPACK, from_exact_json, looks_like_msgpack, to_exact_json
 
 RUN_BYTES = 65_536
 """Size at which a run is closed, so that it stays below the limit of a message."""
@@ -271,4 +271,4 @@ def _wrapped(starts: list[bytes], opening: bytes, messages: list[bytes]) -> list
 
 def _stay_unchanged(texts: list[bytes]) -> bool:
     """Whether JSON payloads go into packages as they are. `values.to_exact_json` wraps those that look like its own wrapping."""
-    return not any(text.startswith(WRAPPED_MSGPACK) for text in texts) and jsontext.are_values(texts)
+    return not any(map(looks_like_msgpack, texts)) and jsontext.are_values(texts)

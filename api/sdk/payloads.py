@@ -13,7 +13,8 @@ from majula.errors import InvalidRequest
 from majula.wire import jsontext
 from majula.wire.headers import JSON, RAW, Encoding
 from majula.wire.models import Unfit, encodable, plain
-from majula.wire.values import BASE64, REFUSAL_DATA_BYTES, Encoded, decode_value, encode_value, from_exact_json, to_json
+from majula.wire.values import REFUSAL_DATA_BYTES, Encoded, decode_value, encode_value, to_json
+from majula.wire.values import unwrap_bytes as unwrap_bytes  # noqa: PLC0414  # part of this module's interface
 
 Codec = Literal["msgpack", "json"]
 Encode = Callable[[object], tuple[Encoding, bytes]]
@@ -79,11 +80,6 @@ def encode_refusal_data(data: object, *, limit_bytes: int) -> bytes:
     if len(body) > limit_bytes:
         raise InvalidRequest(f"the data has {len(body)} bytes, {limit_bytes} are allowed")
     return body
-
-
-def unwrap_bytes(encoding: Encoding, data: bytes) -> tuple[Encoding, bytes]:
-    """A received payload. JSON carries bytes as `{"base64": "..."}`; these become bytes again."""
-    return from_exact_json(data) if encoding == JSON and data.startswith(BASE64) else (encoding, data)
 
 
 def decode_payload(encoding: Encoding, data: bytes) -> Any:

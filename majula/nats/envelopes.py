@@ -11,7 +11,7 @@ import msgspec
 
 from majula.errors import BY_CODE, InvalidRequest, MajulaError, NoProvider, NotNow, RemoteError, TooLarge, from_code
 from majula.wire.headers import JSON, MSGPACK, RAW, Encoding, Fault
-from majula.wire.values import BASE64, Encoded, decode_value, from_exact_json, to_json
+from majula.wire.values import BASE64, Encoded, decode_value, to_json, unwrap_bytes
 
 CONTENT_TYPE: Final = "Content-Type"
 SITE: Final = "Majula-Site"
@@ -51,8 +51,8 @@ def pack(encoding: Encoding, data: bytes, headers: Mapping[str, str] | None) -> 
     Raises:
         InvalidRequest: NATS cannot carry a header.
     """
-    if encoding == JSON and data.startswith(BASE64):
-        encoding, data = from_exact_json(data)
+    if encoding == JSON:
+        encoding, data = unwrap_bytes(encoding, data)
     elif encoding == MSGPACK and (text := _same_as_json(data)):
         encoding, data = JSON, text
     packed = {CONTENT_TYPE: _TYPES[encoding]}

@@ -8,6 +8,8 @@ have the forms of Pydantic's and numpy's values.
 from __future__ import annotations
 
 import binascii
+import re
+from itertools import product
 from typing import Any
 
 import msgspec
@@ -132,6 +134,13 @@ def refusal_detail(fault: Fault, encoding: Encoding, body: bytes) -> dict[str, o
 
 
 BASE64, WRAPPED_MSGPACK = b'{"base64":"', b'{"msgpack":"'
+"""The beginnings of the two wrappings, as Majula spells them. Other writers of JSON add white space and escapes."""
+
+_WRAPPED: dict[str, Encoding] = {"base64": RAW, "msgpack": MSGPACK}
+
+# Two filters spare other payloads a second decoding: the bytes that can be the first three of a wrapping, then its key.
+_WRAPPING_STARTS = frozenset(map(bytes, product(b' \t\r\n{"bm\\', repeat=3)))
+_match_wrapping_key = re.compile(rb'\s*+\{\s*+"(?:base64"|msgpack"|\w{0,6}+\\u00)').match
 
 _LARGE_BYTES = 65_536
 """The payload size from which `avoid_base64` applies."""
@@ -165,7 +174,7 @@ def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False
     try:
         if encoding != MSGPACK:
             text = bytes(to_json(encoding, data))
-            if not text.startswith(WRAPPED_MSGPACK):
+            if not looks_like_msgpack(text):
                 return text
             data = _encode_msgpack(_decode_json(text))  # a value of the application that only looks similar
         else:
@@ -181,7 +190,9 @@ def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False
 
 
 def from_exact_json(text: bytes) -> tuple[Encoding, bytes]:
-    """Encoding and bytes of a payload that came as the text of `to_exact_json`, or as other JSON."""
+    """Encoding and bytes of a payload that came as the text of `to_exact_json`, in any spelling, or as other JSON."""
+    if text[:3] not in _WRAPPING_STARTS:
+        return JSON, text
     if text.endswith(b'"}'):
         try:
             if text.startswith(WRAPPED_MSGPACK):
@@ -189,5 +200,27 @@ def from_exact_json(text: bytes) -> tuple[Encoding, bytes]:
             if text.startswith(BASE64):
                 return RAW, b64decode(text[len(BASE64) : -2], validate=True)
         except binascii.Error:
-            pass  # a value of the application that only looks similar
-    return JSON, text
+            pass  # it has escapes, or only looks similar
+    return _decode_wrapping(text) if _match_wrapping_key(text) else (JSON, text)
+
+
+def _decode_wrapping(text: bytes) -> tuple[Encoding, bytes]:
+    try:
+        ((key, value),) = _decode_json(text).items()
+        return _WRAPPED[key], b64decode(value, validate=True)
+    except (msgspec.DecodeError, KeyError, TypeError, ValueError, RecursionError):
+        return JSON, text  # a value of the application that only looks similar
+
+
+def looks_like_msgpack(text: bytes) -> bool:
+    """Whether a reader of `to_exact_json` could take this JSON value of an application for wrapped msgpack."""
+    return text[:3] in _WRAPPING_STARTS and (text.startswith(WRAPPED_MSGPACK) or from_exact_json(text)[0] == MSGPACK)
+
+
+def unwrap_bytes(encoding: Encoding, data: bytes) -> tuple[Encoding, bytes]:
+    """A received payload. JSON carries bytes as `{"base64": "..."}`, in any spelling; these become bytes again."""
+    if encoding == JSON and data[:3] in _WRAPPING_STARTS and _match_wrapping_key(data):
+        inner_encoding, inner = from_exact_json(data)
+        if inner_encoding == RAW:
+            return RAW, inner
+    return encoding, data

@@ -38,13 +38,23 @@ export function encodePayload(value, limitBytes, what = "the message") {
  */
 export function decodePayload(encoding, data) {
   if (encoding === RAW || !data.length) return new Uint8Array(data);
-  return encoding === MSGPACK ? unpack(data) : parseJson(textOf(data));
+  return encoding === MSGPACK ? unpack(data) : unwrapBytes(parseJson(textOf(data)));
+}
+
+/**
+ * JSON carries bytes as `{"base64": "..."}`.
+ *
+ * @param {any} value
+ */
+function unwrapBytes(value) {
+  const base64 = value?.base64;
+  if (typeof base64 !== "string" || Object.keys(value).length !== 1) return value;
+  const isValid = base64.length % 4 === 0 && /^[A-Za-z0-9+/]*={0,2}$/.test(base64);
+  return isValid ? Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)) : value;
 }
 
 /** @param {string} text */
 function parseJson(text) {
-  const base64 = /^\{"base64":"([A-Za-z0-9+/]*={0,2})"\}$/.exec(text)?.[1]; // how JSON carries bytes
-  if (base64 !== undefined && base64.length % 4 === 0) return Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0));
   try {
     return JSON.parse(text, /(^|[^\d.])\d{16}/.test(text) ? exactInteger : undefined);
   } catch {

@@ -108,5 +108,11 @@ test("JSON keeps bytes and large numbers", () => {
   const read = (text) => decodePayload(JSON_TEXT, new TextEncoder().encode(text));
   assert.deepEqual(read('{"base64":"AQI="}'), Uint8Array.of(1, 2));
   assert.deepEqual(read('{"base64":"A"}'), { base64: "A" });
+  for (const text of ['{"base64": "/9j/"}', ' {\r\n\t"base64" : "/9j/"\n}\n', String.raw`{"\u0062ase64":"\/9\u006A\/"}`]) {
+    assert.deepEqual(read(text), Uint8Array.of(255, 216, 255));
+  }
+  for (const value of [null, { base64: 1234 }, { base64: "AQI=", name: "a" }, { base64: "AQI\n" }, [{ base64: "AQI=" }]]) {
+    assert.deepEqual(read(JSON.stringify(value, null, 1)), value);
+  }
   assert.deepEqual(read("[9007199254740993, 1.5, 1e300]"), [9007199254740993n, 1.5, 1e300]);
 });
