@@ -125,7 +125,8 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             Cancelled: a second signal has cut the drain off.
             ConnectionLost: the connection broke during the drain, and running calls with it.
             Unavailable: a worker of a store was broken and has ended, so the client has drained without a signal.
-            Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation.
+            Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation;
+                or the user of its signed token is no longer logged in.
         """
         self._running_loop()
         with signals.caught(), signals.listening() as (first, second):
@@ -677,7 +678,8 @@ def connect(
         client_id: 1-128 bytes, unique on the node; empty: the gateway makes one that the token allows.
         token: bearer token, `env:NAME` or `file:PATH` to read it from there, or a function that returns it; None: MAJULA_TOKEN,
             or no token. A file or function is asked for each connection, and before the token expires; the connection then stays.
-            A plain function runs in a thread, an async one in the client's event loop.
+            A plain function runs in a thread, an async one in the client's event loop. A client with a signed token closes
+            when the function names another user, or raises Unauthorized.
         trust: how to verify the gateway; None: the system's authorities for TLS, and this user and root on a Unix socket.
         on_state: called with each `State`: connecting, connected, disconnected, slow, closed. Must not block.
         encoding: the encoding of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.

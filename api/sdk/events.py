@@ -71,6 +71,12 @@ class Forbidden(Struct, frozen=True):
     error: MajulaError
 
 
+class LoginEnded(Struct, frozen=True):
+    """Event: a renewal has found that the user of the signed token is no longer logged in."""
+
+    error: MajulaError
+
+
 class SendRequest(Struct, frozen=True):
     """Event: a request of this session only. `template` has a field `request` that is filled in, or is a PING."""
 
@@ -180,6 +186,7 @@ Event = (
     | AddDesired
     | RemoveDesired
     | Forbidden
+    | LoginEnded
     | SendRequest
     | Forget
     | Drained

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Iterator
 from random import Random
 
-from majula.api.sdk.events import Forbidden
+from majula.api.sdk.events import Event, Forbidden, LoginEnded
 from majula.api.sdk.requests import Ask
 from majula.api.sdk.session_core import desired_key
 from majula.api.sdk.tokens import ChangingToken
@@ -42,8 +42,8 @@ def retry_pause_s(remaining_s: float, random: Random) -> float:
     return min(max(abs(remaining_s) / 4, 2 * SHORTEST_PAUSE_S), LONGEST_PAUSE_S) * random.uniform(0.5, 1.0)
 
 
-async def keep_renewed(token: ChangingToken, ask: Ask, on_forbidden: Callable[[Forbidden], None], random: Random) -> None:
-    """Renew the token of one session, until the task is cancelled or a token never expires."""
+async def keep_renewed(token: ChangingToken, ask: Ask, on_event: Callable[[Event], None], random: Random) -> None:
+    """Renew the token of one session, until the task is cancelled, the login ends, or a token never expires."""
     expires_at = clock.now()
     knows_expiry = is_reported = False
     while True:
@@ -53,6 +53,10 @@ async def keep_renewed(token: ChangingToken, ask: Ask, on_forbidden: Callable[[F
         except NotFound:
             return  # an older gateway closes the session after the expiry, and the client reconnects
         except MajulaError as error:
+            if ending := token.end_of_login(error):
+                _log.warning("login.ended code=%s; the client closes", ending.code)
+                on_event(LoginEnded(ending))
+                return
             if not is_reported:
                 _log.warning("token.not_renewed %s; the session keeps its token, and the client tries again", error)
             is_reported = True
@@ -60,7 +64,7 @@ async def keep_renewed(token: ChangingToken, ask: Ask, on_forbidden: Callable[[F
             await _pause(retry_pause_s(expires_at - clock.now(), random))
             continue
         for event in _forbidden(answer):
-            on_forbidden(event)
+            on_event(event)
         if answer.expires_in_s is None:
             return
         expires_at = clock.now() + answer.expires_in_s

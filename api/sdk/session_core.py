@@ -34,6 +34,7 @@ from majula.api.sdk.events import (
     Failed,
     Forbidden,
     Forget,
+    LoginEnded,
     Lost,
     Opened,
     Received,
@@ -52,7 +53,7 @@ from majula.api.sdk.events import (
     Woke,
 )
 from majula.api.sdk.state import State
-from majula.api.sdk.tokens import FETCH_S
+from majula.api.sdk.tokens import FETCH_S, LoggedOut
 from majula.api.sdk.transport import Unreachable
 from majula.api.sdk.trust import Secret
 from majula.errors import (
@@ -214,7 +215,7 @@ class SessionCore:
             case Lost():
                 error = event.error if self.phase is Phase.DIALLING else None
                 if isinstance(error, CallerError | Unreachable) and not self._waits_for_token(error, now):
-                    return self._give_up(error, now)
+                    return self._give_up(error)
                 return self._lost(self._with_last_error(event.reason), now)
             case AddDesired():
                 return self._add_desired(event, now)
@@ -222,6 +223,10 @@ class SessionCore:
                 return self._remove_desired(event, now)
             case Forbidden():
                 return self._withdraw(event.key, event.error)
+            case LoginEnded():
+                # Open calls may have run, so they must not fail as if they were refused.
+                loss = ConnectionLost(f"the client is closed: {event.error}", cause=event.error.code)
+                return [*self._close(event.error, for_waiters=loss), Failed(event.error)]
             case Forget():
                 self._forget(event.ticket)
                 return []
@@ -232,7 +237,7 @@ class SessionCore:
             case TimerFired():
                 return self._timer(now)
             case Close():
-                return self._close(ConnectionLost("the client is closed"), now)
+                return self._close(ConnectionLost("the client is closed"))
             case _:
                 assert_never(event)
 
@@ -312,12 +317,12 @@ class SessionCore:
             desired.sent, desired.request = False, 0
         return effects
 
-    def _close(self, error: MajulaError, now: float) -> list[Effect]:
+    def _close(self, error: MajulaError, *, for_waiters: MajulaError | None = None) -> list[Effect]:
         if self.phase is Phase.CLOSED:
             return []
         effects: list[Effect] = [Send(headers.Bye())] if self.phase in (Phase.RESTORING, Phase.OPEN, Phase.LEAVING) else []
         effects.append(Disconnect())
-        effects += self._end_session(error)
+        effects += self._end_session(for_waiters or error)
         for desired in self._desired.values():
             effects += [Settle(ticket, error=error) for ticket in desired.tickets]
         self._desired.clear()
@@ -325,12 +330,15 @@ class SessionCore:
         self._phase_until = self._sweep_at = inf
         return [*effects, Announce(State("closed", reason=str(error), code=error.code))]
 
-    def _give_up(self, error: MajulaError, now: float) -> list[Effect]:
+    def _give_up(self, error: MajulaError) -> list[Effect]:
         """The gateway refused this client, and would refuse it again."""
-        return [*self._close(error, now), Failed(error)]
+        error = self._token.end_of_login(error) or error
+        return [*self._close(error), Failed(error)]
 
     def _waits_for_token(self, error: MajulaError, now: float) -> bool:
         """Note a refusal. True: it concerns a token that may still be replaced, so the client tries again."""
+        if isinstance(error, LoggedOut):
+            return False
         is_about_token = isinstance(error, Unauthorized) or error.detail.get("limit") == "wrong_tokens"
         if not (is_about_token and self._was_open and self._token.is_renewable):
             return False
@@ -351,7 +359,7 @@ class SessionCore:
                     return self._violated("a second WELCOME", now)
                 if header.version != PROTOCOL_VERSION:
                     error = ProtocolError(f"the gateway speaks protocol version {header.version}, this client {PROTOCOL_VERSION}")
-                    return self._give_up(error, now)
+                    return self._give_up(error)
                 return self._welcomed(header, now)
             case headers.Error():
                 return self._refused(header, now)
@@ -392,7 +400,7 @@ class SessionCore:
             is_occupied = isinstance(error, Conflict) or error.detail.get("limit") == "user_connections"
             fatal = isinstance(error, CallerError | ProtocolError) and not (self._was_open and is_occupied)
             if fatal and not self._waits_for_token(error, now):
-                return self._give_up(error, now)
+                return self._give_up(error)
             return [Disconnect(), *self._lost(str(error), now)]
         if header.request in self._desired_requests:
             return self._desired_refused(header.request, error, now)

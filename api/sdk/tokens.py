@@ -15,7 +15,8 @@ from pathlib import Path
 from majula.api.sdk.callbacks import ends_task, error_text, is_async
 from majula.api.sdk.pool import Pool
 from majula.api.sdk.trust import TOKEN_ENVIRONMENT, Secret, is_one_word, read_token
-from majula.errors import ConnectionLost, InvalidRequest, MajulaError, Unauthorized
+from majula.errors import ConnectionLost, InvalidRequest, MajulaError, PermissionDenied, Unauthorized
+from majula.wire.signed_tokens import is_signed
 
 _log = logging.getLogger("majula.sdk")
 
@@ -32,6 +33,10 @@ class NoToken(ConnectionLost):
     """The file or function gives no token just now."""
 
 
+class LoggedOut(Unauthorized):
+    """The function of a client with a signed token says that nobody is logged in."""
+
+
 class ChangingToken(Secret, ABC):
     """A token that is fetched for each connection and each renewal. `reveal` gives that of the present connection.
 
@@ -43,6 +48,7 @@ class ChangingToken(Secret, ABC):
         super().__init__("")
         self._origin = origin
         self._accepted: str | None = None  # the last token that a gateway has accepted
+        self._has_user = False  # that token was a signed one; this outlasts its refusal
         self._is_fallback = False
         self._checks_shape = False  # a gateway without tokens takes any word, so only a real token sets this
         self._is_reported = False
@@ -69,6 +75,13 @@ class ChangingToken(Secret, ABC):
     def note_accepted(self, token: str) -> None:
         self._value = self._accepted = token
         self._checks_shape = _is_token(token)
+        self._has_user = is_signed(token)
+
+    def end_of_login(self, error: MajulaError) -> MajulaError | None:
+        # A client keeps its id, which names the user. So a gateway refuses the token of any other user for that id.
+        if self._has_user and isinstance(error, PermissionDenied) and "client_id" in error.detail:
+            return PermissionDenied(f"{self._origin} now names another user; connect again", **error.detail)
+        return error if isinstance(error, LoggedOut) else None
 
     async def fetch(self) -> str:
         """Ask the file or function.
@@ -157,8 +170,10 @@ class TokenFunction(ChangingToken):
         try:
             result = self._function() if is_async(self._function) else await self._in_thread(self._call)
             return await result if inspect.isawaitable(result) else result
-        except Unauthorized:
+        except Unauthorized as error:
             self._accepted = None
+            if self._has_user:
+                raise LoggedOut(error.message or "nobody is logged in", **error.detail) from error
             raise
         except BaseException as error:
             if ends_task(error, task) or isinstance(error, NoToken):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from majula.api.sdk.address import Address
-from majula.errors import InvalidRequest, Unauthorized
+from majula.errors import InvalidRequest, MajulaError, Unauthorized
 from majula.system.files import user_id
 from majula.system.sockets import uid_of
 from majula.wire.saved_text import decode_saved
@@ -90,6 +90,10 @@ class Secret:
 
     def note_accepted(self, token: str) -> None:
         """A gateway has accepted this token for the present session."""
+
+    def end_of_login(self, error: MajulaError) -> MajulaError | None:
+        """The error with which the client closes, if this failure shows that its user is no longer logged in."""
+        return None
 
     def forget_fallback(self) -> bool:
         """A gateway has refused the token. True: it was an earlier one, used during an outage, and is not used again."""

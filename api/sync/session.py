@@ -126,7 +126,8 @@ class Session(Wrapper[AsyncClient]):
             Cancelled: a second signal has cut the drain off.
             ConnectionLost: the connection broke during the drain, and running calls with it.
             Unavailable: a worker of a store was broken and has ended, so the client has drained without a signal.
-            Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation.
+            Unauthorized, PermissionDenied, ProtocolError: the gateway refuses this client for good, as after a revocation;
+                or the user of its signed token is no longer logged in.
         """
         with signals.caught():
             try:

@@ -221,6 +221,16 @@ async def test_only_a_login_gives_tokens_and_a_logout_ends_all_tabs(chat, browse
         assert (await profile.request.post(f"{site}/token")).status == 401
 
 
+async def test_an_open_tab_follows_the_login_of_another_user(chat, browser):
+    async with await new_profile(browser) as profile:
+        tab, second_tab = await profile.new_page(), await profile.new_page()
+        await log_in(tab, chat.sites[0], ANN, chat.passwords[ANN])
+        await until_ready(tab)
+        await log_in(second_tab, chat.sites[0], BOB, chat.passwords[BOB])
+        await tab.locator("#user", has_text=BOB).wait_for()
+        assert majula.user_of(await with_client(tab, "client.clientId"), "chat") == BOB
+
+
 async def test_two_users_stay_apart_through_page_changes_restarts_an_outage_and_renewals(chat, tabs):
     await converse(chat, tabs)
 

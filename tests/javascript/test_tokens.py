@@ -26,9 +26,9 @@ RENEWING = """
     const restore = () => Object.assign(globalThis, { setTimeout }) && Object.assign(Date, { now });
     const client = await connect(address, options).catch((error) => restore() && Promise.reject(error));
     client.closed.then(restore);
-    const renew = (token) => {
+    const renew = (token, jumpMs = 500_000) => {
         current = token;
-        Date.now = () => now() + 500_000;
+        Date.now = () => now() + jumpMs;
     };
     await client.flush();
     keep({ client, states, errors, renew });
@@ -123,6 +123,18 @@ async def test_the_token_of_another_user_is_reported_and_the_session_stays(js, n
         return [error.name, states.items.length];
     """
     assert await js.run(script, other=await new_token(user="bob")) == ["PermissionDenied", 2]
+
+
+@pytest.mark.parametrize("occasion", ["renewal", "reconnection"])
+async def test_a_signed_client_closes_when_another_user_has_logged_in(js, py, occasion):
+    await js.run(RENEWING, first=signed())
+    if occasion == "renewal":
+        await js.run("renew(other);", other=signed(sub="bob"))
+    else:
+        await py.disconnect(await js.run("renew(other, 0); return client.clientId;", other=signed(sub="bob")))
+    code, message = await js.run("const { code, message } = await client.closed; return [code, message];")
+    assert code == "permission_denied"
+    assert "another user" in message
 
 
 async def test_a_client_returns_with_its_last_token_while_the_web_service_is_away(js, py, new_token):

@@ -66,6 +66,7 @@ export class Renewal {
         await this.#replace(token);
         isRetry = hasReported = false;
       } catch (cause) {
+        if (this.#session.closeIfLoginEnded(cause)) return;
         if (signal.aborted || hasReported || this.#session.isLeaving) continue;
         hasReported = true;
         const { code, message, detail } = /** @type {MajulaError} */ (cause);
@@ -87,7 +88,7 @@ export class Renewal {
   /** @param {string} token */
   async #replace(token) {
     const answer = await this.#request(token);
-    this.#session.tokens.accepted = token;
+    this.#session.tokens.noteAccepted(token);
     for (const { topic, pattern, queue, scope } of answer.ended_subscriptions ?? []) {
       const error = new PermissionDenied(`the new token does not allow the subscription of ${topic}`, { scope });
       this.#topics.forbid(topic, pattern, queue, error);

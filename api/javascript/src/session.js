@@ -202,6 +202,17 @@ export class Session {
     await this.closed;
   }
 
+  /**
+   * Says whether the login has ended, and closes the client then.
+   *
+   * @param {unknown} error of a renewal, or of an attempt to connect.
+   */
+  closeIfLoginEnded(error) {
+    const ending = this.tokens.endOfLogin(error);
+    if (ending && !this.isClosed) this.#end(ending);
+    return ending !== undefined;
+  }
+
   // --- writing
 
   /**
@@ -454,6 +465,7 @@ export class Session {
 
   /** @param {MajulaError} error */
   #lose(error) {
+    if (this.closeIfLoginEnded(error)) return;
     if (this.#isFinal(error)) {
       this.#end(error);
       return;

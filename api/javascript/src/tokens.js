@@ -1,5 +1,5 @@
 // The token for each attempt to connect. An outage of the service behind the program's function must not close the client.
-import { ConnectionLost, Unauthorized, Unavailable, messageOf } from "./errors.js";
+import { ConnectionLost, PermissionDenied, Unauthorized, Unavailable, messageOf } from "./errors.js";
 import { Wait } from "./waiting.js";
 
 /** @import { ConnectOptions } from "../types/index.js" */
@@ -15,6 +15,10 @@ const TOKEN_SHAPE = /^(mjl_[\w-]+|[\w+/=-]{22,}|e[wy][\w-]{14,}\.[\w-]+\.[\w-]*)
 export class Tokens {
   /** @type {string | undefined} The last token that a gateway has accepted, until it is refused. */
   accepted;
+  /** Whether that token was a signed one. This outlasts its refusal. */
+  hasUser = false;
+  /** @type {Unauthorized | undefined} By which the function has said that this user is logged out. */
+  #logout;
   #given;
   /** The token of the present attempt. */
   #offered = "";
@@ -60,6 +64,7 @@ export class Tokens {
     const answer = await this.#ask(signal).catch((cause) => {
       if (!(cause instanceof Unauthorized)) throw Object.assign(new Unavailable(messageOf(cause)), { cause });
       this.accepted = undefined;
+      if (this.hasUser) this.#logout = cause;
       throw cause;
     });
     if (typeof answer === "string" && TOKEN_SHAPE.test(answer.trim())) return cleanToken(answer);
@@ -68,8 +73,27 @@ export class Tokens {
 
   /** A gateway has accepted the token of the present attempt. */
   welcomed() {
-    this.accepted = this.#offered;
+    this.noteAccepted(this.#offered);
     this.#refusedAt = Infinity;
+  }
+
+  /** @param {string} token */
+  noteAccepted(token) {
+    this.accepted = token;
+    this.hasUser = token.split(".").length === 3;
+  }
+
+  /**
+   * The error with which the client closes, if this failure shows that its user is no longer logged in.
+   *
+   * @param {unknown} error
+   */
+  endOfLogin(error) {
+    // A client keeps its id, which names the user. So a gateway refuses the token of any other user for that id.
+    if (this.hasUser && this.hasFunction && error instanceof PermissionDenied && "client_id" in error.detail) {
+      return new PermissionDenied("the function for tokens now names another user; connect again", error.detail);
+    }
+    return this.#logout;
   }
 
   /** Notes that an attempt to reconnect has ended with Unauthorized, and says whether the client gives up. */

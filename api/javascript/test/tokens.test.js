@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { ERROR, REPLY, REQUEST } from "../src/frames.js";
+import { ERROR, PUBLISH, REPLY, REQUEST } from "../src/frames.js";
 import { Unauthorized } from "../src/index.js";
 import { pack, unpack } from "../src/msgpack.js";
 import { FakeGateway, settled } from "./fake_gateway.js";
@@ -19,9 +19,9 @@ const OUTAGES = {
 };
 
 /** A client whose function calls `service.answer`, at a gateway where each token lasts `lifeS`. */
-async function connected(t, lifeS) {
+async function connected(t, lifeS, first) {
   const gateway = new FakeGateway(t);
-  const service = { askedAt: [], answer: () => `mjl_${service.askedAt.length}` };
+  const service = { askedAt: [], answer: () => first ?? `mjl_${service.askedAt.length}` };
   const renewals = [];
   let renewedAt = Date.now();
   gateway.onFrame = ([type, number], body) => {
@@ -218,4 +218,32 @@ test("a declared secret in base64 is sent as a valid subprotocol, also that of a
   const gateway = new FakeGateway(t);
   const client = await gateway.connect({ token: () => `${secret}\n` });
   assert.deepEqual([client.state.name, gateway.socket.token], ["connected", encodeURIComponent(secret)]);
+});
+
+test("a signed client outlasts outages and refused tokens, and closes at the renewal after a logout", async (t) => {
+  const { gateway, service, client } = await connected(t, 60, JWT);
+  gateway.refusalOf = () => REFUSAL;
+  for (const answer of [...Object.values(OUTAGES), () => `${JWT}x`]) {
+    service.answer = answer;
+    await gateway.pass(41_000, 1000);
+  }
+  assert.equal(client.state.name, "connected");
+  const failed = assert.rejects(client.call("f"), { code: "connection_lost", detail: { cause: "unauthorized" } });
+  const logout = new Unauthorized("logged out");
+  service.answer = () => Promise.reject(logout);
+  await gateway.pass(5000);
+  assert.deepEqual([client.state.name, client.state.code, gateway.sockets.length], ["closed", "unauthorized", 1]);
+  assert.equal(await client.closed, logout);
+  await failed;
+});
+
+test("a signed client that learns of a logout at a reconnection asks no more, and sends nothing", async (t) => {
+  const { gateway, service, client } = await connected(t, 60, JWT);
+  const answers = [() => Promise.reject(new Unauthorized("logged out"))];
+  service.answer = () => answers.shift()?.() ?? JWT;
+  gateway.socket.close();
+  await settled();
+  await client.publish("queued", 1);
+  await gateway.pass(1000);
+  assert.deepEqual([client.state.code, client.state.dropped, gateway.framesOf(PUBLISH)], ["unauthorized", 1, []]);
 });

@@ -42,7 +42,8 @@ export interface ConnectOptions {
   /**
    * A stored or signed token, or a function that returns one. The function is asked before each attempt to connect, and before the
    * token of the open connection expires. If it fails after the first connection, the client goes on with its last token.
-   * It throws `Unauthorized` to say that the user is logged out.
+   * It throws `Unauthorized` to say that the user is logged out. A client with a signed token then closes with that error, and
+   * with `PermissionDenied` if the function names another user.
    */
   token?: string | (() => string | PromiseLike<string>) | undefined;
   /** The name of this client at its node. Default: the gateway assigns one that the token allows. It stays through reconnections. */
@@ -103,7 +104,7 @@ export interface Client extends AsyncDisposable {
   readonly state: State;
   readonly clientId: string;
   readonly nodeId: string;
-  /** Resolves when the client is closed: to the gateway's final refusal, or to undefined after `close` and `drain`. */
+  /** Resolves when the client is closed: to the error that has closed it, or to undefined after `close` and `drain`. */
   readonly closed: Promise<MajulaError | undefined>;
 
   /**

@@ -31,7 +31,7 @@ async function start() {
   // The client calls this before it connects, and before its token expires.
   async function token() {
     const response = await fetch("/token", { method: "POST" });
-    if (response.status === 401) throw new Unauthorized("logged out"); // the client does not reconnect then
+    if (response.status === 401) throw new Unauthorized("logged out"); // the client then closes itself
     if (!response.ok) throw new Error(`/token answered ${response.status}`); // a connected client asks again
     return response.text();
   }
@@ -67,14 +67,14 @@ async function start() {
   return client;
 }
 
-// The other tabs would notice a logout only when they next ask for a token.
-const logouts = new BroadcastChannel("logout");
-logouts.onmessage = showLogin;
+// The other tabs would notice a login or logout only when they next ask for a token.
+const logins = new BroadcastChannel("login");
+logins.onmessage = () => location.reload();
 
 async function logOut() {
   const response = await fetch("/logout", { method: "POST" });
   if (!response.ok) throw new Error("The logout has failed. Try again.");
-  logouts.postMessage(null);
+  logins.postMessage(null);
   showLogin();
 }
 

@@ -12,8 +12,8 @@ import pytest
 import pytest_asyncio
 
 import majula
-from majula.api.sdk import renewal
-from majula.errors import NoProvider, PermissionDenied, Unauthorized
+from majula.api.sdk import renewal, session_core
+from majula.errors import ConnectionLost, NoProvider, PermissionDenied, Unauthorized
 from tests.cluster.rigs.node_rig import NodeRig, free_ports
 from tests.cluster.rigs.terminal import run_majula
 from tests.patience import PATIENCE_S, POLL_S
@@ -185,6 +185,75 @@ async def test_a_session_with_a_stored_token_outlasts_a_logout_and_a_token_of_an
         await service.give(Unauthorized("logged out"))
         await client.publish("news.own", 1, ack=True)
         assert (client.statistics().reconnects, caplog.text.count("token.not_renewed")) == (0, 1)
+
+
+both_endings = pytest.mark.parametrize(("error", "reason"), [(Unauthorized, "logged out"), (PermissionDenied, "another user")])
+
+
+def answer_that_causes(error):
+    return Unauthorized("logged out") if error is Unauthorized else sign(sub="bob")
+
+
+@every_way
+@both_endings
+async def test_a_signed_client_closes_at_the_renewal_after_its_login_has_ended(site, way, error, reason):
+    service = Service(sign())
+    async with site.connect(way, service) as client, asyncio.timeout(PATIENCE_S):
+        subscription = await client.subscribe("news.own")
+        stream = client.stream("shop.follow", {"topic": "news.quiet"})
+        await anext(stream)
+        service.answer = answer_that_causes(error)
+        with pytest.raises(error, match=reason):
+            await client.run_until_stopped()
+        with pytest.raises(error):
+            await subscription.receive()
+        with pytest.raises(ConnectionLost, match=reason):
+            await anext(stream)
+        assert (client.state.code, client.statistics().reconnects) == (error.code, 0)
+
+
+@every_way
+@both_endings
+async def test_a_signed_client_closes_at_such_a_reconnection_and_sends_nothing(site, way, error, reason, monkeypatch):
+    monkeypatch.setattr(renewal, "renewal_pause_s", lambda *_: 3_600)
+    monkeypatch.setattr(session_core, "RENEWAL_S", 3_600)
+    tokens = [sign()]
+
+    async def token():
+        if tokens:
+            return tokens.pop()
+        client.publish_nowait("news.queued", "of ann")
+        return await Service(answer_that_causes(error))()
+
+    async with site.connect(way, token) as client, await site.admin.subscribe("news.queued") as subscription:
+        await site.admin.disconnect(client.client_id)
+        with pytest.raises(error, match=reason):
+            await asyncio.wait_for(client.run_until_stopped(), PATIENCE_S)
+        await site.admin.publish("news.queued", "last")
+        assert (await subscription.receive(timeout_s=PATIENCE_S)).payload == "last"
+        assert client.statistics().published_messages == 1
+
+
+@both_endings
+async def test_the_synchronous_client_follows_its_login_too(site, error, reason):
+    def program():
+        service = Service(sign())
+        with site.connect("websocket", service, majula.sync.connect) as client:
+            subscription = client.subscribe("news.a")
+            service.answer = answer_that_causes(error)
+            with pytest.raises(error, match=reason):
+                subscription.receive(timeout_s=PATIENCE_S)
+            assert client.state.name == "closed"
+
+    await asyncio.to_thread(program)
+
+
+async def test_a_signed_token_that_the_gateway_finds_invalid_is_no_logout(site):
+    service = Service(sign())
+    async with site.connect("native", service) as client:
+        await service.give(sign(aud="other"))
+        await service.give(sign())
+        await client.publish("news.own", 1, ack=True)
 
 
 @every_way
