@@ -326,6 +326,12 @@ NGINX_AS_ROOT: Final = _declare(
     "The node runs as root, and so do the workers of nginx, which read the requests of strangers.",
     'Run the node as another user: see "Without root" in docs/reference/proxies.md.',
 )
+ACCESS_LOG_FAILING: Final = _declare(
+    "access_log_failing",
+    "warning",
+    "A file of the access log cannot be written. Visitors are served, but fail2ban does not see them.",
+    "Let the node's user write to `access_log.dir`, or free space on its disk.",
+)
 PROXY_DOWN: Final = _declare(
     "proxy_down",
     "problem",

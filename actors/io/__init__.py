@@ -5,5 +5,5 @@
 `nats` keeps a connection to NATS, by `nats_client`. `late_write` repeats a write
 until a full or stalled disk takes it. `approaching` reaches a signaling server, also by port 443 and through the proxy of
 `proxy_file`. `resolving` looks names up, and remembers the address of a server. `node_requests` asks other nodes.
-`waiting` waits for events and tasks. `disk_thread` uses a file beside the loop.
+`waiting` waits for events and tasks. `disk_thread` uses a file beside the loop. `access_file` writes the log of visitors.
 """

@@ -2,5 +2,5 @@
 
 Read `actor`, then `store` (the entries on disk), `nginx` (its processes), `ports` (its sockets), `targets` (their routes and
 checks), `direct_dials`, `certificates` (their files), `acme` and `acme_order` (automatic ones), `authorities` (of `https`
-targets), `access_log` and `mapped_paths`.
+targets), `access_log`, `sites` with `trial_visit`, and `mapped_paths`.
 """

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from majula import findings, roles
+from majula.actors.io.access_file import AccessFile
 from majula.actors.io.waiting import until_set
 from majula.actors.proxy.authorities import Authorities, needs_authorities
 from majula.actors.proxy.certificates import Certificates
@@ -29,6 +30,7 @@ from majula.actors.proxy.ports import Ports
 from majula.actors.proxy.sites import SiteClaim, Sites
 from majula.actors.proxy.store import EntryStore
 from majula.actors.proxy.targets import Targets, checking_context
+from majula.actors.proxy.trial_visit import try_as_visitor
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.actorsystem.sockets import RETRY_S
@@ -60,6 +62,7 @@ from majula.proxy.operations import (
     ProxyTraffic,
     ServeRequest,
     SiteChange,
+    SiteCheck,
     SiteLine,
     SiteRequest,
 )
@@ -67,8 +70,10 @@ from majula.proxy.passwords import hash_password
 from majula.proxy.settings import ProxySettings
 from majula.proxy.sites import own_site
 from majula.proxy.traffic import series
+from majula.proxy.visitor_log import split_log
 
 _CHANGING = Bound(64, "too many changes of proxies wait")
+_CHECKING = Bound(64, "too many checks of sites are under way")
 _RELOAD_S = 0.2  # between two reloads
 _FILES_S = 5.0  # between two looks at the certificates, or for a missing nginx
 _MOST_SERIES = 2_000  # they travel with each answer to the supervisor
@@ -101,6 +106,7 @@ class ProxyManagerActor(MajulaActor):
         self._nginx = Nginx(Path(self.run_dir), self._ports.sockets, self._is_due)
         self._certificates = Certificates(self, self._nginx.folder, config, self._is_due)
         self._authorities = Authorities(self._nginx.folder)
+        self._visitor_log = AccessFile(self, "sites.log", config.access_log)
         self._tasks: list[asyncio.Task[None]] = []
         if config.sockets:
             await self._ports.take("" if await asyncio.to_thread(find_nginx) else NO_NGINX)
@@ -108,10 +114,12 @@ class ProxyManagerActor(MajulaActor):
             self._tasks = [self.spawn(self._keep_applying(), name="proxy.apply"), self.spawn(self._count(), name="proxy.log")]
 
     def on_settings(self, config: ProxySettings) -> None:
+        has_new_options = config != replace(self._settings, tunnel=config.tunnel)
         self._settings = config
         self._is_due.set()
-        has_changed, withdrawal = self._targets.apply_settings(config.tunnel)
-        if has_changed:
+        self._visitor_log.apply_settings(config.access_log)
+        has_new_routes, withdrawal = self._targets.apply_settings(config.tunnel)
+        if has_new_options or has_new_routes:
             self._rerouting = self.spawn(self._reroute(withdrawal), name="proxy.reroute")
 
     def settings_in_force(self) -> Awaitable[None] | None:
@@ -163,7 +171,9 @@ class ProxyManagerActor(MajulaActor):
         for task in self._tasks:  # else they would start nginx again
             task.cancel()
         self._targets.close()
+        await self._read_log()
         await self._nginx.close()
+        await self._visitor_log.flush()
 
     def statistics(self) -> dict[str, int | float | str]:
         down = sum(not one.is_up for one in self._targets.health.values())
@@ -178,6 +188,7 @@ class ProxyManagerActor(MajulaActor):
         if self._authorities.problem and any(map(needs_authorities, self._store.entries.proxies.values())):
             yield findings.PROXY_AUTHORITIES_UNUSABLE(self._authorities.problem)
         yield from self._certificates.findings()
+        yield from self._visitor_log.findings()
         if self._settings.sockets:  # else no visitor comes
             yield from outages(self._targets.health)
 
@@ -328,6 +339,14 @@ class ProxyManagerActor(MajulaActor):
         url = next(iter(self._line(proxy, []).urls), "")
         return SiteLine(url, proxy.user, error, certificate_state, certificate_error, problem)
 
+    @serves(operations.CHECK_SITE, bound=_CHECKING)
+    async def check_site(self, request: SiteRequest, caller: Caller) -> SiteCheck:
+        self._require_addresses()
+        proxy = own_site(self._store.entries, request.host, caller.who)
+        endpoint = self._targets.endpoint(target_socket(proxy, proxy.targets[0]))
+        scheme = self._schemes(proxy).get(request.host, "https")
+        return await try_as_visitor(endpoint, proxy, origin(scheme, request.host, self._settings))
+
     async def _until_removed(self, names: Set[str]) -> None:
         if (problem := await self._until_applied()) and not names.isdisjoint(self._maybe_served):
             raise Unavailable(f"it is removed, but nginx still serves it: {problem}", retry_after_s=1.0)
@@ -438,9 +457,13 @@ class ProxyManagerActor(MajulaActor):
     async def _count(self) -> None:
         while True:
             await asyncio.sleep(1.0)
-            with contextlib.suppress(OSError):  # the next round tries again
-                lines = await asyncio.to_thread(self._nginx.read_log)
-                self._targets.count(lines, self._traffic)
+            await self._read_log()
+
+    async def _read_log(self) -> None:
+        with contextlib.suppress(OSError):  # the next round tries again
+            traffic, visitors = split_log(await asyncio.to_thread(self._nginx.read_log))
+            self._targets.count(traffic, self._traffic)
+            self._visitor_log.add(visitors)
 
     # --- mapped paths
 

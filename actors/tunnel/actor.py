@@ -11,12 +11,14 @@ import asyncio
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from datetime import datetime
 from functools import cache, partial
 from typing import assert_never
 
 from msgspec.structs import replace
 
 from majula import findings, roles
+from majula.actors.io.access_file import AccessFile
 from majula.actors.io.loopback import listening
 from majula.actors.io.streams import LinkedStreams
 from majula.actors.io.waiting import until_set
@@ -57,6 +59,7 @@ from majula.tunnel.operations import (
 from majula.tunnel.proxy_protocol import proxy_header
 from majula.tunnel.request import TunnelRequest, decode_request, encode_request, split_target
 from majula.tunnel.settings import Rule, TunnelSettings
+from majula.tunnel.visitor_log import is_public, visitor_line
 from majula.wire.draining import Draining, read_draining
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import INTERACTIVE
@@ -115,7 +118,8 @@ class TunnelActor(MajulaActor):
         self._served_visitors: set[Stream] = set()  # the streams of other nodes' proxies
         self._visitors_left = asyncio.Event()
         self._takes_visitors = True
-        self._udp = UdpTunnels(self, config, self._streams, self._failed)
+        self._visitor_log = AccessFile(self, "tunnels.log", config.access_log)
+        self._udp = UdpTunnels(self, config, self._streams, self._failed, self._log_visitor)
         self.spawn(self._close_at_the_end(), name="tunnel.close")
         self._apply_rules()
         await self._listen()
@@ -129,6 +133,7 @@ class TunnelActor(MajulaActor):
             self._end_withdrawn()
         self._udp.services.apply_settings(config)
         self._visitors.settings = config
+        self._visitor_log.apply_settings(config.access_log)
         self._apply_rules()  # at once: an answered change has closed the ports of removed rules
         self.spawn(self._listen(), name="tunnel.listen")
 
@@ -215,6 +220,7 @@ class TunnelActor(MajulaActor):
     async def on_stop(self) -> None:
         self._remote.apply(())
         self._end()
+        await self._visitor_log.flush()
 
     def _end(self) -> None:
         self._takes_visitors = False
@@ -235,6 +241,7 @@ class TunnelActor(MajulaActor):
 
     def findings(self) -> Iterator[Finding]:
         """The findings of the tunnels. The tunnels of proxies have checks of their own."""
+        yield from self._visitor_log.findings()
         now = self.loop.time()
         for tunnel in self._tunnels.values():
             name, remote = tunnel.rule.name, self._remote.core.get(tunnel.rule)
@@ -445,6 +452,8 @@ class TunnelActor(MajulaActor):
         sock.rights = rule.rights
         tunnel.began(sock)
         self._sockets.add(sock)
+        if sock.program is not None:
+            self._log_visitor(rule, sock.program[0])
         if rule.proxy_protocol:
             if sock.program is None or sock.listener is None:
                 sock.reset(BROKEN_OFF)  # the service would take the program's first bytes for the header
@@ -461,6 +470,10 @@ class TunnelActor(MajulaActor):
         except MajulaError as error:
             self._refused(tunnel, error.message)
             sock.reset(Failure.of(error))
+
+    def _log_visitor(self, rule: Rule, address: str) -> None:
+        if self.settings.access_log is not None and is_public(rule):
+            self._visitor_log.add(visitor_line(rule, address, datetime.now().astimezone()))
 
     def _try_free_place(self, node: str) -> bool:
         """Try to make room for a connection. A connection that waits for its node gives way to a new one that can be served."""

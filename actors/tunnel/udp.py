@@ -31,6 +31,7 @@ from majula.wire.mesh import INTERACTIVE
 _IDLE_CHECK_S = 5.0
 
 OnFailed = Callable[[TunnelRequest, str, str, ActiveTunnel | None], None]
+OnClient = Callable[[Rule, str], None]
 
 
 class ClientFlow(Flow, eq=False, kw_only=True):
@@ -55,10 +56,14 @@ class UdpTunnels:
     Args:
         streams: the way to other nodes.
         on_failed: a service cannot be reached, as for a TCP connection.
+        on_client: gets the rule and the IP address of each new client.
     """
 
-    def __init__(self, actor: MajulaActor, settings: TunnelSettings, streams: LinkedStreams, on_failed: OnFailed) -> None:
+    def __init__(
+        self, actor: MajulaActor, settings: TunnelSettings, streams: LinkedStreams, on_failed: OnFailed, on_client: OnClient
+    ) -> None:
         self._actor, self._streams, self._on_failed = actor, streams, on_failed
+        self._on_client = on_client
         self._clients: Flows[ClientFlow] = Flows()
         self.services = UdpServices(actor, settings, self._answered, self._refused)
         # Begins anywhere: the other node may still have flows of an earlier start of this actor.
@@ -100,6 +105,7 @@ class UdpTunnels:
             )
             self._by_number[flow.number] = flow
             tunnel.began(flow)
+            self._on_client(rule, client[0])
             replaced = self._clients.add(flow, now)
             if replaced is not None:
                 self._end_client(replaced)

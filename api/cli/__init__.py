@@ -14,7 +14,8 @@ it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends
 - `node`: run, stop, join, forget, unit, init. A process of the runner does the work: this package also works where only the
   client is wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
 - `machine`: up, restart, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.
-- `store`. `transfers`: cp, ls, transfers. `proxies` and `serve`, with `passwords`. `signaling`. `removing`: remove.
+- `store`. `transfers`: cp, ls, transfers. `signaling`. `removing`: remove.
+- `proxies` with `proxy_ports`, and `serve` with `serve_target`; both use `passwords`.
 - `logins`: asks before a command cuts the remote login in which it is typed.
 - `demo`: two private nodes and their traffic. `reference` writes docs/reference/cli.md.
 - `healthcheck`: no command, but a program of its own for the container image.

@@ -15,14 +15,29 @@ from majula.api.cli.passwords import password_options, read_password, tell_user
 from majula.api.cli.requests import NodeOptions, ask, mesh_options, show
 from majula.api.cli.values import Duration
 from majula.proxy import operations as proxy
-from majula.proxy.operations import ProxiesAnswer, ProxyLine, ProxyTarget, ProxyTargetLine, ProxyTraffic, require_password
+from majula.proxy.operations import (
+    ProxiesAnswer,
+    ProxyLine,
+    ProxyTarget,
+    ProxyTargetLine,
+    ProxyTraffic,
+    require_password,
+    require_rewrite,
+)
 
 _TARGET = "URL[,node=NODE][,weight=N]"
 _SERVICE = re.compile(r"(?!localhost:|[0-9.]+:)(?P<node>[\w.-]+):(?:(?P<host>[^/]+):)?(?P<port>[0-9]+)")
 """NODE:PORT or NODE:HOST:PORT, as for tunnels. An address in place of the node is a URL without its scheme."""
 
+REWRITE_HOST = click.option(
+    "--rewrite-host",
+    is_flag=True,
+    help="The service gets its own address in the header Host. Add --password unless it has a login of its own.",
+)
+UNGUARDED = "warning: with --rewrite-host, the service takes every visitor for a local one. Add --password unless it has a login."
 
-@click.group(cls=LazyGroup, words="proxies", modules={"enable": "serve", "disable": "serve"})
+
+@click.group(cls=LazyGroup, words="proxies", modules={"enable": "proxy_ports", "disable": "proxy_ports"})
 def proxies() -> None:
     """Publish HTTP services by host name and path.
 
@@ -124,6 +139,7 @@ def _target(text: str) -> ProxyTarget:
     help="Serve only this network, such as 10.0.0.0/8. May be repeated.",
 )
 @password_options
+@REWRITE_HOST
 @click.option("--grpc", is_flag=True, help="The targets speak gRPC. Visitors reach them by HTTPS.")
 @click.option("--verify/--no-verify", default=True, help="Whether the certificate of https targets is verified. Default: it is.")
 @click.option("--tls-name", default="", metavar="NAME", help="The name in that certificate. Default: the host of the targets.")
@@ -137,11 +153,15 @@ def set_proxy(options: NodeOptions, idle_timeout: float, asks_password: bool, **
     request = proxy.ProxySetRequest(timeout_s=round(idle_timeout), password=read_password() if asks_password else "", **fields)
     if request.password or request.user:
         require_password(ask(options, proxy.SET, replace(request, dry_run=True)))
+    if request.rewrite_host:
+        require_rewrite(ask(options, proxy.SET, replace(request, dry_run=True)))
 
     def render(line: ProxyLine) -> None:
         for url in line.urls:
             click.echo(printable(url))
         tell_user(line.entry.user, line.urls)
+        if line.entry.rewrite_host and not line.entry.user:
+            click.echo(UNGUARDED, err=True)
         if line.entry.grpc and any(url.startswith("http:") for url in line.urls):
             click.echo("gRPC needs HTTP/2, which a host has only with a certificate.", err=True)
         if len(line.urls) < len(line.entry.hosts):

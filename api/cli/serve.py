@@ -1,194 +1,45 @@
-"""`majula proxies enable`, `disable` and `majula serve`: the short way from a port to a URL."""
+"""`majula serve`: the short way from a port to a URL."""
 
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
 from msgspec.structs import replace
 
-from majula.api.cli.config import DRY_RUN, print_warnings, show_changes
 from majula.api.cli.exits import FAILED, TOO_LATE, unfinished
 from majula.api.cli.help_page import Command
-from majula.api.cli.logins import YES, confirm_change
 from majula.api.cli.output import printable
 from majula.api.cli.passwords import password_options, read_password, tell_user
+from majula.api.cli.proxies import REWRITE_HOST, UNGUARDED
 from majula.api.cli.requests import (
     NodeOptions,
-    ask,
     complete_node,
     connect,
-    is_change_pending,
-    mesh_options,
     node_options,
     print_answer,
-    show,
 )
+from majula.api.cli.serve_target import Target, find_service, other_commands, parse_target
 from majula.api.cli.values import Duration
 from majula.config import operations as config
-from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, NotFound, PermissionDenied, Unavailable
-from majula.operations import END
+from majula.errors import Conflict, InvalidRequest, LimitReached, MajulaError, NotFound, PermissionDenied
+from majula.operations import END, Operation
 from majula.proxy import operations as proxy
-from majula.proxy.operations import ServeRequest, SiteChange, SiteLine, SiteRequest
+from majula.proxy.operations import ServeRequest, SiteChange, SiteCheck, SiteLine, SiteRequest
 from majula.system.terminal import command_line
 from majula.tunnel import operations as tunnel
 
 if TYPE_CHECKING:
     import majula
 
-_PORTS = {"http": 80, "https": 443}
-_SERVICE = re.compile(r"(?:http://)?(?:(?P<host>localhost|[0-9.]+|\[[0-9a-f:.]+\]):)?(?P<port>[0-9]{1,5})/?")
 _POLL_S = 0.25
 _REFUSALS = (Conflict, InvalidRequest, LimitReached, NotFound, PermissionDenied)
 """The errors after which nothing was stored."""
-
-
-def _listener(text: str) -> str:
-    return f"[::]:{text.removeprefix(':')}" if re.fullmatch(r":?[0-9]+", text) else text
-
-
-@click.command(cls=Command)
-@click.option(
-    "--acme",
-    "email",
-    metavar="EMAIL",
-    help="Obtain and renew certificates automatically. With this you agree to the terms of the authority.",
-)
-@click.option("--acme-directory", "directory", metavar="URL", help="The ACME directory of another authority than Let's Encrypt.")
-@click.option("--acme-ca", metavar="FILE", type=os.path.abspath, help="PEM file that the directory is verified with.")
-@click.option(
-    "--http",
-    type=_listener,
-    metavar="[IP:]PORT",
-    help="Where to listen for HTTP. Default: the present address, else port 80 of IPv4 and IPv6.",
-)
-@click.option(
-    "--https",
-    type=_listener,
-    metavar="[IP:]PORT",
-    help="Where to listen for HTTPS. Default: the present address, else port 443 of IPv4 and IPv6.",
-)
-@YES
-@mesh_options
-@unfinished()
-def enable(options: NodeOptions, http: str | None, https: str | None, acme_ca: str | None, yes: bool, **acme: str | None) -> None:
-    """Open the ports for visitors, without a restart.
-
-    The node's file is changed, too. After `majula proxies disable`, the former ports and sites come back.
-    """
-    addresses = {scheme: given for scheme, given in (("http", http), ("https", https)) if given is not None}
-    acme["ca_file"] = acme_ca
-    if https is not None:
-        confirm_change(options, config.CHANGE, config.ConfigChangeRequest({"proxy": addresses}), yes=yes)
-    asyncio.run(_enable(options, addresses, {key: value for key, value in acme.items() if value is not None}))
-
-
-async def _enable(options: NodeOptions, addresses: dict[str, str], acme: dict[str, Any]) -> None:
-    from majula.api.sdk.config_changes import read_and_change  # noqa: PLC0415  # the help needs no client
-
-    def change_of(document: dict[str, Any]) -> dict[str, Any]:
-        present = _proxy_section(document)
-        if acme and "email" not in acme and not present.get("acme"):
-            raise click.UsageError("--acme-directory and --acme-ca need --acme EMAIL.")
-        defaults = {scheme: f"[::]:{port}" for scheme, port in _PORTS.items() if not present[scheme]}
-        change: dict[str, Any] = defaults | addresses
-        if not present.get("enabled", True):
-            change["enabled"] = None
-        if acme:
-            change["acme"] = acme | {"agree_tos": True}
-        return {"proxy": change}
-
-    async with connect(options) as client:
-        answer = await read_and_change(client, change_of, node=options.node, timeout_s=options.timeout_s)
-        print_warnings(answer.warnings)
-        shown: config.ConfigDocument = await client.ask(
-            config.SHOW, config.ConfigShowRequest(), node=options.node, timeout_s=options.timeout_s
-        )
-        not_served = await _why_not_served(client, options)
-        no_orders = (await client.ask(proxy.CERTIFICATES, proxy.ProxiesRequest(), node=options.node)).problem
-    if not_served or no_orders:
-        click.echo("The settings are stored, and the proxy works when this is solved:", err=True)
-        for problem in (not_served, no_orders):
-            if problem:
-                click.echo(printable(f"  {problem}"), err=True)
-        sys.exit(FAILED)
-    print_answer(options, answer, lambda _: _print_enabled(shown.document))
-
-
-def _proxy_section(document: Mapping[str, Any]) -> Mapping[str, Any]:
-    section: Mapping[str, Any] | None = document.get("proxy")
-    if section is None:
-        raise InvalidRequest("a signaling server has no proxy: run this at a node")
-    return section
-
-
-async def _why_not_served(client: majula.Client, options: NodeOptions) -> str:
-    """Wait until nginx runs or has failed. Empty: it serves all its ports."""
-    deadline = asyncio.get_running_loop().time() + options.timeout_s
-    while True:
-        starting = ""
-        try:
-            await client.ask(proxy.CONFIG, proxy.ProxiesRequest(), node=options.node)
-        except Unavailable as error:
-            starting = error.message
-        problem: str = (await client.ask(proxy.LIST, proxy.ProxiesRequest(), node=options.node)).problem
-        if problem or not starting or asyncio.get_running_loop().time() > deadline:
-            return problem or starting
-        await asyncio.sleep(_POLL_S)
-
-
-def _print_enabled(document: Mapping[str, Any]) -> None:
-    settings = document["proxy"]
-    click.echo(f"the proxy listens on {settings['http']} for HTTP and on {settings['https']} for HTTPS")
-    click.echo("certificates are automatic" if settings.get("acme") else "HTTPS needs --acme EMAIL, or proxy.certificates")
-    if _offers_443(document):
-        click.echo("machines also join and link by port 443")
-    click.echo("let a node publish a host:  majula allow NODE serve:HOST")
-
-
-def _offers_443(document: Mapping[str, Any]) -> bool:
-    """Whether members can reach this node through its proxy."""
-    settings = document["proxy"]
-    return bool(document.get("public")) and (settings.get("public_https_port") == 443 or settings["https"].endswith(":443"))
-
-
-@click.command(cls=Command)
-@YES
-@DRY_RUN
-@mesh_options
-def disable(options: NodeOptions, *, yes: bool, dry_run: bool) -> None:
-    """Close the ports for visitors, and stop nginx. The node's file is changed, too.
-
-    Sites, proxies, certificates and settings are kept, and `majula proxies enable` serves them again. Meanwhile no certificate
-    is renewed, and machines cannot join or link by port 443.
-    """
-    shown: config.ConfigDocument = ask(options, config.SHOW, config.ConfigShowRequest())
-    present = _proxy_section(shown.document)
-    if not (present["http"] or present["https"]) or not present.get("enabled", True):
-        unchanged = config.ConfigChangeAnswer(shown.revision, (), dry_run=dry_run)
-        print_answer(options, unchanged, lambda _: click.echo("nothing changes: the proxy is not enabled"))
-        return
-    if "enabled" not in present:
-        raise NotFound(f"{shown.document['node_id']} runs an older Majula: update it, and run `majula restart` there")
-    request = config.ConfigChangeRequest({"proxy": {"enabled": False}}, dry_run=dry_run)
-    confirm_change(options, config.CHANGE, request, yes=yes)
-
-    def render(answer: config.ConfigChangeAnswer) -> None:
-        if dry_run or is_change_pending(answer):
-            show_changes(answer)
-            return
-        print_warnings(answer.warnings)
-        click.echo("the ports for visitors are closed; sites and proxies are kept, and `majula proxies enable` serves them again")
-        if _offers_443(shown.document):
-            click.echo("machines cannot join or link by port 443 any more")
-
-    show(options, config.CHANGE, request, render)
 
 
 def _host(text: str) -> str:
@@ -202,16 +53,8 @@ def _host(text: str) -> str:
     return host
 
 
-def _service(text: str) -> str:
-    service = _SERVICE.fullmatch(text.strip().lower())
-    if service is None or not 0 < int(service["port"]) <= 0xFFFF:
-        raise click.BadParameter(f"expected the port of an HTTP service, such as 3000, [::1]:3000 or 10.0.0.7:80; got {text!r}")
-    host = "127.0.0.1" if service["host"] in (None, "localhost") else service["host"]
-    return f"{host}:{int(service['port'])}"
-
-
 @click.command(cls=Command)
-@click.argument("service", metavar="[PORT]", type=_service, required=False)
+@click.argument("target", metavar="[PORT]", type=parse_target, required=False)
 @click.option(
     "--at", default="", metavar="NODE", shell_complete=complete_node, help="The node that visitors reach. Default: this one."
 )
@@ -219,6 +62,7 @@ def _service(text: str) -> str:
     "--host", required=True, type=_host, metavar="HOST", help="The host name of the site. It must lead to the node of --at."
 )
 @password_options
+@REWRITE_HOST
 @click.option("--remove", is_flag=True, help="Remove the site, and withdraw the port if it was exposed for it alone.")
 @click.option(
     "--wait",
@@ -231,52 +75,142 @@ def _service(text: str) -> str:
 @node_options
 @unfinished()
 def serve(
-    options: NodeOptions, service: str | None, *, at: str, host: str, remove: bool, wait_s: float, asks_password: bool, user: str
+    options: NodeOptions, target: Target | None, *, at: str, remove: bool, wait_s: float, asks_password: bool, **site: Any
 ) -> None:
-    """Publish a web service under a host name, and print its URL.
+    """Publish a web service under a host name, try it as a visitor would, and print its URL.
 
-    PORT is a port of 127.0.0.1, or IP:PORT. It is exposed to the node of --at, which needs `majula proxies enable` and
-    `majula allow THIS_NODE serve:HOST`. The site stays after this command. Repeating it keeps the password.
+    PORT is a port of localhost, or IP:PORT. It is exposed to the node of --at, which needs `majula proxies enable` and
+    `majula allow THIS_NODE serve:HOST`. The site stays after this command. Repeating it keeps the password, but not
+    --rewrite-host.
     """
+    request = ServeRequest(url="", **site)
     if remove:
-        if asks_password or user:
+        if asks_password or request.user:
             raise click.UsageError("--remove takes no --password or --user.")
-        asyncio.run(_remove(options, at, host, service))
+        asyncio.run(_remove(options, at, request.host, target))
         return
-    if service is None:
+    if target is None:
         raise click.UsageError("Missing argument 'PORT'.")
-    request = ServeRequest(host, f"http://{service}", user=user, password=read_password() if asks_password else "")
-    line = asyncio.run(_serve(options, at, request, wait_s))
+    if target.obstacle:
+        raise click.UsageError(_refusal(options, target, at, request, asks_password=asks_password))
+    if asks_password:
+        request = replace(request, password=read_password())
+    line, check = asyncio.run(_serve(options, at, target, request, wait_s))
     missing = _missing(line)
     print_answer(options, line, lambda _: None if missing else click.echo(printable(line.url)))
+    for warning in _warnings(request, line, check):
+        click.echo(printable(warning), err=True)
     if missing:
-        _end(f"{host} is stored, and works when this is solved: {'; '.join(missing)}", FAILED if _has_failed(line) else TOO_LATE)
+        code = FAILED if _has_failed(line) else TOO_LATE
+        _end(f"{request.host} is stored, and works when this is solved: {'; '.join(missing)}", code)
     tell_user(line.user, [line.url])
     if line.url.startswith("http:"):
         reason = line.certificate_error or "`majula proxies enable --acme EMAIL` at that node obtains one"
         click.echo(printable(f"It has no certificate: {reason}"), err=True)
+    elif not line.certificate:
+        click.echo(f"The web server in front of that node must pass {request.host} on to it; that was not tried.", err=True)
 
 
-async def _serve(options: NodeOptions, at: str, request: ServeRequest, wait_s: float) -> SiteLine:
+def _refusal(options: NodeOptions, target: Target, at: str, request: ServeRequest, *, asks_password: bool) -> str:
+    """Why `serve` cannot take a target, and the commands that can."""
+    flags = ["--password"] if asks_password else []
+    if request.user:
+        flags += ["--user", request.user]
+    if request.rewrite_host:
+        flags.append("--rewrite-host")
+    node = asyncio.run(_own_node(options))
+    service = asyncio.run(find_service(target, options.address))
+    lines = other_commands(target, service, host=request.host, node=node, at=at or node, flags=flags)
+    return f"{target.obstacle}. " + "\n".join(map(printable, lines))
+
+
+async def _own_node(options: NodeOptions) -> str:
+    try:
+        async with connect(options) as client:
+            return str(client.node_id)
+    except MajulaError:
+        return "THIS_NODE"
+
+
+def _warnings(request: ServeRequest, line: SiteLine, check: SiteCheck) -> Iterator[str]:
+    if check.error:
+        yield f"warning: the service could not be tried as a visitor would: {check.error}"
+    if check.refused_path:
+        header = "X-Forwarded-Host" if request.rewrite_host else "Host"
+        answer = check.status or "no answer"
+        yield f"warning: the service refuses {request.host} in the header {header}: visitors get {answer} at {check.refused_path}"
+        yield "Add that name to the allowed hosts in the service's settings."
+        if not request.rewrite_host:
+            yield "Or repeat this command with --rewrite-host, and with --password unless the service has a login of its own."
+    if request.rewrite_host and not line.user:
+        yield UNGUARDED
+
+
+async def _serve(
+    options: NodeOptions, at: str, target: Target, request: ServeRequest, wait_s: float
+) -> tuple[SiteLine, SiteCheck]:
     async with connect(options) as client:
         at = at or client.node_id
+        if request.rewrite_host:
+            await _require_rewrite(client, at, request.host)
+
+        async def follow_service() -> None:
+            nonlocal request
+            url = f"http://{await find_service(target, options.address)}"
+            if url != request.url:
+                request = replace(request, url=url)
+                await _set_site(client, options, at, request)
+
+        await follow_service()
+        line = await _until_ready(client, at, request.host, wait_s, follow_service)
+        if line.service_error or line.problem:
+            return line, SiteCheck()
+        return line, await _check(client, at, request.host)
+
+
+async def _require_rewrite(client: majula.Client, at: str, host: str) -> None:
+    """Raise NotFound if a node would ignore `rewrite_host`. That field came with `sites.check`, which changes nothing."""
+    try:
+        await client.ask(proxy.CHECK_SITE, SiteRequest(host), node=at)
+    except NotFound as error:
+        if _is_unknown(proxy.CHECK_SITE, error):
+            raise NotFound(f"nothing was changed: {_older(at)}, which ignores --rewrite-host; upgrade it") from None
+
+
+async def _check(client: majula.Client, at: str, host: str) -> SiteCheck:
+    """Let the node try the service. The site is served already, so a failure is only a warning."""
+    try:
+        check: SiteCheck = await client.ask(proxy.CHECK_SITE, SiteRequest(host), node=at)
+    except MajulaError as error:
+        return SiteCheck(error=_older(at) if _is_unknown(proxy.CHECK_SITE, error) else error.message)
+    return check
+
+
+def _is_unknown(operation: Operation, error: MajulaError) -> bool:
+    return isinstance(error, NotFound) and error.detail.get("operation") == operation.name
+
+
+def _older(at: str) -> str:
+    return f"{at} or this node runs an older Majula"
+
+
+async def _set_site(client: majula.Client, options: NodeOptions, at: str, request: ServeRequest) -> None:
+    try:
+        change: SiteChange = await client.ask(proxy.SERVE, request, node=at, timeout_s=options.timeout_s)
+    except NotFound as error:
+        if not _is_unknown(proxy.SERVE, error):
+            raise
+        raise NotFound(f"{_older(at)}: upgrade it, or use `majula proxies set`") from None
+    except InvalidRequest as error:
+        if error.detail.get("parameter") != "targets":
+            raise
         try:
-            change: SiteChange = await client.ask(proxy.SERVE, request, node=at, timeout_s=options.timeout_s)
-        except NotFound as error:
-            if error.detail.get("operation") != proxy.SERVE.name:
-                raise
-            raise NotFound(f"{at} or this node runs an older Majula: upgrade it, or use `majula proxies set`") from None
-        except InvalidRequest as error:
-            if error.detail.get("parameter") != "targets":
-                raise
-            try:
-                shown: config.ConfigDocument = await client.ask(config.SHOW, config.ConfigShowRequest())
-            except PermissionDenied:
-                raise error from None  # it names the command for somebody who may expose
-            change = await _expose_and_serve(client, options, at, request, shown.document["tunnel"]["expose"])
-        if change.unused:
-            await _withdraw(client, change.unused, at)
-        return await _until_ready(client, at, request.host, wait_s)
+            shown: config.ConfigDocument = await client.ask(config.SHOW, config.ConfigShowRequest())
+        except PermissionDenied:
+            raise error from None  # it names the command for somebody who may expose
+        change = await _expose_and_serve(client, options, at, request, shown.document["tunnel"]["expose"])
+    if change.unused:
+        await _withdraw(client, change.unused, at)
 
 
 async def _expose_and_serve(
@@ -306,8 +240,13 @@ async def _withdraw(client: majula.Client, service: str, at: str) -> None:
         await client.ask(tunnel.EXPOSE, tunnel.ExposeRequest(service, (at,), remove=True))
 
 
-async def _until_ready(client: majula.Client, at: str, host: str, wait_s: float) -> SiteLine:
-    """The state when nothing is missing, when an order of the certificate has failed, or at the deadline."""
+async def _until_ready(
+    client: majula.Client, at: str, host: str, wait_s: float, follow_service: Callable[[], Awaitable[None]]
+) -> SiteLine:
+    """The state when nothing is missing, when an order of the certificate has failed, or at the deadline.
+
+    follow_service: is called while the service is away. It may start on the other address of localhost.
+    """
     deadline = asyncio.get_running_loop().time() + wait_s
     told: set[str] = set()
     while True:
@@ -320,6 +259,8 @@ async def _until_ready(client: majula.Client, at: str, host: str, wait_s: float)
                 told.add(reason)
                 click.echo(printable(f"waiting: {reason}"), err=True)
         await asyncio.sleep(_POLL_S)
+        if line.service_error:
+            await follow_service()
 
 
 def _has_failed(line: SiteLine) -> bool:
@@ -340,7 +281,7 @@ def _missing(line: SiteLine) -> list[str]:
     return obstacles
 
 
-async def _remove(options: NodeOptions, at: str, host: str, service: str | None) -> None:
+async def _remove(options: NodeOptions, at: str, host: str, target: Target | None) -> None:
     async with connect(options) as client:
         at = at or client.node_id
         try:
@@ -348,7 +289,8 @@ async def _remove(options: NodeOptions, at: str, host: str, service: str | None)
         except MajulaError as error:
             if isinstance(error, PermissionDenied):
                 click.echo("A site ends by itself when its right is withdrawn.", err=True)
-            command = command_line(["majula", "expose", service or "PORT", "--to", at, "--remove"])
+            service = await find_service(target, options.address) if target else "PORT"
+            command = command_line(["majula", "expose", service, "--to", at, "--remove"])
             click.echo(printable(f"No port was withdrawn; `{command}` does that in any case."), err=True)
             raise
         if change.unused:

@@ -38,7 +38,7 @@ from majula.system import HAS_NGINX
 from majula.telemetry.settings import TelemetrySettings
 from majula.topics.retained import RetainedSettings
 from majula.transfer.settings import Share, TransferSettings
-from majula.tunnel.settings import Exposed, OwnPort, Rule, TunnelSettings
+from majula.tunnel.settings import AccessLogSettings, Exposed, OwnPort, Rule, TunnelSettings
 from majula.wire.addresses import join_address
 
 GATEWAY_HOST = "host:data"
@@ -502,7 +502,13 @@ def _tunnel(config: NodeConfig, boot_epoch: int) -> TunnelSettings:
         total_bytes=tunnel.total_bytes,
         connections=tunnel.connections,
         connect_s=tunnel.connect_s,
+        access_log=_access_log(config),
     )
+
+
+def _access_log(config: NodeConfig) -> AccessLogSettings | None:
+    log = config.access_log
+    return None if log is None else AccessLogSettings(log.dir, log.limit_bytes)
 
 
 def _proxy(config: NodeConfig) -> ProxySettings:
@@ -522,6 +528,8 @@ def _proxy(config: NodeConfig) -> ProxySettings:
         public_hosts=_public_hosts(config),
         upload_buffer_bytes=proxy.upload_buffer_bytes,
         visitor_uploads=proxy.visitor_uploads,
+        https_in_front=proxy.https_in_front,
+        access_log=_access_log(config),
     )
 
 

@@ -17,7 +17,7 @@ from majula.config.schema.files import SharedFolder
 from majula.config.schema.issuers import TokenIssuer
 from majula.config.schema.keys import unwrapped
 from majula.config.schema.nats import Nats
-from majula.config.schema.node import Channel, Gateway, MeshPeer, NativePort, NodeConfig, RaftGroup, RemoteRule, Tls
+from majula.config.schema.node import AccessLog, Channel, Gateway, MeshPeer, NativePort, NodeConfig, RaftGroup, RemoteRule, Tls
 from majula.config.schema.proxy import ProxyAcme, ProxyCertificate, ProxyOptions
 from majula.config.schema.signaling import Public
 from majula.config.schema.signaling_server import SignalingServerConfig
@@ -89,6 +89,7 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
         },
     ),
     Public: ({"address": "node.example.org:18443", "bind": "127.0.0.1"},),
+    AccessLog: ({"dir": "./visitors"},),
     SharedFolder: ({"path": "/srv/files", "write": True},),
     ProxyOptions: ({"http": "127.0.0.1:8080", "https": "127.0.0.1:8443", "challenge_dir": "./acme", "ca_file": "./ca.crt"},),
     ProxyAcme: ({"email": "you@example.org", "agree_tos": True, "ca_file": "./acme-ca.crt"},),

@@ -8,10 +8,10 @@ Read in this order:
 - `operations`, `settings`: what a proxy is; where nginx listens. `installation`: the programs that it needs.
 - `entries`: which proxies and mapped paths are valid. `hosts`: which proxies serve a host.
 - `sites`: what the scope `serve:HOST` may do to them.
-- `prefixes`, `headers`, `passwords`: what happens to a request on its way.
+- `prefixes`, `headers`, `host_rewrite`, `passwords`, `uploads`: what happens to a request on its way.
 - `nginx`, `locations`, `upstreams`, `directives`: its configuration, as data. `certificates`: which one a host gets.
 - `signaling_route`: how members reach a public node by its HTTPS port.
 - `acme`: when a certificate is ordered.
 - `health`: when a target is up.
-- `traffic`: what the access log says.
+- `traffic`: the figures from nginx's log. `visitor_log`: the lines of the optional access log.
 """

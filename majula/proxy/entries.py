@@ -174,6 +174,8 @@ def checked_proxy(given: Proxy, own_node: str) -> Proxy:
         raise _invalid("tls_name", "nginx verifies one host name for all targets, and no IP address: give that name")
     if given.grpc and (given.strip or given.check):
         raise _invalid("strip" if given.strip else "check", "not for gRPC targets, whose paths are the names of methods")
+    if given.rewrite_host and len({service.host for service in services}) > 1:
+        raise _invalid("rewrite_host", "nginx sends one header Host to all targets, so their URLs need the same host")
     user = given.user or (DEFAULT_USER if isinstance(given, ProxySetRequest) and given.password else "")
     fields = {name: getattr(given, name) for name in Proxy.__struct_fields__}
     return replace(

@@ -16,6 +16,7 @@ from msgspec import Struct, field
 from majula import findings
 from majula.findings import Finding
 from majula.proxy.entries import service_of
+from majula.proxy.host_rewrite import local_host
 from majula.proxy.operations import CHECK_INTERVAL_S, Proxy, ProxyTarget, ProxyTargetLine, ProxyTraffic
 
 _SUSPECT_S: Final = 0.1  # between the checks of a target that passes them while requests do not reach it
@@ -164,7 +165,7 @@ def first_check_s(target_socket: str, proxy: Proxy) -> float:
 
 def check_request(proxy: Proxy) -> bytes:
     """The HTTP request for `proxy.check`."""
-    host = proxy.hosts[0].replace("*", "www")
+    host = local_host(proxy) if proxy.rewrite_host else proxy.hosts[0].replace("*", "www")
     return f"GET {proxy.check} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode()
 
 

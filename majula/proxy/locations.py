@@ -10,14 +10,14 @@ from typing import Final
 from majula.proxy.directives import Directive, block, line, mapping
 from majula.proxy.entries import service_of
 from majula.proxy.headers import headers_for_service
+from majula.proxy.host_rewrite import rewrite_rules, rewrite_variables, rewritten_headers
 from majula.proxy.operations import Proxy
 from majula.proxy.passwords import password_file
 from majula.proxy.prefixes import add_closing_slash, path_below, prefix_of, prefix_variables, restore_prefix
 from majula.proxy.uploads import upload_exceptions
 from majula.proxy.upstreams import upstream_name
+from majula.proxy.visitor_log import output
 from majula.wire.http_head import SERVICE_HEAD_BYTES
-
-ACCESS_LOG: Final = "/proc/self/fd/1"
 
 # `..` as a segment, however often it is encoded. nginx matches the decoded path and passes the raw one on.
 _SLASH: Final = r"(/|\x5c|%(25)*(2f|5c))"
@@ -41,11 +41,13 @@ def request_rules(proxies: Collection[Proxy], trusted_networks: Collection[str],
     yield line("proxy_buffers", 4, SERVICE_HEAD_BYTES)
     yield line("proxy_redirect", "off")
     yield line("proxy_headers_hash_bucket_size", 256)
+    yield line("variables_hash_bucket_size", 256)
     yield mapping("$request_uri", "$is_climbing", _CLIMBING, "1")
     yield mapping("$http_host", "$given_port", "~(:[0-9]+)$", "$1")
     yield mapping("$http_upgrade", "$websocket", "websocket", "websocket")  # by `h2c` a client would get past all rules
     yield mapping("$websocket", "$connection_upgrade", "websocket", "upgrade")
     yield from prefix_variables(proxies)
+    yield from rewrite_variables(proxies)
     yield from _visitor(trusted_networks)
     for module in sorted({"proxy", *map(_module, proxies)}):
         yield line(f"{module}_buffer_size", SERVICE_HEAD_BYTES)
@@ -63,17 +65,20 @@ def host_rules(proxies: Collection[Proxy]) -> Iterator[Directive]:
     yield line("send_timeout", f"{max(proxy.timeout_s for proxy in proxies)}s")
 
 
-def locations_of(proxy: Proxy, ca_file: str) -> Iterator[Directive]:
+def locations_of(proxy: Proxy, ca_file: str, *, logs_visitors: bool = False) -> Iterator[Directive]:
     """The paths below that of the proxy, and that path itself."""
     module, prefix = _module(proxy), prefix_of(proxy)
     timeouts = ("client_body_timeout", "send_timeout", f"{module}_read_timeout", f"{module}_send_timeout")
+    log_formats = ("traffic", "visitors") if logs_visitors else ("traffic",)
     inside = [
         line("set", "$proxy", proxy.name),
         line("set", "$stripped", prefix),
-        line("access_log", ACCESS_LOG, "traffic", "buffer=64k", "flush=500ms"),
+        *map(output, log_formats),
         *(line(name, f"{proxy.timeout_s}s") for name in timeouts),
         *upload_exceptions(proxy),
         *_admission(proxy),
+        *_own_headers(proxy),
+        *rewrite_rules(proxy),
         *_target_tls(proxy, ca_file),
         *_passing(proxy),
     ]
@@ -123,8 +128,14 @@ def _admission(proxy: Proxy) -> Iterator[Directive]:
     if proxy.user:
         yield line("auth_basic", f"proxy {proxy.name}")  # the bare name could be `off`
         yield line("auth_basic_user_file", password_file(proxy.name))
-        # The service must not learn the password. A location with a header of its own inherits none.
-        yield from _set_headers(_module(proxy), _HEADERS | {"Authorization": ""})
+
+
+def _own_headers(proxy: Proxy) -> Iterator[Directive]:
+    headers = rewritten_headers(proxy) if proxy.rewrite_host else {}
+    if proxy.user:
+        headers["Authorization"] = ""  # the service must not learn the password
+    if headers:  # a location with a header of its own inherits none
+        yield from _set_headers(_module(proxy), _HEADERS | headers)
 
 
 def _target_tls(proxy: Proxy, ca_file: str) -> Iterator[Directive]:

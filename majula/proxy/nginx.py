@@ -16,6 +16,7 @@ from majula.proxy.signaling_route import ENVELOPE, signaling_route, signaling_up
 from majula.proxy.traffic import LOG_FORMAT
 from majula.proxy.uploads import upload_rules, upload_variables
 from majula.proxy.upstreams import permit_check, upstream
+from majula.proxy.visitor_log import visitor_log_rules
 from majula.wire.addresses import bracketed
 
 ERROR_LOG: Final = "error.log"
@@ -41,7 +42,7 @@ def configuration(
     """The whole file."""
     by_host = proxies_by_host(proxies)
     rules = request_rules(proxies, settings.trusted_networks, machine.nginx_version)
-    http = [*_defaults(), *rules, *upload_variables(settings), *_authorities(proxies, machine)]
+    http = [*_defaults(), *rules, *visitor_log_rules(settings), *upload_variables(settings), *_authorities(proxies, machine)]
     public_hosts = settings.public_hosts if settings.https else ()
     for_addresses = without_name(by_host, certificates)
     if for_addresses is None and any(map(is_address, public_hosts)):
@@ -63,11 +64,12 @@ def configuration(
         served = _Served(tuple(of_host), certificate, closed, is_public=host in public_sites.values())
         alike.setdefault(served, []).append(host)
     for served, hosts in alike.items():
-        locations = _locations(served, machine)
+        locations = _locations(served, settings, machine)
         http += _servers(hosts, [*permit_check(machine), *locations], served, settings, machine)
     revision_server = [
         line("listen", f"unix:{machine.run_dir}/{REVISION_SOCKET}"),
-        *(line("set", name, "") for name in ("$proxy", "$stripped")),  # declares them while there is no proxy
+        *(line("set", name, "") for name in ("$proxy", "$stripped", "$service_url")),  # declares them if no proxy does
+        line("access_log", "off"),
         line("return", 200, revision),
     ]
     return [
@@ -84,13 +86,13 @@ def configuration(
     ]
 
 
-def _locations(served: _Served, machine: Machine) -> list[Directive]:
+def _locations(served: _Served, settings: ProxySettings, machine: Machine) -> list[Directive]:
     locations: list[Directive] = []
     for proxy in served.proxies:
         if proxy.name in served.closed:
             locations += closed_locations(proxy)
         else:
-            locations += locations_of(proxy, machine.ca_file)
+            locations += locations_of(proxy, machine.ca_file, logs_visitors=settings.access_log is not None)
     locations += host_rules(served.proxies)
     if all(proxy.path != "/" for proxy in served.proxies):
         locations.append(everything(404))  # without it, nginx would serve files
@@ -103,7 +105,9 @@ def needs_https(proxy: Proxy, host: str, settings: ProxySettings) -> bool:
 
 
 def origin(scheme: str, host: str, settings: ProxySettings) -> str:
-    """Scheme, host and port of a host's URLs."""
+    """Scheme, host and port of a host's URLs. scheme: that by which nginx serves it."""
+    if settings.https_in_front:
+        return f"https://{host}:{settings.public_https_port or 443}".removesuffix(":443")
     public = settings.public_https_port if scheme == "https" else settings.public_http_port
     port = str(public or (settings.https if scheme == "https" else settings.http).rpartition(":")[2])
     return f"{scheme}://{host}" + ("" if (scheme, port) in (("http", "80"), ("https", "443")) else f":{port}")
@@ -113,7 +117,6 @@ def _defaults() -> Iterator[Directive]:
     for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"):
         yield line(f"{kind}_temp_path", "temp")
     yield line("log_format", "traffic", LOG_FORMAT)
-    yield line("access_log", "off")
     yield line("server_tokens", "off")
     yield line("server_names_hash_bucket_size", 512)
     yield line("server_names_hash_max_size", 16_384)
@@ -126,8 +129,9 @@ def _servers(
 ) -> Iterator[Directive]:
     named = [line("server_name", *hosts), block("if", "$is_climbing", of=[line("return", 400)])]
     if served.certificate is not None:
-        files, route = _certificate_files(served.certificate), signaling_route() if served.is_public else ()
-        yield from _server(_listen(settings, machine, "https", "ssl"), *files, *named, *route, *upload_rules(settings), *locations)
+        secure = [*_certificate_files(served.certificate), *upload_rules(settings)]
+        route = signaling_route() if served.is_public else ()
+        yield from _server(_listen(settings, machine, "https", "ssl"), *secure, *named, *route, *locations)
         locations = [everything(308, origin("https", "$host", settings) + "$request_uri")]
     yield from _server(_listen(settings, machine, "http"), *named, *_challenges(settings), *locations)
 

@@ -39,6 +39,7 @@ class _ProxyKeywords(msgspec.Struct, frozen=True, kw_only=True):
     check_failures: Annotated[int, msgspec.Meta(ge=1, le=100)] = 2
     user: _Text = ""
     grpc: bool = False
+    rewrite_host: bool = False
 
 
 class Proxy(_ProxyKeywords, frozen=True):
@@ -49,7 +50,8 @@ class Proxy(_ProxyKeywords, frozen=True):
     certificate of `https` targets. tls_name: the name in that certificate; empty: their host. check_interval_s: seconds between
     the checks of a target; with the default, a lone one at another node is checked once a minute. check_timeout_s: seconds that
     one check may take. check_failures: so many failed checks in a row take a target out. user: the name that visitors give with
-    the password; empty: they need none. grpc: the targets speak gRPC."""
+    the password; empty: they need none. grpc: the targets speak gRPC. rewrite_host: the service gets its own address in the
+    header `Host`, so its own check of that name keeps nobody out."""
 
     name: ProxyName
     hosts: Annotated[tuple[_Text, ...], msgspec.Meta(min_length=1, max_length=32)]
@@ -122,6 +124,12 @@ def require_password(tried: ProxyLine) -> None:
         raise InvalidRequest("nothing was changed: that node knows no passwords; upgrade it", parameter="password")
 
 
+def require_rewrite(tried: ProxyLine) -> None:
+    """Check the answer to a dry run with `rewrite_host`. Raises InvalidRequest if an older node has ignored the field."""
+    if not tried.entry.rewrite_host:
+        raise InvalidRequest("nothing was changed: that node cannot rewrite the host; upgrade it", parameter="rewrite_host")
+
+
 class ProxiesRequest(msgspec.Struct, frozen=True):
     """A request for `proxies.list`, `proxies.config`, `certificates.list` or `mappings.list`. It has no parameters."""
 
@@ -173,7 +181,7 @@ class CertificatesAnswer(msgspec.Struct, frozen=True):
 
 
 class SiteRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `sites.show` or `sites.remove`. host: the host name of the site, in lower case."""
+    """A request for `sites.show`, `sites.check` or `sites.remove`. host: the host name of the site, in lower case."""
 
     host: Annotated[str, msgspec.Meta(pattern=f"^{SITE_HOST}{END}", max_length=HOST_CHARACTERS)]
 
@@ -182,12 +190,14 @@ class ServeRequest(SiteRequest, frozen=True):
     """A request for the operation `sites.set`. host: the host name of the site, in lower case. url: the URL of the service at the
     caller's node, `http://host:port`. user: the name that visitors give with the password; empty: the present one, or `guest`.
     password: the password for visitors; empty: the present one stays. has_exposed: the caller has exposed the service for this
-    site, and wants to be told when it is `unused`."""
+    site, and wants to be told when it is `unused`. rewrite_host: the service gets its own address in the header `Host`; a node
+    without `sites.check` ignores this."""
 
     url: _Text
     user: _Text = ""
     password: Annotated[str, msgspec.Meta(max_length=512, extra_json_schema={"format": "password"})] = ""
     has_exposed: bool = False
+    rewrite_host: bool = False
 
     def __repr__(self) -> str:
         return f"ServeRequest(host={self.host!r}, ...)"  # without the password
@@ -213,6 +223,16 @@ class SiteLine(msgspec.Struct, frozen=True):
     certificate: str
     certificate_error: str
     problem: str
+
+
+class SiteCheck(msgspec.Struct, frozen=True):
+    """How a service treats the name of its site. refused_path: a path that it refuses under that name, but not under its own
+    address; empty: none was found. status: the status of that refusal; 0: it closes the connection. error: why the service could
+    not be tried."""
+
+    refused_path: str = ""
+    status: int = 0
+    error: str = ""
 
 
 class MappedPath(msgspec.Struct, frozen=True):
@@ -327,6 +347,19 @@ SITE = Operation(
     role=roles.PROXY_MANAGER,
 )
 
+CHECK_SITE = Operation(
+    name="sites.check",
+    summary="Request the first page of one of the caller's sites, to see whether its service refuses the public name.",
+    request=SiteRequest,
+    answer=SiteCheck,
+    scope="serve",
+    scope_field="host",
+    path="/sites/{host}/check",
+    method="GET",
+    errors=(NotFound,),
+    role=roles.PROXY_MANAGER,
+)
+
 UNSERVE = Operation(
     name="sites.remove",
     summary="Remove one of the caller's sites.",
@@ -374,4 +407,4 @@ UNMAP = Operation(
     role=roles.PROXY_MANAGER,
 )
 
-OPERATIONS = (LIST, SET, REMOVE, CONFIG, CERTIFICATES, SERVE, SITE, UNSERVE, MAPPINGS, MAP, UNMAP)
+OPERATIONS = (LIST, SET, REMOVE, CONFIG, CERTIFICATES, SERVE, SITE, CHECK_SITE, UNSERVE, MAPPINGS, MAP, UNMAP)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from majula.tunnel.settings import TunnelSettings
+from majula.tunnel.settings import AccessLogSettings, TunnelSettings
 
 
 class AcmeSettings(Struct, frozen=True):
@@ -37,6 +37,8 @@ class ProxySettings(Struct, frozen=True, kw_only=True):
     """The hosts by which members reach this node; empty: it is not public."""
     upload_buffer_bytes: int = 1 << 20
     visitor_uploads: int = 128
+    https_in_front: bool = False
+    access_log: AccessLogSettings | None = None
 
     def addresses(self, scheme: str) -> tuple[str, ...]:
         """Where nginx listens for `http` or `https`. `[::]` stands for both families, which have a socket each."""

@@ -33,7 +33,8 @@ def signaling_route() -> Iterator[Directive]:
     """
     yield line("rewrite", f"^{PREFIX}/", _LOCATION, "last")
     passing = [line("internal"), line("set", "$stripped", ""), line("proxy_pass", f"http://{_UPSTREAM}$request_uri")]
-    yield block("location", "=", _LOCATION, of=passing)
+    unlogged = line("access_log", "off")  # no ban of visitors may shut out a member
+    yield block("location", "=", _LOCATION, of=[*passing, unlogged])
 
 
 def envelope_pem() -> bytes:

@@ -32,7 +32,9 @@ def proxy_request(request: ServeRequest, who: str, entries: Entries) -> ProxySet
     former = entries.proxies.get(name)
     user = request.user or (former.user if former else "") or (DEFAULT_USER if request.password else "")
     target = ProxyTarget(service_of(request.url).url, node)
-    return ProxySetRequest(name, (request.host,), (target,), user=user, password=request.password)
+    return ProxySetRequest(
+        name, (request.host,), (target,), user=user, password=request.password, rewrite_host=request.rewrite_host
+    )
 
 
 def check_claim(entries: Entries, host: str, who: str) -> None:

@@ -1,4 +1,4 @@
-"""Requests of each proxy and target, counted from nginx's access log. The log has nothing that a client wrote."""
+"""Requests of each proxy and target, counted from nginx's access log. These lines have nothing that a client wrote."""
 
 from __future__ import annotations
 

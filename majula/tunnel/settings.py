@@ -67,6 +67,13 @@ class OwnPort(msgspec.Struct, frozen=True):
     port: int
 
 
+class AccessLogSettings(msgspec.Struct, frozen=True):
+    """Where the visitors of tunnels and proxies are logged. limit_bytes: the largest size of one file."""
+
+    dir: str
+    limit_bytes: int
+
+
 class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
     """All rules and limits of one node.
 
@@ -91,6 +98,7 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
     total_bytes: int = 256 << 20
     connections: int = 10_000
     connect_s: float = 10.0
+    access_log: AccessLogSettings | None = None
 
     @property
     def stream_limits(self) -> StreamLimits:

@@ -39,7 +39,8 @@ RUN_BY = {
     "cluster_configs/nats/README.md": ("documents/test_from_nothing.py", "console python"),
     "docs/guides/operations.md": ("documents/test_operation.py", "console yaml"),
     "docs/guides/presence.md": ("documents/test_guides.py", "python text"),
-    "docs/guides/proxies.md": ("documents/test_from_nothing.py", "console python text yaml"),
+    # cluster/proxy/test_behind.py and test_visitor_log.py give the last three kinds to Caddy, nginx and fail2ban.
+    "docs/guides/proxies.md": ("documents/test_from_nothing.py", "console python text yaml caddyfile nginx ini"),
     "docs/guides/raft.md": ("documents/test_groups.py", "console python text"),
     "docs/guides/raft-backups.md": ("documents/test_groups.py", "console yaml"),
     "docs/guides/raft-operations.md": ("documents/test_groups.py", "console yaml"),

@@ -184,6 +184,8 @@ def _check_proxy(config: NodeConfig, listeners: dict[tuple[str, int], str], plac
                 break
         for one in listening_hosts(host):
             listeners.setdefault((one, port), f"proxy.{key}")
+    if config.proxy.https_in_front and config.proxy.https:  # a host with a certificate would redirect its visitors for ever
+        problems.add(places.mark("proxy", "https"), "with https_in_front, another web server serves HTTPS: remove one of the two")
 
 
 def _check_acme(config: NodeConfig, places: Places, problems: Problems) -> None:

@@ -467,6 +467,15 @@ class Log(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = {}
 
 
+class AccessLog(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The visitors of proxies and public tunnels, with their addresses."""
+
+    dir: Annotated[str, meta("Folder of `sites.log` and `tunnels.log`, for this node alone. The node creates it.", "path")]
+    limit_bytes: Annotated[
+        int, meta("Largest size of a file. A full one replaces its predecessor, `NAME.1`.", "size", ge=64 * KIB, le=64 * GIB)
+    ] = 16 * MIB
+
+
 class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The configuration of a node. All keys are optional."""
 
@@ -524,6 +533,7 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         tuple[TokenIssuer, ...], meta("Services whose signed tokens admit their users.", applies="at_once")
     ] = ()
     log: Annotated[Log, meta("The log.")] = Log()
+    access_log: Annotated[AccessLog | None, meta("The log of visitors.", shown="none", applies="at_once")] = None
     drain_s: Annotated[
         float,
         meta(

@@ -54,6 +54,9 @@ class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         tuple[Annotated[str, meta("", "network")], ...],
         meta("Addresses and networks of load balancers, whose `X-Forwarded-For` and `X-Forwarded-Proto` count."),
     ] = ()
+    https_in_front: Annotated[
+        bool, meta("Another web server has the certificates, and passes visitors on to `http`. URLs then begin with `https`.")
+    ] = False
     upload_buffer_bytes: Annotated[
         int, meta("Buffer of an upload by HTTPS. HTTP/2 moves at most this in a round trip.", "size", ge=64 * KIB, le=64 * MIB)
     ] = 1 * MIB

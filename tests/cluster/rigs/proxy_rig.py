@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import inspect
+import shlex
 import ssl
 
 import aiohttp
@@ -14,6 +15,9 @@ from majula.proxy import operations
 from majula.proxy.operations import ProxiesRequest, ProxySetRequest
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import free_ports
+from tests.cluster.rigs.terminal import run_majula
+from tests.documents.blocks import blocks_of
+from tests.named import REPOSITORY
 from tests.patience import PATIENCE_S, POLL_S
 
 
@@ -25,23 +29,43 @@ async def until(look):
     return found
 
 
-class Service:
-    """It answers with what it was asked. `/ws` echoes, `/events` never ends. seen: paths. health: status of `/health`."""
+def recipe(language):
+    """The block of this language in the guide to proxies."""
+    guide = (REPOSITORY / "docs/guides/proxies.md").read_text()
+    return next(block.text for block in blocks_of(guide) if block.language == language)
 
-    def __init__(self, tls=None):
+
+async def run_at(node, line, *, code=0, **more):
+    """What a command of `majula` prints to both streams. It must end with this code."""
+    found, out, err = await run_majula(*shlex.split(line), "--address", node.address(), **more)
+    assert found == code, out + err
+    return out + err
+
+
+class Service:
+    """It answers with what it was asked. `/ws` echoes, `/events` never ends. seen: paths. health: status of `/health`.
+
+    respond: gets each request first, and returns a response of its own or None.
+    """
+
+    def __init__(self, tls=None, *, host="127.0.0.1", respond=lambda request: None):
+        self._host = host
+        self._respond = respond
         (self.port,), self.seen, self.health, self._tls = free_ports(1), [], 200, tls
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.port}"
 
     async def __aenter__(self):
         self._runner = web.ServerRunner(web.Server(self._answer, handler_cancellation=True), shutdown_timeout=0.01)
         await self._runner.setup()
-        await web.TCPSite(self._runner, "127.0.0.1", self.port, ssl_context=self._tls).start()
+        await web.TCPSite(self._runner, self._host, self.port, ssl_context=self._tls).start()
         return self
 
     async def __aexit__(self, *_):
         await self._runner.cleanup()
 
     async def _answer(self, request):
+        if (own := self._respond(request)) is not None:
+            return own
         if request.path == "/health":
             return web.Response(status=self.health)
         self.seen.append(request.raw_path)

@@ -10,6 +10,7 @@ import pytest
 import trustme
 
 from majula import findings
+from majula.config.operations import CHANGE, ConfigChangeRequest
 from majula.proxy.nginx import PID_FILE
 from majula.testing import free_ports
 from tests.cluster.rigs.findings_rig import Expected, scene
@@ -110,3 +111,17 @@ async def root_enables_the_proxy(stage):
     await client.change_config({"proxy": {"http": f"127.0.0.1:{free_ports(1)[0]}"}}, timeout_s=PATIENCE_S)
     yield
     await client.change_config({"proxy": None}, timeout_s=PATIENCE_S)  # another user's node takes the proxy over
+
+
+@scene(
+    Expected(findings.ACCESS_LOG_FAILING, ROLE, "sites.log cannot be written: File exists"),
+    Expected(findings.ACCESS_LOG_FAILING, "tunnel", "tunnels.log cannot be written: File exists"),
+)
+async def folder_of_the_access_log_is_a_file(stage):
+    client = await start(stage)
+    folder = stage.folder / "visitors"
+    folder.touch()
+    yield
+    await client.ask(CHANGE, ConfigChangeRequest({"access_log": {"dir": str(folder)}}))
+    yield
+    folder.unlink()

@@ -1,0 +1,98 @@
+"""`majula proxies enable --behind`, with the guide's recipes in a real Caddy and a real nginx."""
+
+import asyncio
+import contextlib
+import shutil
+import socket
+import textwrap
+
+import aiohttp
+import pytest
+import trustme
+
+from majula.testing import Node, free_ports
+from tests.cluster.rigs.proxy_rig import Service, recipe, run_at, until
+
+pytestmark = [pytest.mark.compact, pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
+
+CLAIMS = {"Host": "photos.test", "X-Forwarded-For": "203.0.113.9", "X-Forwarded-Proto": "https"}
+
+
+def caddy(folder, port, upstream):
+    site = f"photos.test:{port} {{\nbind 127.0.0.1\ntls {folder}/site.pem {folder}/site.pem"
+    text = recipe("caddyfile").replace("photos.example.org {", site).replace("18880", str(upstream))
+    (folder / "Caddyfile").write_text("{\nadmin off\nauto_https off\nocsp_stapling off\n}\n" + text)
+    return [shutil.which("caddy") or pytest.skip("needs caddy"), "run"]
+
+
+def nginx(folder, port, upstream):
+    paths = "".join(f"{kind}_temp_path temp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    server = f"listen 127.0.0.1:{port} ssl; ssl_certificate site.pem; ssl_certificate_key site.pem;"
+    server += recipe("nginx").replace("18880", str(upstream))
+    text = f"daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {paths} server {{ {server} }} }}"
+    (folder / "nginx.conf").write_text(text)
+    return [shutil.which("nginx"), "-p", folder, "-c", "nginx.conf", "-e", "stderr"]
+
+
+def listens(port):
+    with socket.socket() as sock:
+        return sock.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextlib.asynccontextmanager
+async def running(command, folder, port):
+    trustme.CA().issue_cert("photos.test").private_key_and_cert_chain_pem.write_to_path(folder / "site.pem")
+    process = await asyncio.create_subprocess_exec(*command, cwd=folder, env={"HOME": str(folder)})
+    try:
+        await until(lambda: listens(port))
+        yield
+    finally:
+        process.kill()
+        await process.wait()
+
+
+def visitor(address):
+    return aiohttp.ClientSession(connector=aiohttp.TCPConnector(local_addr=(address, 0), ssl=False), headers=CLAIMS)
+
+
+async def forwarded(url, address, **more):
+    async with visitor(address) as session, session.get(url, **more) as answer:
+        seen = await answer.json()
+    return seen["X-Forwarded-For"], seen["X-Forwarded-Proto"]
+
+
+@pytest.mark.parametrize("front", [caddy, nginx])
+async def test_service_gets_the_visitors_address_and_scheme(tmp_path, front):
+    http, https = free_ports(2)
+    async with Node() as node, Service() as service, running(front(tmp_path, https, http), tmp_path, https):
+        said = await run_at(node, f"proxies enable --behind 127.0.0.1 --http 127.0.0.1:{http}")
+        assert textwrap.indent(recipe("nginx").replace("18880", str(http)), "    ") in said
+        said = await run_at(node, f"serve {service.port} --host photos.test")
+        assert said.startswith("https://photos.test/\n") and "that was not tried" in said
+
+        url = f"https://127.0.0.1:{https}"
+        assert await forwarded(url, "127.0.0.9", server_hostname="photos.test") == ("127.0.0.9", "https")
+        async with visitor("127.0.0.9") as session, session.ws_connect(f"{url}/ws", server_hostname="photos.test") as echo:
+            await echo.send_str("hello")
+            assert await echo.receive_str() == "hello"
+
+
+async def test_only_the_named_address_is_trusted_and_only_until_direct():
+    http, https = free_ports(2)
+    url, ports = f"http://127.0.0.1:{http}/", f"--http 127.0.0.1:{http} --https 127.0.0.1:{https}"
+    async with Node() as node, Service() as service:
+        assert "enable --behind 127.0.0.1" in await run_at(node, f"proxies enable {ports}")
+        await run_at(node, f"serve {service.port} --host photos.test")
+        assert await forwarded(url, "127.0.0.1") == ("127.0.0.1", "http")
+
+        assert "needs --http" in await run_at(node, "proxies enable --behind 172.17.0.0/16", code=2)
+        for line in ("enable --behind localhost", "disable", "enable"):
+            await run_at(node, f"proxies {line}")
+        assert await forwarded(url, "127.0.0.1") == ("203.0.113.9", "https")
+        assert await forwarded(url, "127.0.0.9") == ("127.0.0.9", "http")
+        assert not listens(https)
+
+        assert "--direct ends that" in await run_at(node, f"proxies enable {ports}", code=2)
+        await run_at(node, f"proxies enable --direct {ports}")
+        assert await forwarded(url, "127.0.0.1") == ("127.0.0.1", "http")
+        assert f"http://photos.test:{http}/" in await run_at(node, "proxies list")
