@@ -138,8 +138,9 @@ BASE64, WRAPPED_MSGPACK = b'{"base64":"', b'{"msgpack":"'
 
 _WRAPPED: dict[str, Encoding] = {"base64": RAW, "msgpack": MSGPACK}
 
-# Two filters spare other payloads a second decoding: the bytes that can be the first three of a wrapping, then its key.
-_WRAPPING_STARTS = frozenset(map(bytes, product(b' \t\r\n{"bm\\', repeat=3)))
+# Two filters spare other payloads a second decoding: the first four bytes that a wrapping can have, then its key.
+_SPACED_STARTS = map(bytes, product(b" \t\r\n{", b" \t\r\n{", b' \t\r\n{"', b' \t\r\n{"bm\\'))
+_WRAPPING_STARTS = frozenset([b'{"ba', b'{"ms', b'{"b\\', b'{"m\\', b'{"\\u', *_SPACED_STARTS])
 _match_wrapping_key = re.compile(rb'\s*+\{\s*+"(?:base64"|msgpack"|\w{0,6}+\\u00)').match
 
 _LARGE_BYTES = 65_536
@@ -191,7 +192,7 @@ def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False
 
 def from_exact_json(text: bytes) -> tuple[Encoding, bytes]:
     """Encoding and bytes of a payload that came as the text of `to_exact_json`, in any spelling, or as other JSON."""
-    if text[:3] not in _WRAPPING_STARTS:
+    if text[:4] not in _WRAPPING_STARTS:
         return JSON, text
     if text.endswith(b'"}'):
         try:
@@ -214,12 +215,14 @@ def _decode_wrapping(text: bytes) -> tuple[Encoding, bytes]:
 
 def looks_like_msgpack(text: bytes) -> bool:
     """Whether a reader of `to_exact_json` could take this JSON value of an application for wrapped msgpack."""
-    return text[:3] in _WRAPPING_STARTS and (text.startswith(WRAPPED_MSGPACK) or from_exact_json(text)[0] == MSGPACK)
+    if text[:4] not in _WRAPPING_STARTS or text.startswith(BASE64):
+        return False
+    return text.startswith(WRAPPED_MSGPACK) or from_exact_json(text)[0] == MSGPACK
 
 
 def unwrap_bytes(encoding: Encoding, data: bytes) -> tuple[Encoding, bytes]:
     """A received payload. JSON carries bytes as `{"base64": "..."}`, in any spelling; these become bytes again."""
-    if encoding == JSON and data[:3] in _WRAPPING_STARTS and _match_wrapping_key(data):
+    if encoding == JSON and data[:4] in _WRAPPING_STARTS and _match_wrapping_key(data):
         inner_encoding, inner = from_exact_json(data)
         if inner_encoding == RAW:
             return RAW, inner

@@ -1,6 +1,7 @@
 """Wrapped payloads in the spellings of other writers of JSON."""
 
 import json
+from itertools import product
 
 import pytest
 
@@ -9,7 +10,7 @@ from majula.api.sdk.packages import JsonPackages
 from majula.api.sdk.payloads import PayloadType, decode_payload
 from majula.nats.envelopes import pack
 from majula.wire.frames import encode_frame, encode_run, split_frame, split_run
-from majula.wire.headers import JSON, Call, Publish, Send
+from majula.wire.headers import JSON, MSGPACK, RAW, Call, Publish, Send
 from majula.wire.values import from_exact_json
 
 PHOTO = b"\xff\xd8\xff"
@@ -79,3 +80,11 @@ def test_what_is_not_base64_stays_a_map(inner):
 @pytest.mark.parametrize("text", [b'{"base64": "AQ==", "a": "b"}', rb'{"b\u00e4r": "AQ=="}', b'{"base64": "\xff"}', b'{"base64"'])
 def test_other_keys_and_malformed_texts_pass_unchanged(text):
     assert from_exact_json(text) == (JSON, text)
+
+
+@pytest.mark.parametrize(("key", "encoding"), [(b"base64", RAW), (b"msgpack", MSGPACK)])
+def test_no_beginning_hides_a_wrapping(key, encoding):
+    spaces = [bytes([space]) * count for space in b" \t\r\n" for count in range(5)]
+    escaped = [rb"%b\u%04x%b" % (key[:at], key[at], key[at + 1 :]) for at in range(len(key))]
+    for parts in product(spaces, spaces, [key, *escaped]):
+        assert from_exact_json(b'%b{%b"%b":"AQ=="}' % parts) == (encoding, b"\x01")
