@@ -125,6 +125,7 @@ class Packages:
         client_id: the id of its session. REGISTER_CLIENT with another one is refused.
         secret, node_id: values for the answer to REGISTER_CLIENT.
         nesting: the largest depth of JSON. message_bytes: the largest payload, and so the largest run.
+        pending_calls: its limit of open calls, which the client is told if that is lower than usual.
         speaks_flows: the client runs flows of private messages itself.
         count_refused_call: gets the code of each call that is refused here, and so never becomes a frame.
     """
@@ -138,6 +139,7 @@ class Packages:
         node_id: str = "",
         nesting: int = 64,
         message_bytes: int = 1 << 20,
+        pending_calls: int = 0,
         speaks_flows: bool = False,
         count_refused_call: Callable[[str], None] | None = None,
     ) -> None:
@@ -148,7 +150,9 @@ class Packages:
         self._secret = secret
         self._node_id = node_id
         self._nesting = nesting
-        self._message_bytes = message_bytes
+        self._announced_limits = {"message_bytes": message_bytes}
+        if 0 < pending_calls < _MAX_OPEN_REQUESTS:
+            self._announced_limits["pending_calls"] = pending_calls
         self._run_bytes = min(RUN_BYTES, message_bytes)
         self._number = 0
         self._open: dict[int, _Open] = {}  # by the number in the frame
@@ -508,7 +512,7 @@ class Packages:
             taken.frames.append(encode_frame(headers.Hold()))
         if package.id:
             result = {"client_id": self._client_id, "secret": self._secret, "node_id": self._node_id}
-            exact = {"msgpack": True, "limits": {"message_bytes": self._message_bytes}}
+            exact = {"msgpack": True, "limits": self._announced_limits}
             more = exact if self._text_of is to_exact_json else {}
             taken.answers.append(_encode({"method": "ACK", "id": package.id, "result": result | more}))
 

@@ -72,6 +72,9 @@ class Retry(Struct, frozen=True):
         return max(pause_s, error.retry_after_s if isinstance(error, NotNow) else 0.0)
 
 
+USUAL_CALLS = 4_096
+"""The limit of open calls, unless the gateway names another."""
+
 _MAX_TAILS = 1_024
 # So many times the limit of open calls may wait for room. Each has a task of the program, which holds its arguments anyway.
 _WAITING_FACTOR = 4
@@ -108,7 +111,7 @@ class OpenCalls(Generic[W]):
         limit: maximum number of open calls; the gateway's WELCOME sets it.
     """
 
-    def __init__(self, *, limit: int = 4_096) -> None:
+    def __init__(self, *, limit: int = USUAL_CALLS) -> None:
         self.limit = limit
         self._open: dict[int, tuple[W, float, _Written | None]] = {}
         self._last = 0
@@ -307,6 +310,8 @@ class Caller:
         self._frames = CallFrames()
         self.waiting_calls: OrderedDict[_Waiter, _Waiting] = OrderedDict()
         """Calls that wait for a connection, for room in the outbox, or for the end of an open call."""
+        self._urgent: dict[_Waiter, None] = {}  # those of open streams, in order. A provider closes a stream that is held late
+        self._capacity = USUAL_CALLS  # how many calls a program may start at once; over `limit` only for a user
         self._is_scheduled = False
         self._paused: dict[_Waiter, _Waiting] = {}  # those that have found no provider, until the next sweep
         self._was_open = False
@@ -328,6 +333,13 @@ class Caller:
         """Number of calls that are not sent yet."""
         return len(self.waiting_calls) + len(self._paused)
 
+    @property
+    def _is_held_back(self) -> bool:
+        """Whether only the lower limit of a user keeps the next call from being sent."""
+        if self._capacity == self._open.limit or not (self.waiting_calls or self._open.is_full):
+            return False
+        return len(self._open) + len(self.waiting_calls) < self._capacity
+
     def start(
         self,
         future: _Waiter,
@@ -343,7 +355,8 @@ class Caller:
     ) -> int:
         """Send a call, or keep it until there is a connection. Returns its number, 0 for a call that waits.
 
-        A call that a task awaits also waits for room. A `Call` does not, as nothing would slow the loop that starts them.
+        A call that a task awaits also waits for room. A `Call` does not, as nothing would slow the loop that starts them;
+        except under the lower limit of a user, where as many may be started as usual.
 
         Raises:
             InvalidRequest, TooLarge: the call cannot be sent.
@@ -357,21 +370,25 @@ class Caller:
         if self.is_open:
             if self.sweep_at == inf:
                 self._sweep_soon(now)
-            if not self.waiting_calls or isinstance(future, Call):
+            may_wait = not isinstance(future, Call) or self._is_held_back
+            if not self.waiting_calls or not may_wait:
                 try:
                     if number := self._write(future, deadline, body, fields, headers):
                         return number
                 except LimitReached:
-                    if isinstance(future, Call):
+                    if not may_wait:
                         raise
-                if isinstance(future, Call):
+                if not may_wait:
                     raise Overloaded("the buffer of this client is full", retry_after_s=0.01)
-            if len(self.waiting_calls) >= _WAITING_FACTOR * self._open.limit:
+            if continues_stream(headers):  # at most two for each stream
+                self._urgent[future] = None
+                future.add_done_callback(lambda _: self._urgent.pop(future, None))
+            elif len(self.waiting_calls) >= (1 + _WAITING_FACTOR) * self._capacity - self._open.limit:
                 raise LimitReached(f"{len(self.waiting_calls)} calls of this client wait to be sent", limit="pending_calls")
         elif self.is_leaving and ((self.may_handlers_call and arrival.get() is not None) or continues_stream(headers)):
             self._sweep_soon(now)
             return self._write(future, deadline, body, fields, headers)
-        elif len(self.waiting_calls) >= self._open.limit:
+        elif len(self.waiting_calls) >= self._capacity:
             raise LimitReached(f"{len(self.waiting_calls)} calls wait for a connection", limit="pending_calls")
         self.waiting_calls[future] = _Waiting(deadline, partial(self._write_late, future, deadline, body, fields, headers))
         if deadline < self.sweep_at:
@@ -389,7 +406,8 @@ class Caller:
     def _send_waiting(self, now: float) -> None:
         self._is_scheduled = False
         while self.is_open and self.waiting_calls and not self._open.is_full:
-            future, call = next(iter(self.waiting_calls.items()))
+            future = self._next_waiting()
+            call = self.waiting_calls[future]
             try:
                 if future.done():
                     pass
@@ -402,6 +420,14 @@ class Caller:
             del self.waiting_calls[future]
         if self._open:
             self._sweep_soon(now)
+
+    def _next_waiting(self) -> _Waiter:
+        while self._urgent:
+            future = next(iter(self._urgent))
+            if future in self.waiting_calls:
+                return future
+            del self._urgent[future]
+        return next(iter(self.waiting_calls))
 
     def _sweep_soon(self, now: float) -> None:
         if now + SWEEP_S < self.sweep_at:
@@ -476,7 +502,7 @@ class Caller:
             and (fault.type == AWAY or fault.code in (NoProvider.code, NoSuchNode.code))
             and not (is_reserved(fields[0]) or continues_stream(headers))
             and now + 2 * SWEEP_S < deadline
-            and len(self._paused) < self._open.limit
+            and len(self._paused) < self._capacity
         )
 
     def _end_pauses(self) -> None:
@@ -485,12 +511,13 @@ class Caller:
             self.waiting_calls[future] = call
             self.waiting_calls.move_to_end(future, last=False)
 
-    def resume(self, now: float, *, limit: int) -> None:
-        """A session is open: send the calls that waited for it."""
+    def resume(self, now: float, *, limit: int, is_user: bool = False) -> None:
+        """A session is open: send the calls that waited for it. is_user: it has a signed token."""
         if self._was_open:
             self._is_settling, self._settled_at = True, now + SETTLING_S
         self.is_open = self._was_open = True
         self._open.limit = limit
+        self._capacity = max(limit, USUAL_CALLS) if is_user else limit
         if self.sweep_at < inf:  # it may be the distant deadline of a call that was cancelled
             self._sweep_soon(now)
         self._send_waiting(now)

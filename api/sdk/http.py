@@ -16,6 +16,7 @@ import aiohttp
 import msgspec
 
 from majula.api.sdk.address import Address
+from majula.api.sdk.calls import USUAL_CALLS
 from majula.api.sdk.packages import JsonPackages
 from majula.api.sdk.transport import READ_LIMIT_BYTES, WRITE_HIGH_BYTES, Receiver, Unreachable, refused_for_good
 from majula.api.sdk.trust import Secret, Trust
@@ -210,6 +211,8 @@ class HttpConnection:
             self._message_bytes = opened.message_bytes
             self._packages.limit_bytes = 0  # such a gateway takes every allowed message in base64
         limits = {"message_bytes": self._message_bytes}
+        if 0 < opened.pending_calls < USUAL_CALLS:  # JSON packages allow no more
+            limits["pending_calls"] = opened.pending_calls
         gateway = self._url.partition("://")[2]
         self._reading = self._loop.create_task(self._read(), name="majula http read")
         self._take([encode_frame(Welcome(PROTOCOL_VERSION, opened.node, opened.client, opened.secret, gateway, limits))])

@@ -19,7 +19,7 @@ from majula.api.sdk import blocking, events, forks
 from majula.api.sdk.address import Address
 from majula.api.sdk.answers import LIMIT_BYTES, Answers
 from majula.api.sdk.callbacks import Tasks, end_program, is_usable, wait_for_tasks
-from majula.api.sdk.calls import Caller, Expectations, check_timeout
+from majula.api.sdk.calls import USUAL_CALLS, Caller, Expectations, check_timeout
 from majula.api.sdk.consumer import Consumer, close_consumers
 from majula.api.sdk.flows import Flows
 from majula.api.sdk.functions import Function
@@ -39,6 +39,7 @@ from majula.raft.operations import WRITES
 from majula.system import clock
 from majula.wire import headers as wire
 from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, split_run, unpack_length
+from majula.wire.signed_tokens import is_signed
 
 _log = logging.getLogger("majula.sdk")
 
@@ -402,7 +403,7 @@ class Session:
         self._is_open = True
         if self._ready is not None and not self._ready.done():
             self._ready.set_result(None)
-        self._caller.resume(now, limit=limits.get("pending_calls", 4_096))
+        self._caller.resume(now, limit=limits.get("pending_calls", USUAL_CALLS), is_user=is_signed(self._token.reveal()))
         self._flush()
 
     def _drop_withdrawn(self, key: events.DesiredKey, error: MajulaError) -> None:

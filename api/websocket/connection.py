@@ -351,7 +351,12 @@ class WebSocketConnection(asyncio.Protocol):
         self._session = session
         session.speaks_flows = self._dialect.speaks_flows
         session.askable = self
-        self._dialect.bind(client_id=session.client_id, secret=session.secret, node_id=self._context.node_id)
+        self._dialect.bind(
+            client_id=session.client_id,
+            secret=session.secret,
+            node_id=self._context.node_id,
+            pending_calls=self._context.switch.calls.users.most_calls(session),
+        )
         if self._opening.dialect == "msgpack":
             self._write(self._dialect.render([self._context.switch.welcome(session)]))
         self._take_waiting()

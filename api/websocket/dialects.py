@@ -45,8 +45,8 @@ class Dialect(Protocol):
             MajulaError: the claim is invalid, and ends the connection.
         """
 
-    def bind(self, *, client_id: str, secret: str, node_id: str) -> None:
-        """The session has been admitted with this client id."""
+    def bind(self, *, client_id: str, secret: str, node_id: str, pending_calls: int = 0) -> None:
+        """The session has been admitted with this client id, and this limit of open calls."""
 
     def receive(self, message: Message) -> tuple[bytes, list[Span], bytes, bool]:
         """Translate a message. Returns (chunk, the spans of its frames, bytes to answer at once, whether the client has left).
@@ -85,7 +85,7 @@ class JsonDialect:
         self._count_refused_call = count_refused_call
         self._packages = Packages(batches=batches, client_id="", nesting=nesting)
 
-    def bind(self, *, client_id: str, secret: str, node_id: str) -> None:
+    def bind(self, *, client_id: str, secret: str, node_id: str, pending_calls: int = 0) -> None:
         self._packages = Packages(
             batches=self._batches,
             client_id=client_id,
@@ -93,6 +93,7 @@ class JsonDialect:
             node_id=node_id,
             nesting=self._nesting,
             message_bytes=self._message_bytes,
+            pending_calls=pending_calls,
             speaks_flows=self.speaks_flows,
             count_refused_call=self._count_refused_call,
         )
@@ -145,7 +146,7 @@ class FrameDialect:
         rest = message.payload[spans[0][2] :]
         return SessionClaim(header.client_id or client_id, header.secret, header.agent, Binary(rest) if rest else None)
 
-    def bind(self, *, client_id: str, secret: str, node_id: str) -> None:
+    def bind(self, *, client_id: str, secret: str, node_id: str, pending_calls: int = 0) -> None:
         """Nothing to do: WELCOME contains the client id."""
 
     def receive(self, message: Message) -> tuple[bytes, list[Span], bytes, bool]:

@@ -147,3 +147,22 @@ async def test_a_client_returns_with_its_last_token_while_the_web_service_is_awa
     await py.disconnect(await js.run(script, tokens=[await new_token()]))
     await js.until_state("disconnected")
     await js.until_state("connected")
+
+
+@runs_in("node")
+async def test_a_user_with_too_many_streams_is_told_so_and_a_burst_of_calls_succeeds(js, py):
+    async def idle():
+        yield "begun"
+        await asyncio.Event().wait()
+
+    await py.register("shop.idle", idle, sync=True)
+    await py.register("shop.one", lambda: 1, sync=True)
+    script = """
+        const client = await connect(address, { token: own });
+        const first = () => client.stream("shop.idle").next().then(({ value }) => value, ({ code }) => code);
+        const firsts = await Promise.all(Array.from({ length: 300 }, first));
+        const results = await Promise.all(Array.from({ length: 1500 }, () => client.call("shop.one", {}, { timeoutMs: 60_000 })));
+        await client.close();
+        return [firsts, results];
+    """
+    assert await js.run(script, own=signed()) == [["begun"] * 127 + ["limit_reached"] * 173, [1] * 1500]

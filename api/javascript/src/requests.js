@@ -43,6 +43,8 @@ export class Requests {
   #open = new Map();
   /** @type {Set<Exchange>} Those that wait for a connection, for room, or for the end of an open one. */
   #waiting = new Set();
+  /** @type {Set<Exchange>} Those of them that go first. A provider closes a stream that is held late. */
+  #urgent = new Set();
   #waitingBytes = 0;
   /** @type {Map<Exchange, ReturnType<typeof setTimeout>>} Calls that have found no provider, until their next try. */
   #paused = new Map();
@@ -114,7 +116,9 @@ export class Requests {
     if (session.isLeaving && outgoing.isNeeded) return this.sendNow(outgoing, options);
     session.checkNotClosed();
     if (outgoing.isBound && !session.isOpen) throw notSent(new ConnectionLost("the connection to the node has ended"));
-    if (this.#waiting.size >= WAITING_FACTOR * session.limits.pending_calls || this.#waitingBytes >= WAITING_BYTES) {
+    const mostWaiting = (1 + WAITING_FACTOR) * session.callCapacity - session.limits.pending_calls;
+    const isFull = this.#waiting.size >= mostWaiting || this.#waitingBytes >= WAITING_BYTES;
+    if (isFull && !continuesStream(outgoing)) {
       throw notSent(new LimitReached(`${this.#waiting.size} calls of this client wait to be sent`, { limit: "pending_calls" }));
     }
     const exchange = this.#exchange(outgoing, options, 0);
@@ -192,7 +196,7 @@ export class Requests {
     const isMissing = (type === "away" && code !== "remote_error") || code === "no_provider" || code === "no_such_node";
     if (!exchange?.isKept || !isMissing || !this.#isSettling) return false;
     if (performance.now() + 2 * PAUSE_MS > exchange.deadline) return false;
-    if (this.#paused.size >= this.#session.limits.pending_calls) return false;
+    if (this.#paused.size >= this.#session.callCapacity) return false;
     this.#paused.set(exchange, setTimeout(() => {
       this.#paused.delete(exchange);
       this.#startWaiting(exchange);
@@ -209,7 +213,13 @@ export class Requests {
   }
 
   #sendWaiting() {
-    for (const exchange of this.#waiting) {
+    this.#sendFrom(this.#urgent);
+    this.#sendFrom(this.#waiting);
+  }
+
+  /** @param {Set<Exchange>} queue */
+  #sendFrom(queue) {
+    for (const exchange of queue) {
       if (!this.#session.isOpen || !this.#maySend()) return;
       this.#stopWaiting(exchange);
       this.#write(exchange, exchange.deadline - performance.now());
@@ -247,12 +257,15 @@ export class Requests {
   /** @param {Exchange} exchange */
   #startWaiting(exchange) {
     this.#waiting.add(exchange);
+    if (continuesStream(exchange.outgoing)) this.#urgent.add(exchange);
     this.#waitingBytes += exchange.body.length;
   }
 
   /** @param {Exchange} exchange */
   #stopWaiting(exchange) {
-    if (this.#waiting.delete(exchange)) this.#waitingBytes -= exchange.body.length;
+    if (!this.#waiting.delete(exchange)) return;
+    this.#urgent.delete(exchange);
+    this.#waitingBytes -= exchange.body.length;
   }
 
   /** @param {Exchange} exchange */
@@ -264,6 +277,11 @@ export class Requests {
     if (this.#waiting.size) this.#sendWaiting();
     this.#onEnd();
   }
+}
+
+/** @param {Outgoing} outgoing */
+function continuesStream({ isCall, isBound }) {
+  return isCall && isBound;
 }
 
 /** @param {MajulaError} error */

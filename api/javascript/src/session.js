@@ -33,6 +33,7 @@ const STEADY_MS = 1000; // a connection that lasted so long resets the pauses; o
 const CLOSE_MS = 2000;
 const REFUSAL_REPORT_MS = 1000; // refusals often come by the thousand
 const RUN_BYTES = 32 << 10;
+const USUAL_CALLS = 4096;
 
 /**
  * @typedef {object} SessionEvents
@@ -49,7 +50,7 @@ export class Session {
   tokens;
   nodeId = "";
   /** Of the last WELCOME. */
-  limits = { message_bytes: 1 << 20, pending_calls: 4096 };
+  limits = { message_bytes: 1 << 20, pending_calls: USUAL_CALLS };
   /** @type {() => Promise<void>} Sends what a new connection lacks. A failure costs the connection. */
   restore = async () => {};
   /** @type {() => boolean} Whether calls are open, in either direction. */
@@ -123,6 +124,11 @@ export class Session {
 
   get isClosed() {
     return this.#phase === "closed";
+  }
+
+  /** What the queues of calls are measured by. A user may have fewer calls open, but start as many as usual. */
+  get callCapacity() {
+    return this.tokens.hasUser ? Math.max(this.limits.pending_calls, USUAL_CALLS) : this.limits.pending_calls;
   }
 
   get closed() {

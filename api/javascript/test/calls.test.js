@@ -224,3 +224,21 @@ test("a provider makes no call at a stopping gateway that would refuse it", asyn
   assert.deepEqual(gateway.framesOf(CALL), []);
   await Promise.all([client.close(), other]);
 });
+
+test("a user with a lower limit may start as many calls as usual, and a stream passes them", async (t) => {
+  const gateway = new FakeGateway(t);
+  gateway.limits = { pending_calls: 256 };
+  const client = await gateway.connect({ token: "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhbm4ifQ.c2VjcmV0" });
+  const wordsOf = ([header]) => header[9]?.["majula-stream"].split(" ") ?? [];
+  const first = client.stream("f").next();
+  await settled();
+  const codes = [];
+  for (let count = 0; count < 5 * 4096; count++) client.call("f").catch(({ code }) => codes.push(code));
+  await settled();
+  assert.deepEqual([gateway.frames.length, codes], [256, ["limit_reached"]]);
+  gateway.socket.deliver([RESULT, 1, 1], pack({ stream: wordsOf(gateway.frames[0])[1], items: [1], more: true }));
+  await first;
+  for (const number of [2, 3]) gateway.socket.deliver([RESULT, number]);
+  await settled();
+  assert.deepEqual(gateway.frames.slice(-2).map((frame) => wordsOf(frame)[0]), ["hold", "pull"]);
+});

@@ -1,4 +1,4 @@
-"""The Python clients with tokens of users, stored and signed, on every transport: ids, refusals, renewal."""
+"""The Python clients with tokens of users, stored and signed, on every transport: ids, refusals, limits, renewal."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest_asyncio
 
 import majula
 from majula.api.sdk import renewal, session_core
-from majula.errors import ConnectionLost, NoProvider, PermissionDenied, Unauthorized
+from majula.errors import ConnectionLost, LimitReached, NoProvider, PermissionDenied, Unauthorized
 from tests.cluster.rigs.node_rig import NodeRig, free_ports
 from tests.cluster.rigs.terminal import run_majula
 from tests.patience import PATIENCE_S, POLL_S
@@ -94,6 +94,7 @@ async def site(tmp_path_factory):
                     yield message.payload
 
         await started.admin.register("shop.follow", follow, sync=True)
+        await started.admin.register("shop.size", lambda text: len(text), sync=True)
         yield started
 
 
@@ -123,6 +124,28 @@ async def test_an_invalid_claim_is_named(site, way):
     with pytest.raises(Unauthorized, match="another audience") as raised:
         await site.connect(way, sign(aud="other"))
     assert raised.value.detail["reason"] == "invalid_claims"
+
+
+@every_way
+async def test_a_burst_that_the_gateway_would_not_keep_waits_in_the_client(site, way):
+    async with site.connect(way, sign()) as client:
+        burst = [client.start_call("shop.size", {"text": "x" * 8_000}, timeout_s=PATIENCE_S) for _ in range(1_500)]
+        assert set(await asyncio.gather(*burst)) == {8_000}
+
+
+@every_way
+async def test_streams_beyond_the_limit_of_a_user_are_refused_and_all_else_goes_on(site, way):
+    topic = f"news.many.{way}"
+    async with site.connect(way, sign()) as client, asyncio.timeout(PATIENCE_S):
+        streams = [client.stream("shop.follow", {"topic": topic}) for _ in range(300)]
+        firsts = await asyncio.gather(*map(anext, streams), return_exceptions=True)
+        assert firsts[:127] == ["begun"] * 127
+        assert {type(error) for error in firsts[127:]} == {LimitReached}
+        assert await client.call("shop.size", {"text": "x"}) == 1
+        await site.admin.publish(topic, "next")
+        for stream in streams[:127]:
+            assert await anext(stream) == "next"
+            await stream.aclose()
 
 
 async def test_a_command_takes_a_signed_token_and_names_an_invalid_claim(site):
