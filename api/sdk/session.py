@@ -107,6 +107,7 @@ class Session:
         self._room: asyncio.Future[None] | None = None  # publishers wait for it while the outbox is full
         self._loop: asyncio.AbstractEventLoop | None = None
         self._connection: Connection | None = None
+        self._last_connection: Connection | None = None  # of a closed client, until `close` waits for its end
         self._dialling: asyncio.Task[None] | None = None
         self._renewing: asyncio.Task[None] | None = None  # renews the token of the open session
         self._is_reading = False  # while received frames are handled; frames that they cause are written after the last one
@@ -179,8 +180,9 @@ class Session:
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._wait_for_room(), CLOSE_S)
         finally:
-            connection = self._connection
+            connection = self._connection or self._last_connection
             self._start_closing()
+            self._last_connection = None
             if connection is not None:
                 try:
                     await asyncio.wait_for(connection.wait_closed(), CLOSE_S)
@@ -373,6 +375,8 @@ class Session:
             self._flush()  # BYE waits behind the published messages
         if self._connection is not None:  # the write may have found it broken
             self._connection.close()
+            if self._core.phase is Phase.CLOSED:
+                self._last_connection = self._connection
             self._connection = None
 
     def _end_session(self, error: MajulaError) -> None:

@@ -233,6 +233,7 @@ async def test_a_signed_client_closes_at_the_renewal_after_its_login_has_ended(s
         with pytest.raises(ConnectionLost, match=reason):
             await anext(stream)
         assert (client.state.code, client.statistics().reconnects) == (error.code, 0)
+    assert not {"majula http close", "majula websocket close"} & {task.get_name() for task in asyncio.all_tasks()}
 
 
 @every_way
