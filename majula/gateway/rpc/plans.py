@@ -9,14 +9,19 @@ Headers of another form (fewer fields, a fault, numbers of 64 bits) are decoded.
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from majula.rpc.services import Providers, Service, provider_key
+from majula.gateway.mesh.peers import Peer
+from majula.rpc.services import Providers, Service, Services, provider_key
 from majula.wire.calls import MAY_DECLINE
 from majula.wire.frames import call_tail
 from majula.wire.headers import Call, Fault
 
 # Plans of one client. A plan is some 600 bytes; programs that call more functions than this in turn decode their headers again.
 PLANS_LIMIT = 256
+# Plans for calls of other gateways, at most some 2 KB each. Beyond this number the cache starts empty.
+_PEER_PLANS = 4_096
+_PEER_PLAN_BYTES = 512
 
 
 class History(Struct, frozen=True):
@@ -30,6 +35,13 @@ class History(Struct, frozen=True):
     """One of those providers was lost with the call."""
     busy: frozenset[str] = frozenset()
     """The `provider_key` of each provider that has declined it as busy, and may not again."""
+
+    def has_untried(self, header: Call, services: Services, own_node: str) -> bool:
+        """Whether a provider that this call may go to has not had its turn."""
+        return any(
+            header.node in ("", service.node or own_node) and provider_key(service.provider, service.node) not in self.tried
+            for service in services.providers(header.function).values()
+        )
 
 
 class Attempt(Struct, frozen=True):
@@ -90,3 +102,24 @@ class PeerCallPlan(Struct, frozen=True):
     timeout_s: float
     version: int
     """The version of the services for which this plan is valid."""
+
+
+def add_plan(plans: dict[bytes, CallPlan], header: Call, services: Services) -> None:
+    """Remember a client's header: it will come again with another number."""
+    if len(plans) >= PLANS_LIMIT:
+        plans.clear()
+    plans[call_tail(header)] = CallPlan(header, services.providers(header.function), services.version)
+
+
+def add_peer_plan(plans: dict[tuple[Peer, bytes], PeerCallPlan], peer: Peer, header: Call, services: Services) -> None:
+    """Remember this header: another gateway writes the same one for each call of a client to a function."""
+    if header.headers:  # a `traceparent` never comes again
+        return
+    written = call_tail(header)
+    if len(written) > _PEER_PLAN_BYTES:
+        return
+    if len(plans) >= _PEER_PLANS:
+        plans.clear()
+    tail = call_tail(replace(header, node=MAY_DECLINE if header.node == MAY_DECLINE else "", source_node=peer.node))
+    attempt = Attempt(header, header.provider, provider_key(header.provider), may_repeat=False, tail=tail)
+    plans[peer, written] = PeerCallPlan(attempt, header.timeout_ms / 1000.0, services.version)

@@ -8,12 +8,13 @@ A stream beyond its bound is refused. If it waited, it would take the place in i
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from math import inf
 from typing import NamedTuple
 
 import msgspec
 
+from majula.auth import denied
 from majula.errors import DeadlineExceeded, LimitReached, MajulaError
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, Endpoint
@@ -154,15 +155,23 @@ class UserCalls:
             self._remove(call)
         return call is not None
 
-    def fail(self, call: _WaitingCall, error: MajulaError, now: float) -> None:
-        """End a waiting call with an error."""
-        self._remove(call)
-        self._egress.fail(call.origin, call.origin_call, error, now)
+    def renewed(self, session: Session, now: float) -> None:
+        """The session has other rights, and maybe another bound: end the waiting calls that it may no longer make."""
+        for call in self.waiting.find_origin(session):
+            if scope := session.identity.grants.missing("call", call.context.header.function):
+                self._fail(call, denied(scope), now)
+        self.wake(session)
+
+    def cut_off(self, is_meant: Callable[[Call], bool], error: MajulaError, now: float) -> None:
+        """End these waiting calls with an error."""
+        for call in self.waiting:
+            if is_meant(call.context.header):
+                self._fail(call, error, now)
 
     def expire(self, now: float) -> None:
         """End the waiting calls whose deadline has come."""
         for call in self.waiting.expire(now):
-            self.fail(call, DeadlineExceeded("the call has not run: it waited for other calls of this session to end"), now)
+            self._fail(call, DeadlineExceeded("the call has not run: it waited for other calls of this session to end"), now)
 
     def end(self, end: Endpoint) -> None:
         """A caller is gone."""
@@ -190,6 +199,10 @@ class UserCalls:
         while unheld and unheld[oldest := next(iter(unheld))] <= now:
             del unheld[oldest]
         return len(unheld)
+
+    def _fail(self, call: _WaitingCall, error: MajulaError, now: float) -> None:
+        self._remove(call)
+        self._egress.fail(call.origin, call.origin_call, error, now)
 
     def _remove(self, call: _WaitingCall) -> None:
         self.waiting.take(call.id)

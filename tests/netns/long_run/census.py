@@ -29,7 +29,7 @@ _HISTORIES = {
     "actors.transfer.actor": {"_FINISHED": 2},
     "actorsystem.forked.endpoint": {"_ROUTES_LIMIT": 3},
     "api.sdk.calls": {"_MAX_TAILS": 3},
-    "gateway.rpc.calls": {"PLANS_LIMIT": 3, "_PEER_PLANS": 3},
+    "gateway.rpc.plans": {"PLANS_LIMIT": 3, "_PEER_PLANS": 3},
     "raft.comparison": {"_CHECKPOINTS_KEPT": 2},
     "raft.forgotten": {"BATCHES": 1, "BATCH_BYTES": 2_000, "RANGES": 2},
     "raft.log": {"KEEP_ENTRIES": 100},
