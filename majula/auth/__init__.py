@@ -7,7 +7,7 @@ Modules in reading order:
 - `remote_policy`: the permissions of the clients of other nodes. `retained_readers`: which of them can read a retained value.
 - `tokens`: the form of a token, its digest, lookup in constant time, and `Secret`.
 - `book`: the table `tokens`, and a gateway's copy of it.
-- `issuers`: who may sign tokens, and the scopes of its users. `signed`: the verification of such a token.
+- `issuers`: who may sign tokens, and the scopes of its users. `keys`: their keys. `signed`: the verification of such a token.
 - `registry`: all stored tokens, and the changes of them. `declared`: the tokens of the configuration.
 - `withdrawal`: rights that were withdrawn, and what a revoked token leaves behind.
 - `audit`: entries about changes, as numbered lines.

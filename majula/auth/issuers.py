@@ -22,9 +22,10 @@ SUB = "{sub}"
 
 
 class Issuer(Struct, frozen=True, kw_only=True):
-    """One entry of `token_issuers`.
+    """One entry of `token_issuers` with one of its keys. So a session outlasts a change of the other keys of a JWK set.
 
     key: the secret itself, or the public key in PEM.
+    issuer: the URL of an identity provider; empty: the tokens are made for Majula, and name the entry.
     connections, messages_per_s, bytes_per_s: limits of each user at one gateway; a rate of 0 is unlimited.
     pending_calls: the limit of each session.
     """
@@ -33,6 +34,7 @@ class Issuer(Struct, frozen=True, kw_only=True):
     algorithm: Algorithm
     key: str
     scopes: tuple[str, ...]
+    issuer: str = ""
     audience: str = "majula"
     max_lifetime_s: float = 86_400.0
     connections: int = 32
@@ -44,9 +46,14 @@ class Issuer(Struct, frozen=True, kw_only=True):
         """Describe the issuer without the key, because a traceback or a log may show this text."""
         return f"Issuer(name={self.name!r}, algorithm={self.algorithm!r})"
 
+    @property
+    def criteria(self) -> tuple[str, ...]:
+        """What a token must match. Entries with equal criteria accept the same tokens."""
+        return self.issuer or self.name, self.algorithm, self.key, self.audience
+
     def includes(self, other: Issuer) -> bool:
         """Whether this entry accepts every token of the other one, and gives it no fewer rights and no lower limits."""
-        if (self.name, self.algorithm, self.key, self.audience) != (other.name, other.algorithm, other.key, other.audience):
+        if self.name != other.name or self.criteria != other.criteria:
             return False
         return (
             includes(self.scopes, other.scopes)
@@ -62,7 +69,7 @@ def deciding(issuers: Iterable[Issuer]) -> list[Issuer]:
     """The entries that give rights: of those that accept the same tokens, only the first."""
     first: dict[tuple[str, ...], Issuer] = {}
     for issuer in issuers:
-        first.setdefault((issuer.name, issuer.algorithm, issuer.key, issuer.audience), issuer)
+        first.setdefault(issuer.criteria, issuer)
     return list(first.values())
 
 

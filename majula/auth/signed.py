@@ -10,13 +10,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 import jwt
-from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
-from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 from majula.auth.book import LEEWAY_S, RANDOM_CHARACTERS, TokenEntry
 from majula.auth.grants import Grants
-from majula.auth.issuers import Algorithm, Issuer, check_placeholder, for_user, narrowed, parse_issuer_scope
+from majula.auth.issuers import Issuer, check_placeholder, for_user, narrowed, parse_issuer_scope
+from majula.auth.keys import load_key
 from majula.auth.scopes import Scope, likely_slip, parse_scopes
 from majula.auth.tokens import Unverified
 from majula.errors import InvalidRequest, Unauthorized
@@ -24,20 +22,11 @@ from majula.wire.headers import NAME_BYTES
 from majula.wire.signed_tokens import SIGNED_CHARACTERS
 from majula.wire.users import encode_user
 
-_SECRET_BYTES = 32  # RFC 7518, 3.2: as long as the hash
-_RSA_BITS = range(2_048, 8_192 + 1)  # RFC 7518, 3.3. With a longer key, each false token would cost milliseconds
-_KEY_KINDS = {
-    "RS256": "an RSA key of 2,048 to 8,192 bits",
-    "ES256": "a key on the curve P-256",
-    "EdDSA": "an Ed25519 or Ed448 key",
-}
 _LATEST_S = 1e18
 _OPTIONS: Any = {
     "require": ["iss", "aud", "sub", "exp"],
     **dict.fromkeys(("verify_exp", "verify_nbf", "verify_iat", "verify_sub", "verify_jti"), False),
 }
-
-Key = bytes | rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey | ed448.Ed448PublicKey
 
 
 class Verified(NamedTuple):
@@ -46,34 +35,6 @@ class Verified(NamedTuple):
     issuer: Issuer
     token: TokenEntry
     grants: Grants
-
-
-def load_key(algorithm: Algorithm, text: str) -> Key:
-    """The key of an entry. Raises ValueError with the text of the problem, which never contains the key."""
-    data = text.encode("utf-8", "surrogateescape")
-    if algorithm == "HS256":
-        if len(data) < _SECRET_BYTES:
-            raise ValueError(f"a secret for HS256 has at least {_SECRET_BYTES} bytes: make one by `openssl rand -hex 32`")
-        try:
-            jwt.get_algorithm_by_name(algorithm).prepare_key(data)
-        except jwt.InvalidKeyError:
-            raise ValueError("HS256 takes a shared secret, and this is a key of a pair: name its algorithm") from None
-        return data
-    if b"PRIVATE KEY" in data:
-        raise ValueError(
-            "this is a private key, which only the issuer needs: `openssl pkey -in FILE -pubout` prints the public one"
-        )
-    try:
-        key = load_pem_public_key(data)
-    except (ValueError, UnsupportedAlgorithm):
-        raise ValueError(f"{algorithm} takes a public key in PEM: several lines, the first -----BEGIN PUBLIC KEY-----") from None
-    if algorithm == "RS256" and isinstance(key, rsa.RSAPublicKey) and key.key_size in _RSA_BITS:
-        return key
-    if algorithm == "ES256" and isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
-        return key
-    if algorithm == "EdDSA" and isinstance(key, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey):
-        return key
-    raise ValueError(f"{algorithm} takes {_KEY_KINDS[algorithm]}, and this is another one")
 
 
 class Verifier:
@@ -92,22 +53,28 @@ class Verifier:
             Unverified: no listed issuer has signed it.
             Unauthorized: an issuer has signed it, but a claim is invalid.
         """
-        name = _claimed_issuer(token)
+        claimed = _claimed_issuer(token)
         problem: Unauthorized | Unverified | None = None
         for issuer, key, scopes in self._entries:
-            if issuer.name != name:
+            if (issuer.issuer or issuer.name) != claimed:
                 continue
             try:
-                claims = jwt.decode(token, key, [issuer.algorithm], _OPTIONS, audience=issuer.audience, issuer=issuer.name)
+                claims = jwt.decode(token, key, [issuer.algorithm], _OPTIONS, audience=issuer.audience)
             except jwt.MissingRequiredClaimError as error:
                 problem = _invalid(f"lacks the claim `{error.claim}`")
             except jwt.InvalidAudienceError:
                 problem = _invalid(f"is for another audience: `aud` must be {issuer.audience!r}")
             except jwt.PyJWTError:
-                problem = problem or Unverified(f"the token is not signed with the key and algorithm of the issuer {name}")
+                problem = problem or Unverified(f"the token is not signed with the key and algorithm of the issuer {issuer.name}")
             else:
                 return _accept(issuer, scopes, claims, wall)
-        raise problem or Unverified("the claim `iss` of the signed token names no entry of token_issuers")
+        raise problem or self._unknown_issuer(claimed)
+
+    def _unknown_issuer(self, claimed: object) -> Unverified:
+        for issuer, _, _ in self._entries:
+            if issuer.issuer and isinstance(claimed, str) and claimed.rstrip("/") == issuer.issuer.rstrip("/"):
+                return Unverified(f"the claim `iss` of the signed token and `issuer` of {issuer.name} differ by a trailing slash")
+        return Unverified("the claim `iss` of the signed token names no entry of token_issuers, by its `issuer` or else its name")
 
 
 def _claimed_issuer(token: str) -> object:
@@ -123,10 +90,8 @@ def _accept(issuer: Issuer, limit: list[Scope], claims: Mapping[str, object], wa
     expires_at = _expiry(issuer, claims, wall)
     level = _user_level(issuer, claims["sub"])
     scopes = for_user(limit, level)
-    if "scope" in claims:
-        scopes = narrowed(scopes, for_user(_claimed_scopes(claims["scope"]), level))
-    elif "scopes" in claims:  # to ignore it would give all rights to a user who was meant to have few
-        raise _invalid("has a claim `scopes`: name it `scope`")
+    if not issuer.issuer:  # the claim `scope` of an identity provider is OAuth's
+        scopes = _narrowed_by_claim(scopes, claims, level)
     entry = TokenEntry(
         id=f"user:{issuer.name}.{level}",
         scopes=tuple(map(str, scopes)),
@@ -136,6 +101,14 @@ def _accept(issuer: Issuer, limit: list[Scope], claims: Mapping[str, object], wa
         bytes_per_s=issuer.bytes_per_s,
     )
     return Verified(issuer, entry, Grants(scopes))
+
+
+def _narrowed_by_claim(scopes: list[Scope], claims: Mapping[str, object], level: str) -> list[Scope]:
+    if "scope" in claims:
+        return narrowed(scopes, for_user(_claimed_scopes(claims["scope"]), level))
+    if "scopes" in claims:  # to ignore it would give all rights to a user who was meant to have few
+        raise _invalid("has a claim `scopes`: name it `scope`")
+    return scopes
 
 
 def _expiry(issuer: Issuer, claims: Mapping[str, object], wall: float) -> float:

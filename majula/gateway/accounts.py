@@ -1,7 +1,7 @@
 """Authentication: a token, or a user of the machine, becomes an `Identity`, whose permissions a session has.
 
-The gateway uses its copy of the table `tokens`, so clients can connect while the config actor is away. Every invalid token gets
-the same error, whether it is unknown, expired, revoked, used or missing. Only the holder of a token that a listed issuer has
+The gateway uses its copy of the table `tokens`, so clients can connect while the config actor is away. The error does not say
+whether a token is unknown, expired, revoked, used or missing. Only the holder of a token that a listed issuer has
 signed learns what is wrong with it.
 """
 
@@ -37,6 +37,8 @@ _ADDRESSES = 10_000
 _NEWS = 256
 _NEWS_S = 60.0
 _NEWS_AT_ONCE = 16
+# A JSON object in base64. A JWT that is encrypted or cut off begins so too.
+_JWT_START = "eyJ"
 
 
 class Identity(Struct, frozen=True):
@@ -159,7 +161,7 @@ class Accounts:
         except Unverified as error:
             self._note_wrong(address, str(error))
             self._guessed(address, now)
-            raise refusal() from None
+            raise refusal(token) from None
         except Unauthorized as error:  # no guess: behind a proxy, the expired tokens of all users come from one address
             self._note_wrong(address, error.message)
             raise
@@ -227,6 +229,8 @@ class Accounts:
         try:
             entry = self._book.find(token, self._wall_clock())
         except Unauthorized:
+            if token.startswith(_JWT_START):
+                raise Unverified("the token is a JWT that is encrypted or cut off: a signed one has three parts") from None
             raise Unverified("the token is unknown or no longer valid") from None
         return Identity(entry.id, entry.grants, entry, address)
 
@@ -264,8 +268,10 @@ def local(uid: int) -> Identity:
     return Identity(who=f"uid:{uid}")
 
 
-def refusal() -> Unauthorized:
-    """The error for every invalid or missing token."""
+def refusal(token: str = "") -> Unauthorized:
+    """The error for every invalid or missing token. It depends only on the token's form."""
+    if is_signed(token) or token.startswith(_JWT_START):
+        return Unauthorized("a valid token is needed, and this JWT is refused: the node's event `auth.failed` has the cause")
     return Unauthorized("a valid token is needed: `Authorization: Bearer mjl_...`")
 
 

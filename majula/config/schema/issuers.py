@@ -16,8 +16,8 @@ class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     name: Annotated[
         str,
         meta(
-            "The claim `iss` of its tokens, and the first level of its users' client ids: 1 to 32 characters of `A-Za-z0-9_-`."
-            " Entries may share a name, so that a key can be changed.",
+            "The first level of its users' client ids: 1 to 32 characters of `A-Za-z0-9_-`. Without `issuer`, also the claim"
+            " `iss` of its tokens. Entries may share a name, so that a key can be changed.",
             "issuer",
         ),
     ]
@@ -25,8 +25,8 @@ class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     key: Annotated[
         str,
         meta(
-            "For `HS256` the shared secret, of at least 32 bytes; else the public key in PEM. Also `file:PATH` or `env:NAME`."
-            " The file of a secret has one line, and only its owner can read it.",
+            "For `HS256` the shared secret, of at least 32 bytes; else a public key or certificate in PEM, or a JWK set."
+            " Also `file:PATH` or `env:NAME`. The file of a secret has one line, and only its owner can read it.",
             "secret",
         ),
     ]
@@ -37,6 +37,13 @@ class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
             " `{sub}` stands for the user, and a leading `-` denies."
         ),
     ]
+    issuer: Annotated[
+        str,
+        meta(
+            "The URL of an identity provider, exactly as in the claim `iss`. The claim `scope` of its tokens is ignored.",
+            shown="none",
+        ),
+    ] = ""
     audience: Annotated[str, meta("The claim `aud` of its tokens.")] = "majula"
     max_lifetime_s: Annotated[float, meta("Longest life of a token.", "duration", ge=1, le=31_536_000)] = 86_400.0
     connections: Annotated[

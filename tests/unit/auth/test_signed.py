@@ -14,8 +14,9 @@ from msgspec.structs import replace
 
 from majula.auth import Grants, without_tokens
 from majula.auth.issuers import narrowed
+from majula.auth.keys import load_key
 from majula.auth.scopes import Scope
-from majula.auth.signed import Verifier, load_key
+from majula.auth.signed import Verifier
 from majula.auth.tokens import Unverified
 from majula.errors import Unauthorized
 from tests.signing import SHOP, WALL, signed
