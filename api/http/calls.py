@@ -1,14 +1,15 @@
 """Calls whose result is fetched later: started by `POST /majula/v1/calls` with `wait: false`, read by GET, cancelled by DELETE.
 
 The name of a call cannot be guessed, and only the identity that started the call can fetch the result. A result is kept for a
-minute in this gateway's memory. After a restart of the gateway the answer is 404.
+minute in this gateway's memory. After a restart of the gateway the answer is 404. At a limit, the caller's oldest
+fetched results are forgotten earlier.
 """
 
 from __future__ import annotations
 
 import asyncio
 import secrets
-from collections import Counter
+from contextlib import suppress
 
 import msgspec
 from aiohttp import web
@@ -57,6 +58,7 @@ class StartedCall:
         self.line = CallLine(name, "open")
         self.bytes = 0
         self.forget_at = 0.0
+        self.is_fetched = False
         self.ended = asyncio.Event()
         """The event of the call's end. It is also set when the gateway stops."""
 
@@ -67,7 +69,7 @@ class StartedCalls:
     def __init__(self, context: GatewayContext) -> None:
         self._context = context
         self._calls: dict[str, StartedCall] = {}
-        self._of: Counter[str] = Counter()
+        self._of: dict[str, dict[StartedCall, None]] = {}  # by `who`, the oldest first
         self._bytes = 0
 
     def __len__(self) -> int:
@@ -80,20 +82,21 @@ class StartedCalls:
             LimitReached, Overloaded: too many are under way or kept.
             Draining: the gateway stops.
         """
-        if len(self._calls) >= _CALLS or self._bytes >= _RESULT_BYTES:
-            raise Overloaded("this gateway keeps too many started calls", retry_after_s=KEPT_S / 2, limit="calls")
         exchange = Exchange(self._context.switch)
         exchange.open(attach_for(self._context, http, exchange))
         who = exchange.session.who
         issuer = exchange.session.identity.issuer
         most = _CALLS_OF_ONE if issuer is None else min(_CALLS_OF_ONE, issuer.connections)
-        if who and self._of[who] >= most:
+        own_surplus = len(self._of.get(who, ())) + 1 - most if who else 0
+        if not self._make_room(who, places=max(own_surplus, len(self._calls) + 1 - _CALLS)):
             self._end_session(exchange)
-            raise LimitReached(f"{most} started calls of this token or user are kept", limit="calls")
+            if own_surplus > 0:
+                raise LimitReached(f"{most} started calls of this token or user are kept: fetch their results", limit="calls")
+            raise Overloaded("this gateway keeps too many started calls", retry_after_s=KEPT_S / 2, limit="calls")
         call = StartedCall(secrets.token_urlsafe(16), who)
         call.exchange = exchange
         self._calls[call.name] = call
-        self._of[who] += 1
+        self._of.setdefault(who, {})[call] = None
 
         def on_answer(header: AnyHeader, body: bytes) -> None:
             if call.line.state != "open":
@@ -101,7 +104,7 @@ class StartedCalls:
             match header:
                 case Result(fault=None):
                     result = result_json(head.function, header.encoding, body) or b"null"
-                    if self._bytes >= _RESULT_BYTES:  # many calls were answered at once
+                    if not self._make_room(who):  # many calls were answered at once
                         reason = "the function was carried out, but its result was dropped: too many results wait to be fetched"
                         self._context.switch.egress.failed_calls.count(ProviderLost.code)
                         self._settle(call, CallLine(call.name, "failed", None, ProviderLost(reason, limit="calls").to_dict()))
@@ -110,7 +113,7 @@ class StartedCalls:
                     self._bytes += call.bytes
                     self._settle(call, CallLine(call.name, "done", msgspec.Raw(result)))
                 case Result(fault=Fault() as fault):
-                    call.bytes = len(body) if self._bytes < _RESULT_BYTES else 0  # of its data
+                    call.bytes = len(body) if body and self._make_room(who) else 0  # of its data
                     self._bytes += call.bytes
                     refusal = fault_error(fault, header.encoding, body[: call.bytes])
                     self._settle(call, CallLine(call.name, "failed", None, refusal.to_dict()))
@@ -134,7 +137,7 @@ class StartedCalls:
         who = asker_of(self._context, http).who
         call = self._calls.get(name)
         if call is None or call.who != who:
-            raise NotFound("there is no such call; a result is kept for a minute, by the gateway where the call was begun")
+            raise NotFound("there is no such call; a result is kept for up to a minute, by the gateway that began the call")
         return call
 
     def cancel(self, call: StartedCall) -> None:
@@ -155,11 +158,26 @@ class StartedCalls:
             if call.line.state != "open" and now > call.forget_at:
                 self._forget(call)
 
+    def _make_room(self, who: str, *, places: int = 0) -> bool:
+        """Forget a caller's oldest fetched results, to free so many places and room for a result. False: too few; all stay."""
+        fetched = (call for call in self._of.get(who, ()) if call.is_fetched)
+        leaving: list[StartedCall] = []
+        kept_bytes = self._bytes
+        while len(leaving) < places or kept_bytes >= _RESULT_BYTES:
+            oldest = next(fetched, None)
+            if oldest is None:
+                return False
+            leaving.append(oldest)
+            kept_bytes -= oldest.bytes
+        for call in leaving:
+            self._forget(call)
+        return True
+
     def _forget(self, call: StartedCall) -> None:
         if self._calls.pop(call.name, None) is None:
             return
         self._bytes -= call.bytes
-        self._of[call.who] -= 1
+        del self._of[call.who][call]
         if not self._of[call.who]:
             del self._of[call.who]
 
@@ -181,11 +199,11 @@ async def fetch(context: GatewayContext, http: web.Request, request: FetchReques
     """Serve `GET /majula/v1/calls/{call}`."""
     call = await http.app[STARTED_CALLS].find(http, request.call)
     if request.wait_s > 0:
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(request.wait_s):
                 await call.ended.wait()
-        except TimeoutError:
-            return json_answer(call.line)
+    if call.line.state != "open" and http.method == "GET":
+        call.is_fetched = True
     return json_answer(call.line)
 
 

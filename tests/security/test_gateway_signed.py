@@ -2,6 +2,7 @@
 
 import json
 
+import aiohttp
 import pytest
 from msgspec.structs import replace
 
@@ -73,3 +74,32 @@ async def test_gateway_keeps_few_started_calls_of_one_user(tmp_path):
         body = b'{"function": "cart.add", "wait": false}'
         sent = [request("POST", "/majula/v1/calls", JSON, bearer(signed(user)), body=body) for user in "aaab"]
         assert [status_of(await exchange(guarded.port, one)) for one in sent] == [202, 202, 429, 202]
+
+
+async def test_oldest_fetched_result_of_the_same_user_makes_room(tmp_path):
+    async def ask(user, method, path, **options):
+        async with http.request(method, path, headers={"Authorization": f"Bearer {signed(user)}"}, **options) as response:
+            return response
+
+    async def start(user):
+        response = await ask(user, "POST", "/majula/v1/calls", json={"function": "cart.add", "wait": False})
+        return user, response.headers["Location"]
+
+    async def fetch(*calls):
+        return [(await ask(user, "GET", f"{path}?wait_s=10")).status for user, path in calls]
+
+    async with (
+        serve_guarded(tmp_path, token_issuers=(replace(SHOP, connections=3),)) as guarded,
+        aiohttp.ClientSession(f"http://127.0.0.1:{guarded.port}") as http,
+    ):
+        foreign, unfetched, older, newer = [await start(user) for user in "baaa"]
+        await fetch(foreign, newer, older)
+        await start("a")
+        assert await fetch(foreign, unfetched, older, newer) == [200, 200, 404, 200]
+
+
+async def test_refused_jwt_is_not_told_to_send_a_stored_token(guarded):
+    encrypted = signed().partition(".")[0] + "..iv.text.tag"
+    for token in (*REFUSED.values(), encrypted, signed().rpartition(".")[0]):
+        answer = await exchange(guarded.port, request("GET", PUBLISH, bearer(token)))
+        assert status_of(answer) == 401 and b"mjl_" not in answer

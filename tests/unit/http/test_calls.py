@@ -183,3 +183,21 @@ async def test_an_idle_connection_does_not_keep_its_last_result(web: aiohttp.Cli
     kind = type(json_answer(None))
     kept = [one.body for one in gc.get_objects() if type(one) is kind]
     assert kept and [body for body in kept if body and b"a result to forget" in body] == []
+
+
+@pytest.mark.parametrize("limit", ["_CALLS", "_RESULT_BYTES"])
+async def test_fetched_result_makes_room_at_a_limit_of_the_gateway(
+    web: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setattr(f"majula.api.http.calls.{limit}", 1)
+    for _ in range(3):
+        assert (await line(web, await begin(web, "longtext", provider="init"), wait_s=10))["state"] == "done"
+
+
+async def test_call_that_was_polled_while_open_makes_no_room(
+    web: aiohttp.ClientSession, provider: RawWebSocket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("majula.api.http.calls._CALLS", 1)
+    assert (await line(web, await begin(web, "slow")))["state"] == "open"
+    async with web.post(BASE, json={"function": "slow", "wait": False}) as response:
+        assert response.status == 503
