@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import runpy
+import time
 from contextlib import chdir
 
 import jwt
 import pytest
+import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 import majula
 from majula.testing import free_ports
@@ -75,6 +79,31 @@ async def test_the_guide_to_web_applications_with_users_is_true(home, environmen
     async with RawTestServer(web_service) as site:
         replace = own_ports(home, site.port)
         await walk(blocks, here, environment, replace, then=use_page_and_public_key)
+
+
+async def test_the_entry_for_an_identity_provider_admits_its_users_through_a_change_of_keys(home, tmp_path):
+    (block,) = [block for block in document("docs/guides/web-users.md") if block.language == "yaml"]
+    (entry,) = yaml.safe_load(block.text.replace("/etc/majula", str(tmp_path)))["token_issuers"]
+    old, new = (rsa.generate_private_key(65_537, 2_048) for _ in range(2))
+
+    def save(*keys):
+        members = [jwt.get_algorithm_by_name("RS256").to_jwk(key.public_key(), as_dict=True) for key in keys]
+        (tmp_path / "shop.jwks").write_text(json.dumps({"keys": members}))
+
+    def tab(key, **options):
+        claims = {"iss": entry["issuer"], "aud": ["majula", "account"], "sub": "1", "exp": time.time() + 300, "scope": "openid"}
+        return majula.connect(f"ws://127.0.0.1:{home.port}", token=jwt.encode(claims, key, "RS256"), **options)
+
+    save(old)
+    await asyncio.to_thread(home.run, f"majula config apply --set token_issuers='{json.dumps([entry])}'")
+    states = []
+    async with tab(old, on_state=states.append) as first:
+        save(new, old)
+        await asyncio.to_thread(home.run, "majula config reload")
+        async with tab(new) as second:
+            for client in (first, second):
+                await client.subscribe("user.1.cart", sync=True)
+        assert [state.name for state in states] == ["connecting", "connected"]
 
 
 async def test_the_chat_works_as_its_readme_says(home, environment, tmp_path, chromium):
