@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import click
 
+from majula.proxy.operations import NAME
 from majula.system.terminal import command_line
 from majula.wire.addresses import bracketed
 
@@ -98,8 +99,6 @@ def other_commands(target: Target, service: str, *, host: str, node: str, at: st
         node: the connected node. at: the node that visitors reach.
         flags: the options that the new commands must keep, above all `--password`.
     """
-    from majula.proxy.sites import site_name  # noqa: PLC0415  # slow to import
-
     found_ip = _looked_up(target.host) if target.has_name else service.rpartition(":")[0]
     address = f"{found_ip or 'IP'}:{target.port}"
     if target.scheme == "http":
@@ -113,7 +112,8 @@ def other_commands(target: Target, service: str, *, host: str, node: str, at: st
             yield f"and at {at}:"
         unverified = [] if target.has_name else ["--no-verify"]
         url = f"{target.scheme}://{service},node={node}"
-        yield _command("proxies", "set", site_name(host), "--host", host, "--to", url, *unverified, *flags)
+        name = host if re.fullmatch(NAME, host) else "NAME"
+        yield _command("proxies", "set", name, "--host", host, "--to", url, *unverified, *flags)
     if target.scheme == "https":
         yield "--no-verify accepts any certificate of the service. --tls-name NAME verifies that it has this name."
     if not found_ip:

@@ -42,7 +42,7 @@ from majula.api.sdk.trust import Trust, check_plaintext
 from majula.election.operations import OVERTIME_MS, ElectionJoinRequest
 from majula.errors import Cancelled, Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, from_code
 from majula.proxy import operations as proxy
-from majula.proxy.operations import ProxyLine, ProxyTarget, require_password
+from majula.proxy.operations import ProxyLine, ProxyTarget, require_password, require_rewrite
 from majula.transfer import operations as transfer
 from majula.tunnel.operations import OPEN, TunnelOpenAnswer, TunnelOpenRequest
 from majula.wire.headers import Welcome, check_name
@@ -337,6 +337,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         user: str = "",
         password: str = "",
         grpc: bool = False,
+        rewrite_host: bool = False,
         dry_run: bool = False,
         node: str = "",
         timeout_s: float = ASK_S,
@@ -362,6 +363,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             user: the name that visitors give with the password; empty: `guest`.
             password: the password that visitors need. Empty: none, or with a `user` the present one.
             grpc: the targets speak gRPC.
+            rewrite_host: the service gets its own address in the header `Host`, so its check of that name keeps nobody out.
             dry_run: check everything, and change nothing.
             node: the node of the proxy; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -390,10 +392,13 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             user=user,
             password=password,
             grpc=grpc,
+            rewrite_host=rewrite_host,
             dry_run=dry_run,
         )
         if password or user:
             require_password(await self.ask(proxy.SET, replace(request, dry_run=True), node=node, timeout_s=timeout_s))
+        if rewrite_host:
+            require_rewrite(await self.ask(proxy.SET, replace(request, dry_run=True), node=node, timeout_s=timeout_s))
         line: ProxyLine = await self.ask(proxy.SET, request, node=node, timeout_s=timeout_s)
         return line
 

@@ -47,6 +47,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         user: str = "",
         password: str = "",
         grpc: bool = False,
+        rewrite_host: bool = False,
         dry_run: bool = False,
         node: str = "",
         timeout_s: float = ASK_S,
@@ -72,6 +73,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             user: the name that visitors give with the password; empty: `guest`.
             password: the password that visitors need. Empty: none, or with a `user` the present one.
             grpc: the targets speak gRPC.
+            rewrite_host: the service gets its own address in the header `Host`, so its check of that name keeps nobody out.
             dry_run: check everything, and change nothing.
             node: the node of the proxy; empty: this client's.
             timeout_s: seconds to wait for the answer.
@@ -100,6 +102,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
                 user=user,
                 password=password,
                 grpc=grpc,
+                rewrite_host=rewrite_host,
                 dry_run=dry_run,
                 node=node,
                 timeout_s=timeout_s,

@@ -142,17 +142,21 @@ majula_servers:
 
 ## Services whose signed tokens admit their users.
 #token_issuers:
-##     The claim `iss` of its tokens, and the first level of its users' client ids: 1 to 32 characters of
-##     `A-Za-z0-9_-`. Entries may share a name, so that a key can be changed. Name.
+##     The first level of its users' client ids: 1 to 32 characters of `A-Za-z0-9_-`. Without `issuer`, also the
+##     claim `iss` of its tokens. Entries may share a name, so that a key can be changed. Name.
 #  - name: "shop"
 ##     The only algorithm that this entry accepts. `ES256`, `EdDSA`, `HS256`, `RS256`.
 #    algorithm: "HS256"
-##     For `HS256` the shared secret, of at least 32 bytes; else the public key in PEM. Also `file:PATH` or
-##     `env:NAME`. The file of a secret has one line, and only its owner can read it. Secret.
+##     For `HS256` the shared secret, of at least 32 bytes; else a public key or certificate in PEM, or a JWK
+##     set. Also `file:PATH` or `env:NAME`. The file of a secret has one line, and only its owner can read it.
+##     Secret.
 #    key: "file:shop.secret"
 ##     The most that a user may do, with the verbs `publish`, `subscribe`, `call`, `register` and `send`. The
 ##     level `{sub}` stands for the user, and a leading `-` denies. List of scope.
 #    scopes: ["subscribe:user.{sub}.>", "call:cart.*"]
+##     The URL of an identity provider, exactly as in the claim `iss`. The claim `scope` of its tokens is
+##     ignored. Text. Default: none.
+#    issuer: ""
 ##     The claim `aud` of its tokens. Text.
 #    audience: "majula"
 ##     Longest life of a token. Duration, 1 to 31536000.
@@ -160,6 +164,9 @@ majula_servers:
 ##     Most sessions, event streams and open HTTP requests of one user at one gateway. Whole number, 1 to
 ##     1000000.
 #    connections: 32
+##     Most calls of one session that run at a time; further ones wait. A stream counts twice. Whole number, 4 to
+##     1000000.
+#    pending_calls: 256
 ##     Messages, calls and results that one user may send per second at one gateway. 0: no limit. Number, 0 to
 ##     10000000.
 #    messages_per_s: 0
@@ -175,6 +182,13 @@ majula_servers:
 ##   Lowest level by role: a single one (`router`, `gateway:18080`) or all of a kind (`gateway`). Mapping from
 ##   role to `debug`, `error`, `info`, `warning`.
 #  levels: {}
+
+## The log of visitors.
+#access_log:
+##   Folder of `sites.log` and `tunnels.log`, for this node alone. The node creates it. Path.
+#  dir: "./visitors"
+##   Largest size of a file. A full one replaces its predecessor, `NAME.1`. Size, 64 KiB to 64 GiB.
+#  limit_bytes: 16 MiB
 
 ## When the node stops: time for calls and messages under way to finish. Duration, 0 to 3600.
 #drain_s: 10s
@@ -420,6 +434,13 @@ majula_servers:
 ##   Addresses and networks of load balancers, whose `X-Forwarded-For` and `X-Forwarded-Proto` count. List of
 ##   address or network.
 #  trusted_networks: []
+##   Another web server has the certificates, and passes visitors on to `http`. URLs then begin with `https`.
+##   `true`, `false`.
+#  https_in_front: false
+##   Buffer of an upload by HTTPS. HTTP/2 moves at most this in a round trip. Size, 64 KiB to 64 MiB.
+#  upload_buffer_bytes: 1 MiB
+##   Most large uploads of one address at a time, by HTTPS. Further ones get 429. Whole number, 1 to 65535.
+#  visitor_uploads: 128
 
 ## Raft groups of which this node is a member.
 #raft:

@@ -162,6 +162,7 @@ const PROXY_OPTIONS = {
   verify: ["Verify the certificate of HTTPS services"],
   tls_name: ["Name in that certificate"],
   grpc: ["The services speak gRPC"],
+  rewrite_host: ["Give the service its own address as Host", "Set a password unless it has a login of its own."],
 };
 
 function proxyOf({ machine: node, host: service = LOOPBACK, port: number, isSecure, weight, others = [], ...entered }) {
@@ -176,8 +177,9 @@ const proxyForm = {
     port: port("Port", "Of the service on that machine."),
     password: ["Password", "Visitors must give it. If empty, the site is public or keeps the password that it has."],
   },
-  check: ({ entry }, { password }) => {
+  check: ({ entry }, { password, rewrite_host }) => {
     if (password && !entry.user) throw failure("unsupported", "that node knows no passwords, and would serve everybody; upgrade it");
+    if (rewrite_host && !entry.rewrite_host) throw failure("unsupported", "that node cannot rewrite the host; upgrade it");
   },
   result: ({ urls, targets, entry }) => facts({
     urls, services: targets.map(({ node, url }) => `${url} at ${node || "this machine"}`), visitors: entry.user ? `${entry.user}, with the password` : "no password",

@@ -767,6 +767,8 @@ interface Operations {
       readonly user?: string;
       /** The targets speak gRPC. */
       readonly grpc?: boolean;
+      /** The service gets its own address in the header `Host`, so its own check of that name keeps nobody out. */
+      readonly rewrite_host?: boolean;
       /** The name of the proxy. */
       readonly name: string;
     };
@@ -804,6 +806,8 @@ interface Operations {
       readonly password?: string;
       /** The caller has exposed the service for this site, and wants to be told when it is `unused`. */
       readonly has_exposed?: boolean;
+      /** The service gets its own address in the header `Host`; a node without `sites.check` ignores this. */
+      readonly rewrite_host?: boolean;
       /** The host name of the site, in lower case. */
       readonly host: string;
     };
@@ -816,6 +820,17 @@ interface Operations {
       readonly host: string;
     };
     readonly answer: SiteLine;
+  };
+  /**
+   * Request the first page of one of the caller's sites, to see whether its service refuses the public name. Needs
+   * the scope `serve:<host>`.
+   */
+  readonly "sites.check": {
+    readonly request: {
+      /** The host name of the site, in lower case. */
+      readonly host: string;
+    };
+    readonly answer: SiteCheck;
   };
   /** Remove one of the caller's sites. Needs the scope `serve:<host>`. */
   readonly "sites.remove": {
@@ -2095,6 +2110,8 @@ interface Proxy {
   readonly user: string;
   /** The targets speak gRPC. */
   readonly grpc: boolean;
+  /** The service gets its own address in the header `Host`, so its own check of that name keeps nobody out. */
+  readonly rewrite_host: boolean;
 }
 /** One proxy. */
 interface ProxyLine {
@@ -2452,6 +2469,15 @@ interface SharedLine {
 interface SiteChange {
   /** `host:port` of a service that was exposed for the site, and that no proxy uses now. */
   readonly unused: string;
+}
+/** How a service treats the name of its site. */
+interface SiteCheck {
+  /** A path that it refuses under that name, but not under its own address; empty: none was found. */
+  readonly refused_path: string;
+  /** The status of that refusal; 0: it closes the connection. */
+  readonly status: number;
+  /** Why the service could not be tried. */
+  readonly error: string;
 }
 /** One site. */
 interface SiteLine {
