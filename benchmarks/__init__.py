@@ -2,7 +2,7 @@
 
     python -m benchmarks peers|mesh|failover|kcp|actors|path|start|idle|idlemesh|memory|slow|slownode|tunnel|tunnelpath|
                          tunnelbusy|transfer|raft|raftfailover|raftload|election|signaling|console|compact|before|all|table|
-                         store|jetstream|nats|calls|javascript|proxy|balance|routine|fleet|users|http
+                         store|jetstream|nats|calls|javascript|proxy|balance|upload|routine|fleet|users|http
 
 Read in this order:
 
@@ -24,6 +24,7 @@ Read in this order:
 - `transfer`    file transfer beside `scp` and `rsync`.
 - `plain_http`  a publication and a call by `wrk`, beside a bare aiohttp handler.
 - `proxy`       a proxy beside plain nginx; `balance` whether its traffic follows the load of services, each in a `cgroup`.
+- `upload`      an upload to a proxy by HTTP/2 beside HTTP/1.1 on a distant line, and the memory of stalled ones.
 - `raft`        a Raft group beside etcd and PySyncObj, with `raft_clients`; `raftfailover` kills its leader, `raftload` loads it.
 - `election`    how soon the next program is on duty, beside a lease of etcd; it kills `election_holder`.
 - `store`       a store on SQLite beside one nats-server that syncs, and fetches from a small and a large backlog.

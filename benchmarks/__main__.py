@@ -44,6 +44,7 @@ from benchmarks import (
     tunnel,
     tunnelbusy,
     tunnelpath,
+    upload,
     users,
 )
 from benchmarks.peers import command as peers
@@ -75,6 +76,7 @@ _QUESTIONS = {
     "http": plain_http,
     "proxy": proxy,
     "balance": balance,
+    "upload": upload,
     "raft": raft,
     "raftfailover": raftfailover,
     "raftload": raftload,
@@ -163,6 +165,8 @@ def render(file: Path) -> str:
             return proxy.render(msgspec.json.decode(text, type=proxy.ProxyRun))
         case "balance":
             return balance.render(msgspec.json.decode(text, type=balance.BalanceRun))
+        case "upload":
+            return upload.render(msgspec.json.decode(text, type=upload.UploadRun))
         case "raft":
             return raft.render(msgspec.json.decode(text, type=raft.RaftRun))
         case "raftfailover":

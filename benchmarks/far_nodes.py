@@ -73,10 +73,14 @@ def slow_path(mbit_per_s: float, queue_ms: float, congestion: str, *, passes_udp
 
 
 @contextmanager
-def long_path(round_trip_ms: float, congestion: str) -> Iterator[tuple[Place, Place]]:
-    """A wire that delays packets. They are large, so that its process is not the limit."""
+def long_path(round_trip_ms: float, congestion: str, mbit_per_s: float = 0.0) -> Iterator[tuple[Place, Place]]:
+    """A wire that delays packets. They are large, so that its process is not the limit. mbit_per_s: 0 is no limit."""
+    rate_bit_s = mbit_per_s * 1e6
+    round_trip_bytes = round(rate_bit_s / 8 * round_trip_ms / 1e3)  # with such a queue, CUBIC fills the line after a loss too
+    queue_bytes = max(round_trip_bytes, Impairment().queue_bytes)
+    impairment = Impairment(delay_ms=round_trip_ms / 2, rate_bit_s=rate_bit_s, queue_bytes=queue_bytes)
     with Network() as network:
-        wire = network.wire("a", "b", Impairment(delay_ms=round_trip_ms / 2), mtu=32_000)
+        wire = network.wire("a", "b", impairment, mtu=32_000)
         first, second = (Place(network.host(name), address) for name, address in zip("ab", wire.addresses, strict=True))
         for near, far in ((first, second), (second, first)):
             route = near.space.run("ip", "route", "show", far.address).split(" proto ")[0]

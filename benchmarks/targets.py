@@ -310,6 +310,8 @@ PROXY = (
     ),
 )
 
+UPLOAD = Target(title="rate of an upload: HTTP/2 / HTTP/1.1", must=0.7)
+
 BALANCE_IDLE = Target(title="during the other work: answers of the idle service / of the busy one", must=2.0)
 BALANCE_LEVEL = Target(title="after it: the smaller share / the larger", must=0.8)
 BALANCE_RELOADS = Target(title="new workers of nginx", must=0.0, is_ceiling=True)
