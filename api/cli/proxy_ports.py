@@ -59,6 +59,7 @@ for nginx, put this into the server block of each host:
         proxy_request_buffering off;
         proxy_read_timeout 10m;
         client_max_body_size 0;
+        client_body_buffer_size 640k;
     }}"""
 
 

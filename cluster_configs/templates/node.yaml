@@ -437,10 +437,11 @@ majula_servers:
 ##   Another web server has the certificates, and passes visitors on to `http`. URLs then begin with `https`.
 ##   `true`, `false`.
 #  https_in_front: false
-##   Buffer of an upload by HTTPS. HTTP/2 moves at most this in a round trip. Size, 64 KiB to 64 MiB.
-#  upload_buffer_bytes: 1 MiB
-##   Most large uploads of one address at a time, by HTTPS. Further ones get 429. Whole number, 1 to 65535.
-#  visitor_uploads: 128
+##   Buffer of an upload by HTTP/2, which moves at most this in a round trip. Size, 64 KiB to 64 MiB.
+#  upload_buffer_bytes: 640 KiB
+##   Most such buffers of one address; 8 times as many in all. Further uploads are slower. Whole number, 1 to
+##   65535.
+#  visitor_uploads: 16
 
 ## Raft groups of which this node is a member.
 #raft:

@@ -14,7 +14,6 @@ from majula.proxy.host_rewrite import rewrite_rules, rewrite_variables, rewritte
 from majula.proxy.operations import Proxy
 from majula.proxy.passwords import password_file
 from majula.proxy.prefixes import add_closing_slash, path_below, prefix_of, prefix_variables, restore_prefix
-from majula.proxy.uploads import upload_exceptions
 from majula.proxy.upstreams import upstream_name
 from majula.proxy.visitor_log import output
 from majula.wire.http_head import SERVICE_HEAD_BYTES
@@ -75,7 +74,6 @@ def locations_of(proxy: Proxy, ca_file: str, *, logs_visitors: bool = False) -> 
         line("set", "$stripped", prefix),
         *map(output, log_formats),
         *(line(name, f"{proxy.timeout_s}s") for name in timeouts),
-        *upload_exceptions(proxy),
         *_admission(proxy),
         *_own_headers(proxy),
         *rewrite_rules(proxy),

@@ -14,7 +14,7 @@ from majula.proxy.operations import Proxy
 from majula.proxy.settings import ProxySettings
 from majula.proxy.signaling_route import ENVELOPE, signaling_route, signaling_upstream
 from majula.proxy.traffic import LOG_FORMAT
-from majula.proxy.uploads import upload_rules, upload_variables
+from majula.proxy.uploads import upload_variables, with_upload_buffers
 from majula.proxy.upstreams import permit_check, upstream
 from majula.proxy.visitor_log import visitor_log_rules
 from majula.wire.addresses import bracketed
@@ -42,7 +42,7 @@ def configuration(
     """The whole file."""
     by_host = proxies_by_host(proxies)
     rules = request_rules(proxies, settings.trusted_networks, machine.nginx_version)
-    http = [*_defaults(), *rules, *visitor_log_rules(settings), *upload_variables(settings), *_authorities(proxies, machine)]
+    http = [*_defaults(), *rules, *visitor_log_rules(settings), *upload_variables(), *_authorities(proxies, machine)]
     public_hosts = settings.public_hosts if settings.https else ()
     for_addresses = without_name(by_host, certificates)
     if for_addresses is None and any(map(is_address, public_hosts)):
@@ -129,9 +129,10 @@ def _servers(
 ) -> Iterator[Directive]:
     named = [line("server_name", *hosts), block("if", "$is_climbing", of=[line("return", 400)])]
     if served.certificate is not None:
-        secure = [*_certificate_files(served.certificate), *upload_rules(settings)]
+        files = _certificate_files(served.certificate)
         route = signaling_route() if served.is_public else ()
-        yield from _server(_listen(settings, machine, "https", "ssl"), *secure, *named, *route, *locations)
+        buffered = with_upload_buffers(locations, settings)
+        yield from _server(_listen(settings, machine, "https", "ssl"), *files, *named, *route, *buffered)
         locations = [everything(308, origin("https", "$host", settings) + "$request_uri")]
     yield from _server(_listen(settings, machine, "http"), *named, *_challenges(settings), *locations)
 

@@ -35,8 +35,8 @@ class ProxySettings(Struct, frozen=True, kw_only=True):
     trusted_networks: tuple[str, ...] = ()
     public_hosts: tuple[str, ...] = ()
     """The hosts by which members reach this node; empty: it is not public."""
-    upload_buffer_bytes: int = 1 << 20
-    visitor_uploads: int = 128
+    upload_buffer_bytes: int = 640 << 10
+    visitor_uploads: int = 16
     https_in_front: bool = False
     access_log: AccessLogSettings | None = None
 

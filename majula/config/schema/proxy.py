@@ -58,11 +58,11 @@ class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         bool, meta("Another web server has the certificates, and passes visitors on to `http`. URLs then begin with `https`.")
     ] = False
     upload_buffer_bytes: Annotated[
-        int, meta("Buffer of an upload by HTTPS. HTTP/2 moves at most this in a round trip.", "size", ge=64 * KIB, le=64 * MIB)
-    ] = 1 * MIB
+        int, meta("Buffer of an upload by HTTP/2, which moves at most this in a round trip.", "size", ge=64 * KIB, le=64 * MIB)
+    ] = 640 * KIB
     visitor_uploads: Annotated[
-        int, meta("Most large uploads of one address at a time, by HTTPS. Further ones get 429.", ge=1, le=65_535)
-    ] = 128
+        int, meta("Most such buffers of one address; 8 times as many in all. Further uploads are slower.", ge=1, le=65_535)
+    ] = 16
 
     @property
     def addresses(self) -> dict[str, str]:
