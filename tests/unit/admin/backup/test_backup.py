@@ -153,7 +153,7 @@ def test_each_path_of_the_configuration_is_a_file_that_is_taken_or_a_known_folde
             yield from paths(field.type, field.encode_name)
 
     others = {key for key, value in paths(inspect.type_info(NodeConfig), "") if not list(named_files({key: value}))}
-    assert others == {"data_dir", "run_dir", "dbpath", "path", "challenge_dir"}
+    assert others == {"data_dir", "run_dir", "dbpath", "path", "challenge_dir", "dir"}
 
 
 def test_node_of_a_file_moves_to_another_user_with_the_files_that_it_names(data: Path, enter: Enter, monkeypatch) -> None:
