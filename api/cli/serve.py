@@ -77,11 +77,11 @@ def _host(text: str) -> str:
 def serve(
     options: NodeOptions, target: Target | None, *, at: str, remove: bool, wait_s: float, asks_password: bool, **site: Any
 ) -> None:
-    """Publish a web service under a host name, try it as a visitor would, and print its URL.
+    """Publish a web service under a host name, and print its URL.
 
     PORT is a port of localhost, or IP:PORT. It is exposed to the node of --at, which needs `majula proxies enable` and
     `majula allow THIS_NODE serve:HOST`. The site stays after this command. Repeating it keeps the password, but not
-    --rewrite-host.
+    --rewrite-host. It tries the service as a visitor would, and warns if that refuses the host name.
     """
     request = ServeRequest(url="", **site)
     if remove:

@@ -156,7 +156,7 @@ majula_servers:
 #    scopes: ["subscribe:user.{sub}.>", "call:cart.*"]
 ##     The URL of an identity provider, exactly as in the claim `iss`. The claim `scope` of its tokens is
 ##     ignored. Text. Default: none.
-#    issuer: ""
+#    issuer: "https://login.example.org/"
 ##     The claim `aud` of its tokens. Text.
 #    audience: "majula"
 ##     Longest life of a token. Duration, 1 to 31536000.

@@ -60,7 +60,13 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
     ),
     DeclaredToken: ({"name": "app", "secret": "file:app.token", "scopes": ["publish:sensors.>", "call:math.*"]},),
     TokenIssuer: (
-        {"name": "shop", "algorithm": "HS256", "key": "file:shop.secret", "scopes": ["subscribe:user.{sub}.>", "call:cart.*"]},
+        {
+            "name": "shop",
+            "algorithm": "HS256",
+            "key": "file:shop.secret",
+            "scopes": ["subscribe:user.{sub}.>", "call:cart.*"],
+            "issuer": "https://login.example.org/",
+        },
     ),
     Channel: (
         {
