@@ -513,11 +513,12 @@ def _access_log(config: NodeConfig) -> AccessLogSettings | None:
 
 def _proxy(config: NodeConfig) -> ProxySettings:
     proxy = config.proxy
+    certificates = () if proxy.https_in_front else proxy.certificates
     return ProxySettings(
         data_dir=config.data_dir,
         http=usable_address(proxy.addresses.get("http", "")),
         https=usable_address(proxy.addresses.get("https", "")),
-        certificates=tuple((one.cert_file, one.key_file) for one in proxy.certificates),
+        certificates=tuple((one.cert_file, one.key_file) for one in certificates),
         challenge_dir=proxy.challenge_dir,
         ca_file=proxy.ca_file,
         acme=AcmeSettings(proxy.acme.email, proxy.acme.directory, proxy.acme.ca_file) if proxy.acme and proxy.enabled else None,

@@ -77,7 +77,7 @@ async def test_service_gets_the_visitors_address_and_scheme(tmp_path, front):
             assert await echo.receive_str() == "hello"
 
 
-async def test_only_the_named_address_is_trusted_and_only_until_direct():
+async def test_only_the_named_address_is_trusted_and_only_until_direct(tmp_path):
     http, https = free_ports(2)
     url, ports = f"http://127.0.0.1:{http}/", f"--http 127.0.0.1:{http} --https 127.0.0.1:{https}"
     async with Node() as node, Service() as service:
@@ -86,11 +86,13 @@ async def test_only_the_named_address_is_trusted_and_only_until_direct():
         assert await forwarded(url, "127.0.0.1") == ("127.0.0.1", "http")
 
         assert "needs --http" in await run_at(node, "proxies enable --behind 172.17.0.0/16", code=2)
+        await run_at(node, f"config apply --set 'proxy.certificates=[{{cert_file: {tmp_path}/a, key_file: {tmp_path}/a}}]'")
         for line in ("enable --behind localhost", "disable", "enable"):
             await run_at(node, f"proxies {line}")
         assert await forwarded(url, "127.0.0.1") == ("203.0.113.9", "https")
         assert await forwarded(url, "127.0.0.9") == ("127.0.0.9", "http")
         assert not listens(https)
+        assert (await (await node.connect()).certificates()).certificates == ()
 
         assert "--direct ends that" in await run_at(node, f"proxies enable {ports}", code=2)
         await run_at(node, f"proxies enable --direct {ports}")
