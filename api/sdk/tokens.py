@@ -102,7 +102,9 @@ class ChangingToken(Secret, ABC):
         token = text.strip()
         if token.startswith(('"', "{")):
             raise NoToken(f"{self._origin} gives JSON: return the token alone, without quotation marks")
-        if not is_one_word(token) or (self._checks_shape and not _is_token(token)):
+        # The code of an error can look like a declared secret, which no user's login gives.
+        has_shape = _SHAPE.fullmatch(token) if self._has_user else _is_token(token)
+        if not is_one_word(token) or (self._checks_shape and not has_shape):
             raise NoToken(f"{self._origin} gives a text that is no token")
         self._is_reported = False
         return token

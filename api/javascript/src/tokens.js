@@ -10,7 +10,8 @@ const TOKEN_FUNCTION_MS = 10_000;
 const REFUSALS_MS = 10_000; // a function whose tokens are refused has so long to bring a valid one
 const TOKEN_CHARACTERS = 4096;
 // The header of a JWT is a JSON object with `alg`, in base64url. So a host name or a version does not match.
-const TOKEN_SHAPE = /^(mjl_[\w-]+|[\w+/=-]{22,}|e[wy][\w-]{14,}\.[\w-]+\.[\w-]*)$/;
+const TOKEN_SHAPE = /^(mjl_[\w-]+|e[wy][\w-]{14,}\.[\w-]+\.[\w-]*)$/;
+const DECLARED_SHAPE = /^[\w+/=-]{22,}$/;
 
 export class Tokens {
   /** @type {string | undefined} The last token that a gateway has accepted, until it is refused. */
@@ -67,7 +68,9 @@ export class Tokens {
       if (this.hasUser) this.#logout = cause;
       throw cause;
     });
-    if (typeof answer === "string" && TOKEN_SHAPE.test(answer.trim())) return cleanToken(answer);
+    const text = typeof answer === "string" ? answer.trim() : "";
+    // The code of an error can look like a declared secret, which no user's login gives.
+    if (TOKEN_SHAPE.test(text) || (!this.hasUser && DECLARED_SHAPE.test(text))) return cleanToken(text);
     throw new Unavailable("the function for tokens has returned neither mjl_…, a declared secret nor a JWT");
   }
 

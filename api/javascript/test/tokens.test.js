@@ -247,3 +247,11 @@ test("a signed client that learns of a logout at a reconnection asks no more, an
   await gateway.pass(1000);
   assert.deepEqual([client.state.code, client.state.dropped, gateway.framesOf(PUBLISH)], ["unauthorized", 1, []]);
 });
+
+test("a signed client takes the code of an error for an outage, not for a declared secret", async (t) => {
+  const { gateway, service, client } = await connected(t, 60, JWT);
+  service.answer = () => "service_temporarily_unavailable";
+  gateway.socket.close();
+  await gateway.pass(1000);
+  assert.deepEqual([client.state.name, gateway.sockets.length, gateway.socket.token], ["connected", 2, JWT]);
+});

@@ -204,3 +204,10 @@ async def test_a_token_in_json_is_named_as_such(service):
     service.answer = '"mjl_new"'
     with pytest.raises(tokens.NoToken, match="quotation marks"):
         await tokens.TokenFunction(service).renew()
+
+
+async def test_a_signed_client_takes_the_code_of_an_error_for_no_declared_secret():
+    token = tokens.TokenFunction(lambda: "service_temporarily_unavailable")
+    token.note_accepted("eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhbm4ifQ.c2VjcmV0")
+    with pytest.raises(tokens.NoToken):
+        await token.fetch()
