@@ -126,13 +126,13 @@ class OpenCalls(Generic[W]):
     def is_full(self) -> bool:
         return len(self._open) >= self.limit
 
-    def open(self, waiter: W, deadline: float, written: _Written | None = None) -> int:
-        """A number for a new call. written: what is needed to send it again.
+    def open(self, waiter: W, deadline: float, written: _Written | None = None, *, is_exempt: bool = False) -> int:
+        """A number for a new call. written: what is needed to send it again. is_exempt: the limit does not apply.
 
         Raises:
             LimitReached: too many calls are open.
         """
-        if len(self._open) >= self.limit:
+        if len(self._open) >= self.limit and not is_exempt:
             raise LimitReached(f"{self.limit} calls of this client are open; wait until some have ended", limit="pending_calls")
         # Numbers are msgpack uint 32, at a fixed place in the frame. When they start again, no old call is open any more.
         self._last = number = self._last + 1 if self._last < 0xFFFFFFFF else 1
@@ -310,7 +310,6 @@ class Caller:
         self._frames = CallFrames()
         self.waiting_calls: OrderedDict[_Waiter, _Waiting] = OrderedDict()
         """Calls that wait for a connection, for room in the outbox, or for the end of an open call."""
-        self._urgent: dict[_Waiter, None] = {}  # those of open streams, in order. A provider closes a stream that is held late
         self._capacity = USUAL_CALLS  # how many calls a program may start at once; over `limit` only for a user
         self._is_scheduled = False
         self._paused: dict[_Waiter, _Waiting] = {}  # those that have found no provider, until the next sweep
@@ -370,6 +369,8 @@ class Caller:
         if self.is_open:
             if self.sweep_at == inf:
                 self._sweep_soon(now)
+            if self._capacity > self._open.limit and continues_stream(headers):
+                return self._write_past_limit(future, deadline, body, fields, headers)
             may_wait = not isinstance(future, Call) or self._is_held_back
             if not self.waiting_calls or not may_wait:
                 try:
@@ -380,10 +381,7 @@ class Caller:
                         raise
                 if not may_wait:
                     raise Overloaded("the buffer of this client is full", retry_after_s=0.01)
-            if continues_stream(headers):  # at most two for each stream
-                self._urgent[future] = None
-                future.add_done_callback(lambda _: self._urgent.pop(future, None))
-            elif len(self.waiting_calls) >= (1 + _WAITING_FACTOR) * self._capacity - self._open.limit:
+            if len(self.waiting_calls) >= (1 + _WAITING_FACTOR) * self._capacity - self._open.limit:
                 raise LimitReached(f"{len(self.waiting_calls)} calls of this client wait to be sent", limit="pending_calls")
         elif self.is_leaving and ((self.may_handlers_call and arrival.get() is not None) or continues_stream(headers)):
             self._sweep_soon(now)
@@ -406,8 +404,7 @@ class Caller:
     def _send_waiting(self, now: float) -> None:
         self._is_scheduled = False
         while self.is_open and self.waiting_calls and not self._open.is_full:
-            future = self._next_waiting()
-            call = self.waiting_calls[future]
+            future, call = next(iter(self.waiting_calls.items()))
             try:
                 if future.done():
                     pass
@@ -420,14 +417,6 @@ class Caller:
             del self.waiting_calls[future]
         if self._open:
             self._sweep_soon(now)
-
-    def _next_waiting(self) -> _Waiter:
-        while self._urgent:
-            future = next(iter(self._urgent))
-            if future in self.waiting_calls:
-                return future
-            del self._urgent[future]
-        return next(iter(self.waiting_calls))
 
     def _sweep_soon(self, now: float) -> None:
         if now + SWEEP_S < self.sweep_at:
@@ -463,6 +452,18 @@ class Caller:
             raise
         self._open.close(number)
         return 0
+
+    def _write_past_limit(
+        self, future: _Waiter, deadline: float, body: bytes, fields: CallFields, headers: dict[str, str] | None
+    ) -> int:
+        """Send a call of a user's open stream, whatever waits: a provider closes a stream that is held late."""
+        number = self._open.open(future, deadline, is_exempt=True)
+        try:
+            self._send(self._frames.frame(number, body, fields, headers))
+        except MajulaError:
+            self._open.close(number)
+            raise
+        return number
 
     def give_up(self, future: _Waiter, number: int) -> None:
         """The caller was cancelled: cancel the call at the provider, too."""

@@ -69,7 +69,10 @@ def _public_key(algorithm: Algorithm, text: str) -> PublicKey:
         )
     key = _parse_public_key(text.encode("utf-8", "surrogateescape"))
     if key is None:
-        raise ValueError(f"{algorithm} takes a public key in PEM (-----BEGIN PUBLIC KEY-----), a certificate, or a JWK set")
+        raise ValueError(
+            f"{algorithm} takes a public key in PEM (-----BEGIN PUBLIC KEY-----), a certificate, or a JWK set;"
+            " a certificate is PEM too, and PEM has real line breaks"
+        )
     if not _fits(key, algorithm):
         raise ValueError(f"{algorithm} takes {_KEY_KINDS[algorithm]}, and this is another one")
     return key

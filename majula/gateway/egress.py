@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from majula.errors import MajulaError
 from majula.gateway.chores import Chores
 from majula.gateway.mesh.peers import Peer
@@ -152,3 +154,8 @@ def error_frame(error: MajulaError, *, request: int = 0, method: str = "") -> by
         if isinstance(value, str):
             detail[name] = value[:_QUOTED_CHARACTERS]
     return encode_frame(Error(request, error.code, error.message[:_SENTENCE_CHARACTERS], detail, method))
+
+
+def marked(fault: Fault, mark: str) -> Fault:
+    """The fault with a mark for gateways and clients, such as `NOT_BEGUN`, in place of its type."""
+    return replace(fault, type=mark)

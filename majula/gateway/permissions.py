@@ -9,9 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from majula.auth import Grants, denied
-from majula.errors import PermissionDenied
+from majula.auth.remote_policy import RemotePolicy
+from majula.errors import NoProvider, PermissionDenied
 from majula.operations import Operation, Resource
 from majula.raft.groups import PROVIDER as RAFT
+from majula.rpc.services import Service
 from majula.system.terminal import shell_word
 from majula.topics.names import SYSTEM_LEVEL, SYSTEM_PREFIX
 from majula.wire.headers import Call, Header, Publish, Register, Send, Subscribe
@@ -109,3 +111,11 @@ def how_to_allow(node: str, scope: str, *, where: str = "there") -> str:
     if scope.startswith("-") and {"*", ">"} & set(scope):  # to lift it would grant much more than was requested
         return f"`majula allow {shell_word(node)}` {where} shows the denial"
     return f"run `majula allow {shell_word(node)} {shell_word(scope.removeprefix('-'))}` {where}"
+
+
+def refused_offer(policy: RemotePolicy, offer: Service, function: str, *, own_node: str) -> NoProvider:
+    """The error for a call whose only provider is at a node that may not offer the function."""
+    scope = policy.rights(offer.node).missing_to_provide(offer.function)
+    step = how_to_allow(offer.node, scope, where=f"at {own_node}")
+    text = f"node {offer.node!r} offers {function!r}, but mesh.remote_policy of node {own_node!r} refuses it: {step}"
+    return NoProvider(text, function=function)

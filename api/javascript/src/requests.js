@@ -43,8 +43,6 @@ export class Requests {
   #open = new Map();
   /** @type {Set<Exchange>} Those that wait for a connection, for room, or for the end of an open one. */
   #waiting = new Set();
-  /** @type {Set<Exchange>} Those of them that go first. A provider closes a stream that is held late. */
-  #urgent = new Set();
   #waitingBytes = 0;
   /** @type {Map<Exchange, ReturnType<typeof setTimeout>>} Calls that have found no provider, until their next try. */
   #paused = new Map();
@@ -116,9 +114,11 @@ export class Requests {
     if (session.isLeaving && outgoing.isNeeded) return this.sendNow(outgoing, options);
     session.checkNotClosed();
     if (outgoing.isBound && !session.isOpen) throw notSent(new ConnectionLost("the connection to the node has ended"));
+    // A provider closes a stream that is held late, so the calls of a user's open streams wait only at the gateway.
+    const hasLowerLimit = session.callCapacity > session.limits.pending_calls;
+    if (hasLowerLimit && outgoing.isCall && outgoing.isBound) return this.sendNow(outgoing, options);
     const mostWaiting = (1 + WAITING_FACTOR) * session.callCapacity - session.limits.pending_calls;
-    const isFull = this.#waiting.size >= mostWaiting || this.#waitingBytes >= WAITING_BYTES;
-    if (isFull && !continuesStream(outgoing)) {
+    if (this.#waiting.size >= mostWaiting || this.#waitingBytes >= WAITING_BYTES) {
       throw notSent(new LimitReached(`${this.#waiting.size} calls of this client wait to be sent`, { limit: "pending_calls" }));
     }
     const exchange = this.#exchange(outgoing, options, 0);
@@ -213,13 +213,7 @@ export class Requests {
   }
 
   #sendWaiting() {
-    this.#sendFrom(this.#urgent);
-    this.#sendFrom(this.#waiting);
-  }
-
-  /** @param {Set<Exchange>} queue */
-  #sendFrom(queue) {
-    for (const exchange of queue) {
+    for (const exchange of this.#waiting) {
       if (!this.#session.isOpen || !this.#maySend()) return;
       this.#stopWaiting(exchange);
       this.#write(exchange, exchange.deadline - performance.now());
@@ -257,15 +251,12 @@ export class Requests {
   /** @param {Exchange} exchange */
   #startWaiting(exchange) {
     this.#waiting.add(exchange);
-    if (continuesStream(exchange.outgoing)) this.#urgent.add(exchange);
     this.#waitingBytes += exchange.body.length;
   }
 
   /** @param {Exchange} exchange */
   #stopWaiting(exchange) {
-    if (!this.#waiting.delete(exchange)) return;
-    this.#urgent.delete(exchange);
-    this.#waitingBytes -= exchange.body.length;
+    if (this.#waiting.delete(exchange)) this.#waitingBytes -= exchange.body.length;
   }
 
   /** @param {Exchange} exchange */
@@ -277,11 +268,6 @@ export class Requests {
     if (this.#waiting.size) this.#sendWaiting();
     this.#onEnd();
   }
-}
-
-/** @param {Outgoing} outgoing */
-function continuesStream({ isCall, isBound }) {
-  return isCall && isBound;
 }
 
 /** @param {MajulaError} error */

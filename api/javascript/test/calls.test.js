@@ -238,7 +238,6 @@ test("a user with a lower limit may start as many calls as usual, and a stream p
   assert.deepEqual([gateway.frames.length, codes], [256, ["limit_reached"]]);
   gateway.socket.deliver([RESULT, 1, 1], pack({ stream: wordsOf(gateway.frames[0])[1], items: [1], more: true }));
   await first;
-  for (const number of [2, 3]) gateway.socket.deliver([RESULT, number]);
   await settled();
   assert.deepEqual(gateway.frames.slice(-2).map((frame) => wordsOf(frame)[0]), ["hold", "pull"]);
 });

@@ -9,37 +9,39 @@ A stream beyond its bound is refused. If it waited, it would take the place in i
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from math import inf
 from typing import NamedTuple
-
-import msgspec
 
 from majula.auth import denied
 from majula.errors import DeadlineExceeded, LimitReached, MajulaError
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, Endpoint
 from majula.gateway.overflow_budget import BUDGET_QUEUES
+from majula.gateway.rpc.abandoned_streams import close_stream, has_more, hold_of, stream_id
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.rpc.pending import PendingCall, PendingCalls
-from majula.wire.calls import HOLD, OPEN, STREAM, stream_verb
+from majula.wire.calls import HOLD, OPEN, stream_verb
 from majula.wire.frames import call_tail
-from majula.wire.headers import JSON, MSGPACK, Call, Encoding
+from majula.wire.headers import Call, Encoding
 
 # After its first batch, a provider keeps a stream so long for the reader's `hold` (docs/protocol.md).
 _UNHELD_S = 30.0
-_ID_CHARACTERS = 64
+# A reader holds its stream within a round trip. After this time, the stream gives way to a new one at the bound.
+_ABANDONED_S = 2.0
+# The waiting calls of a session may have so many times `queue_bytes`: by default, a burst of 1,000 with 20 KB each.
+_WAITING_QUEUES = 4
 # The memory of a waiting call, and of each of its headers, beside their bytes.
 _ENTRY_BYTES = 512
 _HEADER_BYTES = 128
 
 
-class _Batch(msgspec.Struct):
-    stream: str
-    more: bool
+class _Unheld(NamedTuple):
+    """A stream that occupies its provider without an open call. number: the caller's number of its `open`."""
 
-
-_BATCH_DECODERS = {MSGPACK: msgspec.msgpack.Decoder(_Batch).decode, JSON: msgspec.json.Decoder(_Batch).decode}
+    number: int
+    opened_at: float
+    target: Endpoint
+    hold: Call
 
 
 class _Unsent(NamedTuple):
@@ -71,8 +73,7 @@ class UserCalls:
         self._egress = egress
         self._chores = chores
         self._total_bytes = 0
-        # Streams that occupy their provider without an open call: when each ends, by its id, the oldest first.
-        self._unheld: dict[Endpoint, dict[str, float]] = {}
+        self._unheld: dict[Endpoint, dict[str, _Unheld]] = {}  # by the stream's id, the oldest first
 
     def most_calls(self, session: Session) -> int:
         """How many calls of this session may be at their providers."""
@@ -81,8 +82,7 @@ class UserCalls:
 
     def may_start(self, session: Session, header: Call, now: float) -> bool:
         """Whether a new call need not wait. A `hold` takes over the place of its stream."""
-        if stream_verb(header.headers) == HOLD and self._unheld.get(session, {}).pop(_stream_id(header), -inf) > now:
-            self.wake(session)  # the place is free if the call fails
+        if self._is_awaited_hold(session, header, now):
             return True
         return session not in self.waiting_bytes and self._has_room(session, now)
 
@@ -90,10 +90,24 @@ class UserCalls:
 
     def check_streams(self, session: Session, header: Call, now: float) -> None:
         """Raise LimitReached if this call would give a user's session too many streams."""
-        if session.identity.issuer is None or not _occupies_stream(header):
+        if session.identity.issuer is None or not _occupies_stream(header) or self._is_awaited_hold(session, header, now):
             return
-        if len(self._stream_calls(session)) + self._count_unheld(session, now) >= self._most_streams(session):
+        unheld = self._unheld_streams(session, now)
+        free_places = self._most_streams(session) - len(self._stream_calls(session))
+        if len(unheld) >= free_places:
+            self._close_unheld(session, lambda stream: now >= stream.opened_at + _ABANDONED_S, now)
+        if len(unheld) >= free_places:
             raise self.too_many_streams(session)
+
+    def call_started(self, session: Session, header: Call, now: float) -> None:
+        """If the call is a `hold`, it now counts for its stream. A stream whose `hold` has gone elsewhere is closed."""
+        if not self._is_awaited_hold(session, header, now):
+            return
+        stream = self._unheld[session].pop(stream_id(header))
+        call = self._started.find(session, header.call)
+        expected = (stream.target, stream.hold.provider, stream.hold.function)
+        if call is None or (call.target, call.context.provider, header.function) != expected:
+            close_stream(self._egress, stream.target, stream.hold, now)
 
     def surplus_streams(self, session: Session) -> list[PendingCall[Endpoint, Endpoint]]:
         """A call of each stream beyond the session's bound, which a renewal has lowered."""
@@ -107,13 +121,17 @@ class UserCalls:
         reason = f"this session has {most} open streams, as many as `pending_calls` of its issuer allows: close one"
         return LimitReached(reason, limit="pending_calls")
 
-    def stream_opened(self, end: Endpoint, header: Call, encoding: Encoding, body: bytes, now: float) -> None:
+    def stream_opened(self, call: PendingCall[Endpoint, Endpoint], encoding: Encoding, body: bytes, now: float) -> None:
         """An `open` has its result. Unless that is all, the stream counts on until its `hold` comes."""
-        if not isinstance(end, Session) or end.identity.issuer is None:
+        if not isinstance(call.origin, Session) or call.origin.identity.issuer is None:
             return
-        stream = _stream_id(header)
-        if _has_more(stream, encoding, body):
-            self._unheld.setdefault(end, {}).setdefault(stream, now + _UNHELD_S)
+        stream = stream_id(call.context.header)
+        if not has_more(stream, encoding, body):
+            return
+        unheld = self._unheld.setdefault(call.origin, {})
+        if former := unheld.pop(stream, None):  # one id for two functions would count once
+            close_stream(self._egress, former.target, former.hold, now)
+        unheld[stream] = _Unheld(call.origin_call, now, call.target, hold_of(call))
 
     # --- waiting calls
 
@@ -121,11 +139,12 @@ class UserCalls:
         """Let a call wait. Raises LimitReached if too many do."""
         limits = self._limits
         most_calls = self.most_calls(session)
-        most_waiting = limits.pending_calls - most_calls
+        most_waiting = max(limits.pending_calls - most_calls, most_calls)  # clients hold back no call of an open stream
         own_bytes = self.waiting_bytes.get(session, 0)
-        is_over_budget = own_bytes >= limits.queue_bytes or self._total_bytes >= BUDGET_QUEUES * limits.queue_bytes
+        is_over_budget = max(own_bytes / _WAITING_QUEUES, self._total_bytes / BUDGET_QUEUES) >= limits.queue_bytes
         if is_over_budget or self.waiting.count(session) >= most_waiting:
-            reason = f"this session may have {most_calls} open calls, and no more can wait: call again when some have ended"
+            what = "bytes" if is_over_budget else "calls"
+            reason = f"this session may have {most_calls} open calls, and too many {what} wait: call again when some have ended"
             raise LimitReached(reason, limit="pending_calls")
         size = _ENTRY_BYTES + _HEADER_BYTES * len(header.headers or ()) + len(call_tail(header)) + len(body)
         self.waiting.add(session, header.call, None, deadline, _Unsent(header, body, size), limit=most_waiting)
@@ -148,10 +167,12 @@ class UserCalls:
                 self._remove(call)
                 yield session, call.context.header, call.context.body, call.deadline
 
-    def cancel(self, end: Endpoint, number: int) -> bool:
-        """Remove a waiting call. False: none has this number."""
+    def cancel(self, end: Endpoint, number: int, now: float) -> bool:
+        """Remove a waiting call. False: none has this number; then the CANCEL may have crossed the first batch of a stream."""
         call = self.waiting.find(end, number)
-        if call is not None:
+        if call is None:
+            self._close_unheld(end, lambda stream: stream.number == number, now)
+        else:
             self._remove(call)
         return call is not None
 
@@ -173,8 +194,9 @@ class UserCalls:
         for call in self.waiting.expire(now):
             self._fail(call, DeadlineExceeded("the call has not run: it waited for other calls of this session to end"), now)
 
-    def end(self, end: Endpoint) -> None:
+    def end(self, end: Endpoint, now: float) -> None:
         """A caller is gone."""
+        self._close_unheld(end, lambda stream: True, now)
         self._unheld.pop(end, None)
         for call in self.waiting.find_origin(end):
             self._remove(call)
@@ -189,16 +211,26 @@ class UserCalls:
     def _has_room(self, session: Session, now: float) -> bool:
         started = self._started.count(session)
         # Only the end of a call wakes the waiting ones, so one may always start.
-        return not started or started + self._count_unheld(session, now) < self.most_calls(session)
+        return not started or started + len(self._unheld_streams(session, now)) < self.most_calls(session)
+
+    def _is_awaited_hold(self, session: Session, header: Call, now: float) -> bool:
+        return stream_verb(header.headers) == HOLD and stream_id(header) in self._unheld_streams(session, now)
 
     def _stream_calls(self, session: Session) -> list[PendingCall[Endpoint, Endpoint]]:
         return [call for call in self._started.find_origin(session) if _occupies_stream(call.context.header)]
 
-    def _count_unheld(self, session: Session, now: float) -> int:
+    def _unheld_streams(self, session: Session, now: float) -> dict[str, _Unheld]:
         unheld = self._unheld.get(session, {})
-        while unheld and unheld[oldest := next(iter(unheld))] <= now:
+        while unheld and unheld[oldest := next(iter(unheld))].opened_at + _UNHELD_S <= now:
             del unheld[oldest]
-        return len(unheld)
+        return unheld
+
+    def _close_unheld(self, end: Endpoint, is_meant: Callable[[_Unheld], bool], now: float) -> None:
+        unheld = self._unheld.get(end, {})
+        for name in [name for name, stream in unheld.items() if is_meant(stream)]:
+            stream = unheld.pop(name)
+            close_stream(self._egress, stream.target, stream.hold, now)
+            self.wake(end)
 
     def _fail(self, call: _WaitingCall, error: MajulaError, now: float) -> None:
         self._remove(call)
@@ -214,17 +246,3 @@ class UserCalls:
 
 def _occupies_stream(header: Call) -> bool:
     return stream_verb(header.headers) in (OPEN, HOLD)
-
-
-def _stream_id(header: Call) -> str:
-    words = (header.headers or {})[STREAM].split(" ")
-    return words[1][:_ID_CHARACTERS] if len(words) > 1 else ""
-
-
-def _has_more(stream: str, encoding: Encoding, body: bytes) -> bool:
-    """Whether a result is a batch of this stream, and not its last."""
-    decode = _BATCH_DECODERS.get(encoding)
-    try:
-        return decode is not None and decode(body) == _Batch(stream, more=True)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return False  # the result of an ordinary function

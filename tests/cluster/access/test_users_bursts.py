@@ -9,8 +9,10 @@ import pytest
 import pytest_asyncio
 
 import majula
+from majula.api.sdk import streams
 from majula.errors import LimitReached
 from majula.testing import Node
+from majula.wire.calls import STREAM
 from tests.javascript.runtimes import new_node_js
 from tests.patience import PATIENCE_S
 from tests.releases import release_tree
@@ -47,6 +49,11 @@ async def node():
     issuers = f"token_issuers: [{{name: shop, algorithm: HS256, key: '{SECRET}', scopes: ['call:cart.*', 'publish:sent']}}]"
     async with Node(entry="auth: token", extra=issuers) as node:
         yield node
+
+
+@pytest.fixture(autouse=True)
+def provider_keeps_unheld_streams(monkeypatch):
+    monkeypatch.setattr(streams, "HOLD_S", 3_600)
 
 
 @pytest.mark.parametrize(("language", "scheme"), [("python", "ws"), ("python", "http"), ("javascript", "ws")])
@@ -111,3 +118,48 @@ async def test_tab_that_opens_too_many_streams_can_make_the_call_that_they_wait_
         await readers
     assert opened == 127
     assert [items.get_nowait() for _ in range(opened)] == ["paid"] * opened
+
+
+@pytest.mark.parametrize("scheme", ["ws", "http"])
+async def test_stream_is_held_and_closed_while_calls_fill_the_bound(node, scheme):
+    is_closed, may_answer = asyncio.Event(), asyncio.Event()
+
+    async def watch():
+        try:
+            yield "open"
+            await asyncio.Future()
+        finally:
+            is_closed.set()
+
+    async with (
+        majula.connect(node.address()) as worker,
+        majula.connect(node.url().replace("http", scheme), token=signed(exp=time.time() + 600)) as tab,
+        asyncio.timeout(PATIENCE_S),
+    ):
+        await worker.register("cart.watch", watch)
+        await worker.register("cart.wait", may_answer.wait, sync=True)
+        stream = tab.stream("cart.watch")
+        first = asyncio.ensure_future(anext(stream))
+        burst = asyncio.gather(*(tab.call("cart.wait", timeout_s=600) for _ in range(2 * BOUND)))
+        assert await first == "open"
+        await stream.aclose()
+        await is_closed.wait()
+        may_answer.set()
+        assert all(await burst)
+
+
+async def test_stream_of_a_tab_that_leaves_before_its_hold_is_closed(node):
+    is_closed = asyncio.Event()
+
+    async def watch():
+        try:
+            yield "open"
+            await asyncio.Future()
+        finally:
+            is_closed.set()
+
+    async with majula.connect(node.address()) as worker, asyncio.timeout(PATIENCE_S):
+        await worker.register("cart.watch", watch, sync=True)
+        async with majula.connect(node.url().replace("http", "ws"), token=signed(exp=time.time() + 600)) as tab:
+            assert (await tab.call("cart.watch", headers={STREAM: "open first"}))["more"]
+        await is_closed.wait()

@@ -44,6 +44,7 @@ LOWERED = {
     "auth.grants": {"_REMEMBERED": 1},
     "auth.registry": {"KEPT_S": SOON_S},
     "auth.remote_policy": {"_NODES": 1},
+    "gateway.rpc.abandoned_streams": {"_CANCELLED_OPENINGS": 1},
     "gateway.rpc.plans": {"PLANS_LIMIT": 1, "_PEER_PLANS": 1},
     "gateway.private.client_search": {"_CLIENTS": 1},
     "gateway.mesh.egress": {"_ROUTES": 1, "_EXPECTED_NODES": 1},

@@ -29,6 +29,7 @@ _HISTORIES = {
     "actors.transfer.actor": {"_FINISHED": 2},
     "actorsystem.forked.endpoint": {"_ROUTES_LIMIT": 3},
     "api.sdk.calls": {"_MAX_TAILS": 3},
+    "gateway.rpc.abandoned_streams": {"_CANCELLED_OPENINGS": 3},
     "gateway.rpc.plans": {"PLANS_LIMIT": 3, "_PEER_PLANS": 3},
     "raft.comparison": {"_CHECKPOINTS_KEPT": 2},
     "raft.forgotten": {"BATCHES": 1, "BATCH_BYTES": 2_000, "RANGES": 2},

@@ -1,5 +1,7 @@
 """The bound on the calls and streams of a session with a signed token."""
 
+from itertools import pairwise
+
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -103,13 +105,13 @@ def test_number_of_a_waiting_call_cannot_be_used_again():
     assert scene.ann.only()[0].code == "invalid_request"
 
 
-@pytest.mark.parametrize("limits", [{"pending_calls": 8}, {"queue_bytes": 20_000}])
+@pytest.mark.parametrize("limits", [{"pending_calls": 14}, {"queue_bytes": 20_000}])
 def test_waiting_calls_are_bounded_in_number_and_size(limits):
     scene = Scene(**limits)
-    scene.call(*range(1, 10), size=10_000)
-    assert scene.faults() == {9: "limit_reached"}
+    scene.call(*range(1, 16), size=10_000)
+    assert scene.faults() == {15: "limit_reached"}
     scene.ann.send(Cancel(8))
-    scene.call(10, size=10_000)
+    scene.call(16, size=10_000)
     assert scene.faults() == {}
 
 
@@ -135,6 +137,68 @@ def test_stream_that_is_never_held_counts_for_as_long_as_its_provider_keeps_it(e
     assert scene.faults() == {3: "limit_reached"}
     scene.advance(30)
     scene.open_stream(4)
+
+
+def closed_streams(scene):
+    """The streams for which the worker has got a `hold` in ann's name, and its CANCEL right after it."""
+    pairs = pairwise(header for header, _ in scene.worker.frames())
+    holds = [call for call, following in pairs if isinstance(call, Call) and following == Cancel(call.call)]
+    assert all(hold.source == scene.ann.session.client_id for hold in holds)
+    return [hold.headers[STREAM].removeprefix("hold ") for hold in holds]
+
+
+def test_unheld_stream_is_closed_when_its_reader_cancels_late_or_leaves():
+    scene = Scene()
+    scene.open_stream(1)
+    scene.open_stream(2)
+    scene.ann.send(Cancel(1))
+    assert closed_streams(scene) == ["s1"]
+    scene.open_stream(3)
+    scene.ann.leave()
+    assert closed_streams(scene) == ["s2", "s3"]
+
+
+def test_hold_that_misses_its_stream_frees_no_place_while_that_runs():
+    scene = Scene()
+    scene.worker.send(Register(0, "cart.other"))
+    scene.open_stream(1)
+    scene.open_stream(2)
+    scene.ann.send(Call(3, "cart.none", headers={STREAM: "hold s1"}))
+    scene.call(4, word="open s4")
+    assert scene.faults() == {3: "no_provider", 4: "limit_reached"}
+    scene.ann.send(Call(5, "cart.other", headers={STREAM: "hold s1"}))
+    assert closed_streams(scene) == ["s1"]
+
+
+def test_abandoned_streams_give_way_to_a_new_one():
+    scene = Scene()
+    scene.open_stream(1)
+    scene.advance(2)
+    scene.open_stream(2)
+    scene.call(3, word="open s3")
+    assert (closed_streams(scene), scene.faults()) == (["s1"], {})
+
+
+def test_unheld_stream_of_a_provider_that_has_left_frees_its_place():
+    scene = Scene()
+    scene.open_stream(1)
+    scene.worker.leave()
+    scene.ann.send(Cancel(1))
+    scene.worker = scene.client("worker")
+    scene.worker.send(Register(0, "cart.add"))
+    scene.open_stream(2)
+    scene.open_stream(3)
+    assert scene.faults() == {}
+
+
+@pytest.mark.parametrize(("result", "closed"), [({"stream": "s1", "items": [1], "more": True}, ["s1"]), ("ordinary", [])])
+def test_first_batch_that_crosses_the_cancellation_closes_its_stream(result, closed):
+    scene = Scene()
+    scene.call(1, word="open s1")
+    scene.arrived()
+    scene.ann.send(Cancel(1))
+    scene.answer(1, result)
+    assert closed_streams(scene) == closed
 
 
 def test_hold_has_the_place_of_its_stream_and_passes_waiting_calls():
