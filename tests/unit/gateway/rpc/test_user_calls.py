@@ -6,8 +6,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from majula.gateway.rpc import user_calls
 from majula.wire.calls import STREAM
-from majula.wire.frames import call_frame, call_tail, frame_span, read_header, result_frame
+from majula.wire.frames import call_frame, call_tail, encode_frame, frame_span, read_header, result_frame
 from majula.wire.headers import JSON, MSGPACK, Call, Cancel, Register
 from tests.signing import SHOP, signed
 from tests.unit.gateway.shop import Shop, ask_renewal
@@ -242,3 +243,33 @@ def test_renewal_to_a_lower_bound_ends_the_streams_that_would_block_the_session(
     assert [result.call for result, _ in ended] == [3, 4, 5, 6, 7]
     scene.call(*range(10, 20))
     assert scene.arrived() == [10, 11, 12, 13]
+
+
+def test_waiting_calls_of_all_sessions_share_one_budget(monkeypatch):
+    monkeypatch.setattr(user_calls, "BUDGET_QUEUES", 1)
+    scene = Scene(queue_bytes=20_000)
+    bob = scene.tab(signed("bob"), "shop.bob.1")
+    for number in range(1, BOUND + 2):
+        bob.send(Call(number, "cart.add"), bytes(10_000))
+    scene.call(*range(1, 9), size=10_000)
+    assert scene.faults() == {8: "limit_reached"}
+    bob.leave()
+    scene.call(9, size=10_000)
+    assert scene.faults() == {}
+
+
+def test_new_call_does_not_take_the_place_that_a_waiting_one_is_about_to_get():
+    scene = Scene()
+    scene.call(*range(1, 8))
+    scene.ann.send_bytes(encode_frame(Cancel(1)) + encode_frame(Call(8, "cart.add"), b"8"))
+    assert scene.arrived()[BOUND:] == [7]
+
+
+def test_streams_that_have_waited_are_bounded_too():
+    scene = Scene()
+    scene.call(*range(1, 7))
+    for number in (7, 8, 9):
+        scene.call(number, word=f"open s{number}")
+    for number in (1, 2, 3):
+        scene.ann.send(Cancel(number))
+    assert (scene.arrived()[BOUND:], scene.faults()) == ([7, 8], {9: "limit_reached"})
