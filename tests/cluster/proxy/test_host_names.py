@@ -44,6 +44,11 @@ def like_jupyter(request):
     return web.Response(status=302, headers={"location": "/lab?"}) if request.path == "/" else by_name(403)(request)
 
 
+def with_login_elsewhere(request):
+    elsewhere = web.Response(status=302, headers={"Location": "http://127.0.0.1/login"})
+    return elsewhere if request.path == "/" else by_name(403)(request)
+
+
 def like_mcp(request):
     return by_name(421, 400)(request) if request.path == "/mcp" else web.Response(status=404)
 
@@ -71,8 +76,9 @@ async def test_serve_warns_if_only_the_public_name_is_refused(rig, respond, refu
         by_name(400, 403),
         by_name(401),
         lambda _: web.Response(status=302, headers={"Location": "/"}),
+        with_login_elsewhere,
     ],
-    ids=["open", "no page", "refuses all", "login", "endless redirects"],
+    ids=["open", "no page", "refuses all", "login", "endless redirects", "login elsewhere"],
 )
 async def test_serve_does_not_warn_if_the_name_is_not_the_cause(rig, respond):
     async with Service(respond=respond) as service:
