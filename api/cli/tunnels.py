@@ -161,9 +161,7 @@ async def _advise_ipv6(options: NodeOptions, made: tunnel.TunnelAddRequest, *, o
     host, colon, port = made.listen.strip().rpartition(":")
     if not colon or host not in _ALL_OF_IPV4:
         return
-    lines: tuple[tunnel.TunnelLine, ...] = ()
-    with suppress(MajulaError):  # the right to make a tunnel does not include the right to list them
-        lines = (await connect_and_ask(options, tunnel.LIST, tunnel.TunnelsRequest())).tunnels
+    lines = await _visible_tunnels(options)
     listen = f"[::]:{port}"
     _, protocol = tunnel.split_protocol(made.target, made.protocol)
     if any((line.listen, line.protocol, line.at) == (listen, protocol, made.at) for line in lines):
@@ -176,6 +174,13 @@ async def _advise_ipv6(options: NodeOptions, made: tunnel.TunnelAddRequest, *, o
     if opening or made.at:
         node = made.at or options.node or "this node"
         click.echo(f'For that, `tunnel.listen` of {node} must allow {{address: "::", ports: [{port}]}}.', err=True)
+
+
+async def _visible_tunnels(options: NodeOptions) -> tuple[tunnel.TunnelLine, ...]:
+    with suppress(MajulaError):  # the right to change a tunnel does not include the right to list them
+        answer: tunnel.TunnelsAnswer = await connect_and_ask(options, tunnel.LIST, tunnel.TunnelsRequest())
+        return answer.tunnels
+    return ()
 
 
 def _ipv6_name(first: str, taken: Collection[str]) -> str:
@@ -210,4 +215,13 @@ def _repeated_options(options: NodeOptions, made: tunnel.TunnelAddRequest) -> It
 @mesh_options
 def remove_tunnel(options: NodeOptions, name: str, dry_run: bool) -> None:
     """Remove the tunnel NAME and close its port."""
+    lines = asyncio.run(_visible_tunnels(options))
     show(options, tunnel.REMOVE, tunnel.TunnelRemoveRequest(name, dry_run), partial(show_changes, about=f"tunnel {name} "))
+    removed_ports = [_port_of(line) for line in lines if line.name == name]
+    for line in lines:
+        if line.name != name and _port_of(line) in removed_ports:
+            click.echo(printable(f"The tunnel {line.name} still listens on {line.listen}."), err=True)
+
+
+def _port_of(line: tunnel.TunnelLine) -> tuple[str, str, str]:
+    return line.at, line.protocol, line.listen.rpartition(":")[2]

@@ -140,3 +140,10 @@ async def test_command_that_holds_a_free_port_advises_that_port(mesh, target):
         command.terminate()
         await command.communicate()
     assert said.decode() == f"{ADVICE}  majula tunnels open {target} --listen '[::]:{port}' --address"
+
+
+async def test_removal_names_the_tunnel_that_keeps_the_port_open(mesh, target):
+    (port,) = free_ports(1)
+    await paste(await tunnels(mesh, f"add :{port} {target} --name game"))
+    assert f"game-ipv6 still listens on [::]:{port}" in await tunnels(mesh, "remove game")
+    assert "still listens" not in await tunnels(mesh, "remove game-ipv6")
