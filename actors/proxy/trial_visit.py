@@ -31,7 +31,7 @@ class _Answer(NamedTuple):
 
 
 async def try_as_visitor(endpoint: Endpoint, proxy: Proxy, url: str) -> SiteCheck:
-    """Request the first page of the site at `url`. If that is refused, request it under the service's own name too."""
+    """Request the first page of the site at `url`. If that is refused, request it under the other names too."""
     try:
         async with asyncio.timeout(_WITHIN_S):
             return await _compare_names(endpoint, proxy, url)
@@ -42,26 +42,35 @@ async def try_as_visitor(endpoint: Endpoint, proxy: Proxy, url: str) -> SiteChec
 async def _compare_names(endpoint: Endpoint, proxy: Proxy, url: str) -> SiteCheck:
     site = urlsplit(url)
     local = {"Host": local_host(proxy), "X-Forwarded-Proto": site.scheme}
-    public = local | {"X-Forwarded-Host": site.netloc}
-    if not proxy.rewrite_host:
-        public["Host"] = site.netloc
+    rewritten = local | {"X-Forwarded-Host": site.netloc}
+    public = rewritten | {"Host": site.netloc}
+    visitor = rewritten if proxy.rewrite_host else public
+    alternatives = [local, public] if proxy.rewrite_host else [local]
     paths = ["/"]
     for _ in range(_MOST_PATHS):
         path = paths.pop(0)
-        answer = await _request(endpoint, path, public)
+        answer = await _request(endpoint, path, visitor)
         if answer.status in _REFUSALS + _OTHER_REFUSALS:
-            local_answer = await _request(endpoint, path, local)
-            if local_answer.status not in (answer.status, *_REFUSALS):
-                return SiteCheck(refused_path=path, status=answer.status)
+            for headers in alternatives:
+                other = await _request(endpoint, path, headers)
+                if _is_better(other.status, answer.status, is_public=headers is public):
+                    return SiteCheck(path, answer.status, needs_public_name=headers is public)
         if answer.status == _NO_ANSWER:
             return SiteCheck(error="it does not answer by plain HTTP")
         if path == "/" and answer.status == 404:
             paths += _MCP_PATHS
-        elif following := _redirected_path(f"http://{public['Host']}{path}", answer):  # Jupyter redirects before it refuses
+        elif following := _redirected_path(f"http://{visitor['Host']}{path}", answer):  # Jupyter redirects before it refuses
             paths.append(following)
         if not paths:
             break
     return SiteCheck()
+
+
+def _is_better(status: int, refusal: int, *, is_public: bool) -> bool:
+    """Whether this answer shows that the name has caused the refusal. is_public: it is the answer to the public name."""
+    if is_public and status in _OTHER_REFUSALS and refusal in _OTHER_REFUSALS:
+        return False  # as from Django, which has no page at `/` for its own name, and refuses the public one
+    return status not in (refusal, *_REFUSALS)
 
 
 def _redirected_path(url: str, answer: _Answer) -> str:

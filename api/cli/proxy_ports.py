@@ -165,12 +165,12 @@ class _Wanted(NamedTuple):
     def _address_behind(self, present: Mapping[str, Any]) -> str:
         """Where to listen without --http. Port 80 is not kept, because the other web server needs it."""
         networks = [ip_network(text, strict=False) for text in self.behind]
-        if not any(network.is_loopback for network in networks):
+        if not all(network.is_loopback for network in networks):
             raise click.UsageError("a web server on another machine or in a container needs --http IP:PORT, where it connects.")
-        if present["http"] and (present["https_in_front"] or _is_loopback(present["http"])):
-            return str(present["http"])
-        has_ipv4 = any(network.is_loopback and network.version == 4 for network in networks)
-        return f"127.0.0.1:{_PORT_BEHIND}" if has_ipv4 else f"[::1]:{_PORT_BEHIND}"
+        keeps_port = present["http"] and (present["https_in_front"] or _is_loopback(present["http"]))
+        port = present["http"].rpartition(":")[2] if keeps_port else _PORT_BEHIND
+        has_ipv4 = any(network.version == 4 for network in networks)
+        return f"127.0.0.1:{port}" if has_ipv4 else f"[::1]:{port}"
 
 
 def _removed(present: Mapping[str, Any], *keys: str) -> dict[str, Any]:
@@ -234,7 +234,10 @@ def _print_enabled(document: Mapping[str, Any]) -> None:
         _print_behind(document)
     else:
         click.echo(f"the proxy listens on {settings['http']} for HTTP and on {settings['https']} for HTTPS")
-        click.echo("certificates are automatic" if settings.get("acme") else "HTTPS needs --acme EMAIL, or proxy.certificates")
+        if settings.get("acme"):
+            click.echo("certificates are automatic")
+        elif not settings["certificates"]:
+            click.echo("HTTPS needs --acme EMAIL, or proxy.certificates")
     if not settings["http"].endswith(":80") and not settings.get("trusted_networks"):
         click.echo(_BEHIND_HINT)
     if _offers_443(document):

@@ -53,8 +53,15 @@ def _host(text: str) -> str:
     return host
 
 
+def _service(text: str) -> Target:
+    try:
+        return parse_target(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
 @click.command(cls=Command)
-@click.argument("target", metavar="[PORT]", type=parse_target, required=False)
+@click.argument("target", metavar="[PORT]", type=_service, required=False)
 @click.option(
     "--at", default="", metavar="NODE", shell_complete=complete_node, help="The node that visitors reach. Default: this one."
 )
@@ -113,32 +120,37 @@ def serve(
 
 def _refusal(options: NodeOptions, target: Target, at: str, request: ServeRequest, *, asks_password: bool) -> str:
     """Why `serve` cannot take a target, and the commands that can."""
+    node, present_user = asyncio.run(_node_and_user(options, at, request.host))
     flags = ["--password"] if asks_password else []
-    if request.user:
-        flags += ["--user", request.user]
+    if user := request.user or present_user:  # without it, `proxies set` would remove the password
+        flags += ["--user", user]
     if request.rewrite_host:
         flags.append("--rewrite-host")
-    node = asyncio.run(_own_node(options))
     service = asyncio.run(find_service(target, options.address))
     lines = other_commands(target, service, host=request.host, node=node, at=at or node, flags=flags)
     return f"{target.obstacle}. " + "\n".join(map(printable, lines))
 
 
-async def _own_node(options: NodeOptions) -> str:
-    try:
+async def _node_and_user(options: NodeOptions, at: str, host: str) -> tuple[str, str]:
+    """The connected node, and the user with which visitors log in at the present site, as far as the nodes tell."""
+    node = "THIS_NODE"
+    with suppress(MajulaError):
         async with connect(options) as client:
-            return str(client.node_id)
-    except MajulaError:
-        return "THIS_NODE"
+            node = client.node_id
+            site: SiteLine = await client.ask(proxy.SITE, SiteRequest(host), node=at)
+            return node, site.user
+    return node, ""
 
 
 def _warnings(request: ServeRequest, line: SiteLine, check: SiteCheck) -> Iterator[str]:
     if check.error:
         yield f"warning: the service could not be tried as a visitor would: {check.error}"
-    if check.refused_path:
+    result = f"visitors get {check.status or 'no answer'} at {check.refused_path}"
+    if check.needs_public_name:
+        yield f"warning: the service refuses its own address in the header Host: {result}. Leave out --rewrite-host."
+    elif check.refused_path:
         header = "X-Forwarded-Host" if request.rewrite_host else "Host"
-        answer = check.status or "no answer"
-        yield f"warning: the service refuses {request.host} in the header {header}: visitors get {answer} at {check.refused_path}"
+        yield f"warning: the service refuses {request.host} in the header {header}: {result}"
         yield "Add that name to the allowed hosts in the service's settings."
         if not request.rewrite_host:
             yield "Or repeat this command with --rewrite-host, and with --password unless the service has a login of its own."

@@ -9,8 +9,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-import click
-
 from majula.proxy.operations import NAME
 from majula.system.terminal import command_line
 from majula.wire.addresses import bracketed
@@ -50,11 +48,11 @@ class Target(NamedTuple):
 
 
 def parse_target(text: str) -> Target:
-    """Read a port, HOST:PORT or a URL. Raises click.BadParameter."""
+    """Read a port, HOST:PORT or a URL. Raises ValueError."""
     found = _TARGET.fullmatch(_BARE_PORT.sub(rf"\1{_LOCALHOST}:", text.strip().lower()))
     port = int(found["port"] or _DEFAULT_PORTS.get(found["scheme"], 0)) if found else 0
     if found is None or not 0 < port <= 0xFFFF:
-        raise click.BadParameter(f"expected the port of an HTTP service, such as 3000, [::1]:3000 or 10.0.0.7:80; got {text!r}")
+        raise ValueError(f"expected the port of an HTTP service, such as 3000, [::1]:3000 or 10.0.0.7:80; got {text!r}")
     host = _LOCALHOST if found["host"] in _ALL_ADDRESSES else found["host"]
     return Target(found["scheme"] or "http", host, port, has_path=found["path"] not in (None, "/"))
 
@@ -114,6 +112,7 @@ def other_commands(target: Target, service: str, *, host: str, node: str, at: st
         url = f"{target.scheme}://{service},node={node}"
         name = host if re.fullmatch(NAME, host) else "NAME"
         yield _command("proxies", "set", name, "--host", host, "--to", url, *unverified, *flags)
+        yield f"That replaces a proxy of this name with all its options. `majula proxies remove {name}` removes it."
     if target.scheme == "https":
         yield "--no-verify accepts any certificate of the service. --tls-name NAME verifies that it has this name."
     if not found_ip:

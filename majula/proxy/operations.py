@@ -226,13 +226,14 @@ class SiteLine(msgspec.Struct, frozen=True):
 
 
 class SiteCheck(msgspec.Struct, frozen=True):
-    """How a service treats the name of its site. refused_path: a path that it refuses under that name, but not under its own
-    address; empty: none was found. status: the status of that refusal; 0: it closes the connection. error: why the service could
-    not be tried."""
+    """How a service treats the name of its site. refused_path: a path that it refuses to visitors, but not under another
+    name; empty: none was found. status: the status of that refusal; 0: it closes the connection. error: why the service could
+    not be tried. needs_public_name: it is `rewrite_host` that causes the refusal."""
 
     refused_path: str = ""
     status: int = 0
     error: str = ""
+    needs_public_name: bool = False
 
 
 class MappedPath(msgspec.Struct, frozen=True):

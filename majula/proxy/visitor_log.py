@@ -35,8 +35,8 @@ def visitor_log_rules(settings: ProxySettings) -> Iterator[Directive]:
     yield _field("$request_uri", "$logged_path", "~^([^?#; ]{1,1024})", "$1")  # Java puts session ids after `;`
     yield _field("$server_protocol", "$logged_protocol", "~^(HTTP/[0-9.]{1,8})", "$1")
     yield _field("$host", "$logged_host", "~^([a-z0-9._:[\\]-]{1,253})$", "$1")
-    # Browsers and git first ask without a password. A ban for such a 401 would hit every honest visitor.
-    yield _field("$status:$http_authorization", "$logged_login", "~^401:.", "login_failed")
+    # Honest visitors get other 401s all the time: browsers and git first ask without a password, and the tokens of pages expire.
+    yield _field("$status:$http_authorization", "$logged_login", "~*^401:basic", "login_failed")
     yield line("log_format", "visitors", _FORMAT)
     yield output("visitors")
 

@@ -2472,12 +2472,14 @@ interface SiteChange {
 }
 /** How a service treats the name of its site. */
 interface SiteCheck {
-  /** A path that it refuses under that name, but not under its own address; empty: none was found. */
+  /** A path that it refuses to visitors, but not under another name; empty: none was found. */
   readonly refused_path: string;
   /** The status of that refusal; 0: it closes the connection. */
   readonly status: number;
   /** Why the service could not be tried. */
   readonly error: string;
+  /** It is `rewrite_host` that causes the refusal. */
+  readonly needs_public_name: boolean;
 }
 /** One site. */
 interface SiteLine {

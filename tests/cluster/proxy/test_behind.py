@@ -94,6 +94,9 @@ async def test_only_the_named_address_is_trusted_and_only_until_direct(tmp_path)
         assert not listens(https)
         assert (await (await node.connect()).certificates()).certificates == ()
 
+        await run_at(node, "proxies enable --behind ::1")
+        assert await forwarded(f"http://[::1]:{http}/", "::1") == ("203.0.113.9", "https")
+
         assert "--direct ends that" in await run_at(node, f"proxies enable {ports}", code=2)
         await run_at(node, f"proxies enable --direct {ports}")
         assert await forwarded(url, "127.0.0.1") == ("127.0.0.1", "http")

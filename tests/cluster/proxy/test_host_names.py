@@ -105,6 +105,12 @@ async def test_serve_says_if_rewriting_does_not_help(rig):
         assert "in the header X-Forwarded-Host" in await serve(rig, f"{service.port} --host rails.test --rewrite-host")
 
 
+@pytest.mark.parametrize(("public", "local", "warns"), [(200, 421, True), (400, 404, False)])
+async def test_serve_says_if_rewriting_causes_the_refusal(rig, public, local, warns):
+    async with Service(respond=by_name(public, local)) as service:
+        assert ("Leave out --rewrite-host" in await serve(rig, f"{service.port} --host named.test --rewrite-host")) == warns
+
+
 async def test_only_the_sites_own_origin_and_referer_are_rewritten(rig):
     async with Service() as service:
         await rig.set("forms", ProxyTarget(service.url), rewrite_host=True)
@@ -177,10 +183,11 @@ async def test_printed_commands_publish_a_service_with_https_and_keep_its_passwo
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     rig.authority.issue_cert("nas.test").configure_cert(tls)
     async with Service(tls, host="127.0.0.2") as service:
-        said = await serve(rig, f"https://127.0.0.2:{service.port} --host nas.test --password", code=2)
+        said = await serve(rig, f"127.0.0.2:{service.port} --host nas.test --password", given="pw\n")
+        assert "does not answer by plain HTTP" in said
+        said = await serve(rig, f"https://127.0.0.2:{service.port} --host nas.test", code=2)
         expose, publish = (line.removeprefix("  majula ") for line in said.splitlines() if line.startswith("  majula "))
         await run_at(rig.mesh.nodes["b"], expose)
-        await run_at(rig.node, publish, given="pw\n")
+        await run_at(rig.node, publish)
         assert await rig.get("nas") == 401
         assert (await rig.get("nas", headers={"Authorization": "Basic Z3Vlc3Q6cHc="}))["port"] == service.port
-        assert "does not answer by plain HTTP" in await serve(rig, f"127.0.0.2:{service.port} --host wrong.test")

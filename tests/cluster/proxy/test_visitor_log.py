@@ -94,14 +94,15 @@ async def test_visitor_can_forge_neither_a_line_nor_a_field(rig):
         assert SITE_LINE.fullmatch(line) and len(line) < 5_000
 
 
-async def test_fail2ban_counts_a_wrong_password_but_not_the_question_for_it(rig):
+async def test_fail2ban_counts_a_wrong_password_but_no_other_401(rig):
     await send(rig.http, "127.0.0.14", host="closed.test")
     await send(rig.http, "127.0.0.14", host="closed.test", headers="Authorization: Basic Z3Vlc3Q6cHc=\r\n")
+    await send(rig.http, "127.0.0.14", host="closed.test", headers="Authorization: token of-jupyter\r\n")
     await send(rig.http, "127.0.0.15", host="closed.test", headers="Authorization: Basic Z3Vlc3Q6bm8=\r\n")
-    await logged(rig, "sites", "127.0.0.14", 2)
+    await logged(rig, "sites", "127.0.0.14", 3)
     await logged(rig, "sites", "127.0.0.15", 1)
     assert await found_by_fail2ban(rig, "sites") == ["127.0.0.15"]
-    assert (await rig.line("closed")).traffic.requests == {"2xx": 1, "4xx": 2}
+    assert (await rig.line("closed")).traffic.requests == {"2xx": 1, "4xx": 3}
 
 
 async def test_only_public_tunnels_are_logged(rig):

@@ -2,7 +2,6 @@
 
 import socket
 
-import click
 import pytest
 
 from majula.api.cli.serve_target import Target, find_service, other_commands, parse_target
@@ -17,7 +16,7 @@ def test_spellings_of_a_local_port(text):
 
 @pytest.mark.parametrize("text", ["", "0", "65536", "localhost", "10.0.0.7", "ftp://nas:21", "a b:80"])
 def test_target_without_a_valid_port_is_refused(text):
-    with pytest.raises(click.BadParameter, match="expected the port"):
+    with pytest.raises(ValueError, match="expected the port"):
         parse_target(text)
 
 
