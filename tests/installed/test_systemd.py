@@ -127,7 +127,9 @@ def test_both_nodes_link_after_a_reboot_with_a_full_disk(machine: Machine) -> No
 def test_down_disable_removes_the_units_also_over_majula_ssh(machine: Machine) -> None:
     assert "starts another file" in machine.run("majula down --disable", user=USER, code=64)
     await_login(machine)
-    assert "is removed" in machine.run(f"{SSH} {AT_HOME} down --disable --yes", code=255)
+    # The node resets this login right after the command's line, which may not have reached the terminal by then.
+    machine.run(f"{SSH} '{AT_HOME} down --disable --yes > said'", code=255)
+    assert "is removed" in (machine.root / f"home/{USER}/said").read_text()
     assert "is removed" in machine.run("majula down --disable")
     for user, systemctl in ((USER, SYSTEMCTL), ("root", "systemctl")):
         assert machine.run(f"{systemctl} show majula -P LoadState", user=user).strip() == "not-found"
