@@ -96,7 +96,11 @@ class Topology:
         for peer in {*before, *adjacencies}:
             if before.get(peer) != adjacencies.get(peer) or peer in toggled:
                 self._update(node, peer)
-                if peer in before and peer in adjacencies and before[peer].switches != adjacencies[peer].switches:
+                if peer not in before or peer not in adjacencies:
+                    continue
+                if before[peer].number != adjacencies[peer].number:
+                    self._lose_late(_pair(node, peer))
+                if before[peer].switches != adjacencies[peer].switches:
                     self._switched.add(_pair(node, peer))
                     self._is_stale = True
         if toggled or (self._stalled and before.keys() != adjacencies.keys()):
@@ -216,7 +220,7 @@ class Topology:
             self._is_stale = True
 
     def _lose_late(self, pair: tuple[str, str]) -> None:
-        """Both ends of a link agree on it again."""
+        """Count a loss again, because the far end has noticed it too, or the link is back."""
         nodes = self._half_lost.pop(pair, None)
         if nodes is not None:
             self._late |= nodes

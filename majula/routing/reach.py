@@ -76,6 +76,9 @@ class Reach:
         self._compute_soon(now)
         if node not in self.rows:
             self.away.setdefault(node, now)
+        elif origin.links.gateways != self.rows[node].gateways:
+            # Links often die with a gateway. Counted later, their loss would fail the first calls to its successor.
+            self._compute_at = now
 
     def linked(self, now: float) -> None:
         """The links of this node, or their costs, have changed."""

@@ -60,6 +60,27 @@ def test_a_link_that_is_back_before_its_far_end_missed_it_has_lost_what_was_answ
     assert triangle.compute(0.0) == {"b"}  # its former connection, over which it answered, is over only now
 
 
+def test_a_far_end_that_announces_the_next_connection_has_found_the_loss(triangle: Topology) -> None:
+    triangle.link_lost("b")
+    triangle.set_adjacencies("a", links("c"))
+    triangle.compute(0.0)
+    triangle.set_adjacencies("b", links("c") | links("a", number=2))
+    assert triangle.is_stale()
+    assert triangle.compute(0.0) == {"b"}
+    triangle.set_adjacencies("a", links("c") | links("b", number=2))
+    assert triangle.compute(0.0) == set()  # calls that were made in between go on
+
+
+def test_a_far_end_that_announces_another_cost_has_not_found_the_loss(triangle: Topology) -> None:
+    triangle.link_lost("b")
+    triangle.set_adjacencies("a", links("c"))
+    triangle.compute(0.0)
+    triangle.set_adjacencies("b", links("c") | {"a": Adjacency(9_000, 1)})
+    assert triangle.compute(0.0) == set()
+    triangle.set_adjacencies("b", links("c"))
+    assert triangle.compute(0.0) == {"b"}
+
+
 def test_nodes_behind_a_lost_link_are_told_of_its_far_end_too() -> None:
     topology = Topology("a")  # a - b - c - d, and from a to c by e as well
     topology.set_adjacencies("a", links("b", "e"))

@@ -192,6 +192,22 @@ def test_path_that_lost_a_link_says_so() -> None:
     assert after.losses > before.losses
 
 
+def test_link_that_died_with_a_gateway_counts_as_lost_before_the_next_gateway_can_be_called() -> None:
+    made = world((0, 1), nodes=2)
+    made.cut("n0", "n1")
+    made.run(4.0)
+    core(made.nodes["n1"]).role_changed("gateway:1", 2, made.now, is_here=True)
+    made.join("n0", "n1", 0.02)  # so slow that n0 first reaches n1 by its former announcement
+    losses_by_gateway = {1: set(), 2: set()}
+    while made.now < 5.0:
+        made.run(made.now + 0.001)
+        if row := made.nodes["n0"].tables[FORWARDING].get("n1"):
+            hop = decode_hop(row)
+            losses_by_gateway[hop.gateways["gateway:1"]].add(hop.losses)
+    assert len(losses_by_gateway[2]) == 1
+    assert max(losses_by_gateway[1]) < max(losses_by_gateway[2])
+
+
 def test_nodes_that_come_go_and_stay_away_are_told() -> None:
     made = world(nodes=2)
     heard = listen(made.nodes["n0"])
