@@ -161,6 +161,12 @@ def unusable(path: Path, *, is_secret: bool) -> str:
     return f"other users have access to the private key {name} {exposure}" if exposure else ""
 
 
+def can_write_in(folder: Path) -> bool:
+    """Whether the node may make files in this folder, and the folder itself if it is missing."""
+    nearest = next(filter(os.path.lexists, (folder, *folder.parents)), folder)
+    return os.path.isdir(nearest) and os.access(nearest, os.W_OK | os.X_OK)
+
+
 def generated_name() -> str:
     """A generated name: the host name and 24 random bits. Among a hundred nodes with one host name, two names are equal in one of
     3,400 meshes."""

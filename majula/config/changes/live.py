@@ -46,7 +46,7 @@ from majula.config.checks.rules import refuse_start
 from majula.config.decode import Places
 from majula.config.derive import settings_of
 from majula.config.document import Problems, by_key
-from majula.config.files import file_signature, has_members, replace_file, secret_signature
+from majula.config.files import can_write_in, file_signature, has_members, replace_file, secret_signature
 from majula.config.load import LoadedConfig, read_node_config, read_regular_file
 from majula.config.moving import strands_members
 from majula.config.operations import (
@@ -526,6 +526,7 @@ class LiveConfiguration:
         is_new = not is_dry and (text != self._newest.text or bool(items))
         warnings = new_warnings(self._newest, loaded) + effect_warnings(items)
         warnings += tuple(abandoned_groups(self.config, loaded.config, self._voters_of))
+        warnings += _unwritable_log(self.config, loaded.config)
         held = listening_of(self.config)
         wanted = listening_of(active)
         if wanted != held and (problem := self._prepare(wanted)):
@@ -716,3 +717,11 @@ def _is_folder(path: str) -> bool:
         return Path(path).is_dir()
     except OSError as error:
         raise InvalidRequest(f"{path} cannot be read: {error.strerror}") from None
+
+
+def _unwritable_log(before: NodeConfig, after: NodeConfig) -> tuple[str, ...]:
+    """The warning for a changed access log whose folder the node can neither make nor write to. It blocks."""
+    log = after.access_log
+    if log is None or log == before.access_log or can_write_in(Path(log.dir)):
+        return ()
+    return (f"access_log.dir: nothing is logged until {log.dir} is a folder that the node's user may write to",)

@@ -69,6 +69,14 @@ async def test_nginx_has_a_changed_setting_when_the_change_is_answered(rig):
         assert ("log_format visitors" in (await rig.client.nginx_config()).text) == bool(setting)
 
 
+@pytest.mark.parametrize(("folder", "warns"), [("file", True), ("file/below", True), ("new/below", False), (".", False)])
+async def test_change_warns_of_a_folder_that_cannot_be_written(rig, tmp_path, folder, warns):
+    (tmp_path / "file").touch()
+    said = await run_at(rig.node, f"config apply --set access_log.dir={tmp_path / folder}")
+    await run_at(rig.node, f"config apply --set access_log.dir={rig.folder}/visitors")
+    assert ("nothing is logged" in said) == warns
+
+
 async def test_line_has_the_visitor_and_no_query_or_credentials(rig):
     headers = "".join(f"{name}: SECRET\r\n" for name in ("Cookie", "Referer", "User-Agent"))
     headers += "Authorization: Basic U0VDUkVUOlNFQ1JFVA==\r\nX-Forwarded-For: 203.0.113.9\r\n"
