@@ -241,6 +241,8 @@ class HttpTransport:
             if request.method == "OPTIONS":
                 return web.Response(status=204, headers={"Allow": ", ".join(sorted({*error.allowed_methods, "OPTIONS"}))})
             return _wrong_method_answer(sorted(error.allowed_methods))
+        except web.HTTPNotFound:
+            return self._refuse(request, NotFound("there is nothing at this path"))
         except web.HTTPException as error:
             return self._refuse(request, _translated(error))
         except Exception as error:
@@ -257,6 +259,7 @@ class HttpTransport:
             _connection_of(request).finished += 1
 
     def _refuse(self, request: web.Request, error: MajulaError) -> web.Response:
+        """The response for an error. Each 404 of the routes passes here, be it for an unknown path or an unknown object."""
         resource = request.match_info.route.resource
         if resource is not None and is_call_path(resource.canonical) and not request.get(CALL_SUBMITTED):
             self.context.switch.calls.count_refused(error.code)
@@ -310,8 +313,6 @@ def _wrong_method_answer(allowed: list[str]) -> web.Response:
 
 def _translated(error: web.HTTPException) -> MajulaError:
     """Errors of the framework in our form, with our codes."""
-    if isinstance(error, web.HTTPNotFound):
-        return NotFound("there is nothing at this path")
     if isinstance(error, web.HTTPRequestEntityTooLarge):
         return TooLarge("the body is too large")
     if isinstance(error, web.HTTPUnsupportedMediaType):
