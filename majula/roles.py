@@ -102,7 +102,8 @@ KINDS: Final = {
         "majula.actors.signaling.server.SignalingActor",
         "signaling",
         shutdown_s=None,
-        hint="; ask a public node, or a signaling server at its Unix socket",
+        hint="; ask a public node, or a signaling server at its Unix socket (`majula signaling nodes` on its machine) or at its"
+        " monitoring.metrics_port (GET /majula/v1/signaling/nodes)",
     ),
     TRANSFER: _optional("majula.actors.transfer.actor.TransferActor", "transfer", hint="; only a node with channels has it"),
     LINKS: _optional("majula.actors.link.actor.LinkActor", "links", isolation=LINKS_HOST),

@@ -59,7 +59,7 @@ def list_nodes(options: NodeOptions) -> None:
 
 def _print_nodes(answer: operations.RegisteredAnswer) -> None:
     print_table(
-        ("node", "state", "since", "from", "public", "nat", "rtt", "loss", "relayed", "version"),
+        ("node", "state", "since", "from", "public", "nat", "rtt", "loss", "relayed", "version", "capabilities"),
         (
             (
                 line.node,
@@ -72,6 +72,7 @@ def _print_nodes(answer: operations.RegisteredAnswer) -> None:
                 share(line.loss),
                 size(line.relayed_bytes),
                 line.version,
+                line.offers,
             )
             for line in answer.nodes
         ),

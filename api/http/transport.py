@@ -35,6 +35,9 @@ log = logging.getLogger("majula.http")
 SWEEP_S = 0.5
 """Seconds between checks of the connections' deadlines."""
 
+_MONITORING_PATHS = (METRICS_PATH, *sorted(PROBE_PATHS), "/majula/v1/signaling/nodes")
+"""All that a separate signaling server serves at its metrics port, which is on loopback."""
+
 _PREFLIGHT = {
     "Access-Control-Allow-Methods": "GET, POST, PUT, PATCH, DELETE",
     "Access-Control-Allow-Headers": "Authorization, Content-Type, Last-Event-ID, Majula-Session",
@@ -121,7 +124,7 @@ class HttpTransport:
             return
         self._listener.apply_settings(settings)
         scheme = "https" if self._listener.is_encrypted else "http"
-        only_paths = (METRICS_PATH, *sorted(PROBE_PATHS)) if settings.is_metrics_port else ()
+        only_paths = _MONITORING_PATHS if settings.is_metrics_port else ()
         self.known_heads.clear()
         self.rules = make_rules(
             bind=settings.bind,

@@ -22,7 +22,7 @@ class RegisteredLine(msgspec.Struct, frozen=True):
 
     state: `online` or `offline`. since: RFC 3339. address: the address of its WebSocket. rtt_ms: the round trip of that
     WebSocket. relayed_bytes: the bytes that it has sent over this connection. public, nat, loss: the results of its `netcheck`.
-    version, offers: what it states about itself.
+    version: the version of Majula that it states. offers: the capabilities that it states, such as `forward.1`.
     """
 
     node: str

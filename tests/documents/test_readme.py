@@ -78,6 +78,8 @@ async def test_nodes_without_addresses_find_each_other_at_their_server(tmp_path:
         await server.play("…\n  metrics  http://127.0.0.1:18203/metrics …")
         async with http.get(f"http://127.0.0.1:{clone.ports['18203']}/metrics") as page:
             assert page.status == 200
+        listing = section("docs/guides/signaling.md", "List the nodes of a server")
+        await walk(listing, clone.folder, clone.environment, clone.ports)
 
 
 def test_the_tree_has_every_kind_of_role() -> None:

@@ -18,7 +18,7 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
     for entry in config.majula_servers:
         found += _gateway(entry, config.run_dir)
     if isinstance(config, ServerNode):
-        found[0] += "; only metrics and health"
+        found[0] += "; only metrics and health, and the list of nodes"
     for channel in config.channels:
         if channel.type == "server":
             found.append(_channel(channel, config))

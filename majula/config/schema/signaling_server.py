@@ -111,9 +111,14 @@ class Monitoring(
 ):
     """The port for metrics and health."""
 
-    enable_metrics: Annotated[bool, meta("`false`: `/metrics` needs a token.")] = True
+    enable_metrics: Annotated[bool, meta("`false`: `/metrics` and the list of nodes need a token.")] = True
     metrics_port: Annotated[
-        int, meta("TCP port that serves only `/metrics`, `/majula/health` and `/majula/ready`, on 127.0.0.1.", ge=1, le=65535)
+        int,
+        meta(
+            "TCP port on 127.0.0.1 for `/metrics`, `/majula/health`, `/majula/ready` and `/majula/v1/signaling/nodes`.",
+            ge=1,
+            le=65535,
+        ),
     ] = 9090
     health_check_interval_s: Annotated[float, meta(_NO_EFFECT, "duration", ge=1, le=3600)] = 30.0
 

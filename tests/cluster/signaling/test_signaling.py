@@ -18,12 +18,12 @@ from majula.api.cli.main import main
 from majula.errors import NoRoute
 from majula.identity.operations import JOIN
 from majula.link.admission import HALF_OPEN_ADDRESS
-from majula.signaling.protocol import Packets, begin_handshake, continue_handshake, decode, encode
+from majula.signaling.protocol import Packets, Report, begin_handshake, continue_handshake, decode, encode
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.node_rig import NodeRig, record_recovery
 from tests.cluster.rigs.signaling_rig import SignalingRig, until_way
 from tests.conformance.seed_client import SeedClient
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -94,7 +94,25 @@ async def test_commands_show_the_way_the_nat_and_the_nodes(nodes):
     assert "at its Unix socket" in await command(a, "signaling", "nodes")
 
 
-async def test_metrics_port_serves_only_metrics_and_health(nodes, web):
+async def test_capabilities_of_a_node_stay_text_in_the_terminal(nodes, web):
+    server = nodes[0]
+    async with await server.register(web, server.trust("odd")) as websocket, asyncio.timeout(PATIENCE_S):
+        await websocket.send_bytes(encode(Report("odd-version", ("\x1b[2Jone\ntwo", "three"))))
+        while "odd-version" not in (shown := await command(server, "signaling", "nodes")):
+            await asyncio.sleep(POLL_S)
+    assert r"odd-version \x1b[2Jone\ntwo three" in shown
+
+
+async def test_list_of_nodes_is_at_the_metrics_port_and_an_ordinary_node_says_so(nodes, web):
+    server, a, _ = nodes
+    path = "/majula/v1/signaling/nodes"
+    listed = await (await web.get(server.url() + path)).json()
+    assert "forward.1" in listed["nodes"][0]["offers"]
+    assert (await web.get(f"http://127.0.0.1:{server.http_port}{path}")).status == 404
+    assert "monitoring.metrics_port" in await (await web.get(a.url() + path)).text()
+
+
+async def test_metrics_port_serves_no_other_operation(nodes, web):
     url = nodes[0].url()
     for path in ("/metrics", "/majula/health"):
         assert (await web.get(url + path)).status == 200
