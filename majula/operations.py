@@ -100,6 +100,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         name: `subject.verb`, also in logs and metrics.
         summary: one sentence for the reference documents.
         request: the parameters. Its docstring explains them as `name: text`.
+        example: a request in JSON, with the fields of the path too; needed if a field is required. It is written for node `a` of
+            `cluster_configs/pair`. A value in capitals stands for one that only the user knows.
         answer: None: there is no content.
         scope: verb of the required permission; empty: none is required. `scope_object` returns its object. Default: `observe` for
             GET, else `admin`.
@@ -138,6 +140,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     summary: str
     request: type[msgspec.Struct]
     answer: type[msgspec.Struct] | None
+    example: str = "{}"
     scope: str = _DERIVED
     scope_field: str = _DERIVED
     idempotent: bool = _DERIVED
@@ -225,7 +228,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
 
 class ConfigItem(msgspec.Struct, frozen=True):
     """One changed key. path: its place, such as `majula_servers[0].limits.connections`. effect: `applied`; `restart` if it
-    needs one; `pending` if it is stored, but a role has not confirmed the change in time."""
+    needs one; `pending` if it is stored, but a role has not confirmed the change in time; `unusable` if it is stored, but its
+    certificate cannot be used, as a warning explains."""
 
     path: str
     old: Any
@@ -237,7 +241,8 @@ class ConfigChangeAnswer(msgspec.Struct, frozen=True):
     """The changes made, or with `dry_run` those that would be made. revision: the current one after the change.
 
     warnings: those that come with the change; `config.show` has all.
-    reachable: the listeners after the change: address, who can reach it, and its protection.
+    reachable: the listeners after the change: address, who can reach it, and its protection. A line that is not true yet begins
+    with `only after a restart`.
     dry_run: nothing was changed.
     """
 

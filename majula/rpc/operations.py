@@ -158,6 +158,7 @@ CALL = Operation(
     name="rpc.call",
     summary="Call a function and get its one answer or one clear error before the deadline.",
     request=CallRequest,
+    example='{"function": "add", "provider": "init", "arguments": {"a": 1, "b": 2}}',
     answer=CallAnswer,
     scope="call",
     scope_field="function",

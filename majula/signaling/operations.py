@@ -104,6 +104,7 @@ CONNECT = Operation(
     name="links.connect",
     summary="Link to a node through the signaling server, until this node stops or `links disconnect` ends it.",
     request=ConnectNodeRequest,
+    example='{"target": "b"}',
     answer=LinkLine,
     path="/nodes/{target}/connect",
     go_path="/connect_to_node",
