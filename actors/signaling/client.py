@@ -43,7 +43,20 @@ from majula.nat.ways import usable
 from majula.signaling.approaches import OWN_PATH, WEB_SOCKET, Approach
 from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
 from majula.signaling.operations import NetcheckAnswer
-from majula.signaling.protocol import CopyRefused, Lookup, Nodes, Packets, Refusal, Report, Welcome, decode, encode, packets
+from majula.signaling.protocol import (
+    SIGHTINGS,
+    CopyRefused,
+    Lookup,
+    Nodes,
+    Packets,
+    Refusal,
+    Report,
+    Sighting,
+    Welcome,
+    decode,
+    encode,
+    packets,
+)
 from majula.system.sockets import Ancillary, bind_port, open_local, tell_destinations
 
 _RECONNECT_S = 5.0  # at most: relayed links are down meanwhile
@@ -58,6 +71,7 @@ _REDIAL_S = 1.0  # between the beginnings of two such dials
 _PONG_S = 25.0  # longer than a stall that links outlast
 _WRITE_S = 60.0  # a full queue takes 33 s at 64 kbit/s
 _RESOLVE_S = 2.0
+_SIGHTING_S = 5.0
 _OWN_SERVER_S = 5.0  # for which the node's own server may be away, as at a start, before that is a problem
 _MAPPED = "::ffff:"
 
@@ -109,6 +123,8 @@ class SignalingClient:
         self._report: Report | None = None  # as the server knows it
         self._check, self._checking, self._is_answered = Netcheck(()), asyncio.Lock(), asyncio.Event()
         self._is_check_due = asyncio.Event()
+        self._sighting: Sighting | None = None  # the server's last one
+        self._has_sighting = asyncio.Event()
         bound = self._bind()
         self._port, self._has_ipv6 = bound.getsockname()[1], bound.family == socket.AF_INET6
         self.udp = BatchSocket(actor.loop, bound, self._receive)
@@ -130,6 +146,21 @@ class SignalingClient:
         """Ask the server for a node. If that node is offline, `Nodes` will say so."""
         if self._sock is not None:
             self._sock.send(encode(Lookup(node)))
+
+    async def confirm_host(self, node: str, key: bytes, host: str) -> str:
+        """Ask whether the server sees this node at this host. Returns why not; empty: it does. Ask one question at a time."""
+        sock = self._sock
+        if sock is None or sock.peer is None:
+            return "the signaling server is away"
+        if SIGHTINGS not in sock.peer.capabilities:
+            return "the signaling server is older than 0.4.0"
+        self._sighting = None
+        self._has_sighting.clear()
+        sock.send(encode(Sighting(node, key, host)))
+        await until_set(self._has_sighting, _SIGHTING_S)
+        if self._sighting != Sighting(node, key, host, is_confirmed=True):
+            return f"the signaling server does not confirm that {node} is at {host}"
+        return ""
 
     def send(self, to: Endpoint, datagrams: list[bytes], ancillary: Ancillary | None = None) -> None:
         """Send datagrams by UDP."""
@@ -191,7 +222,8 @@ class SignalingClient:
         loss = round(check.loss, 2)
         rtt_ms = round(1e3 * (check.rtt_s or self._sock.rtt_s), 3)
         public = joined(measured.public) if measured.public else ""
-        report = Report(__version__, CAPABILITIES, public, measured.nat, loss, self._settings.wants_all)
+        stamp = check.stamp_of(measured.public)
+        report = Report(__version__, CAPABILITIES, public, measured.nat, loss, self._settings.wants_all, stamp)
         if report != self._report and self._sock.send(encode(report)):
             self._report = report
         if measured != self.reachability:
@@ -445,11 +477,14 @@ class SignalingClient:
         return tuple(host for host, _ in checked if not is_ipv6(host))[:IPV4_HOSTS]
 
     async def _read(self, sock: SignalingSocket) -> None:
-        while isinstance(message := await self._next(sock), Packets | Nodes | CopyRefused):
+        while isinstance(message := await self._next(sock), Packets | Nodes | CopyRefused | Sighting):
             if isinstance(message, CopyRefused):
                 self._actor.send_role(
                     roles.ROUTER, Duplicated(self._actor.node_id, self._server_id, message.kept, message.refused)
                 )
+            elif isinstance(message, Sighting):
+                self._sighting = message
+                self._has_sighting.set()
             else:
                 self._on_message(message)
         raise ProtocolError(f"the server has sent {type(message).__name__}")

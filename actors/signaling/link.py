@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import groupby
 from math import inf
@@ -26,12 +26,13 @@ from majula.actors.link.actor import LinkActor
 from majula.actors.link.kcp import KcpEndpoint
 from majula.actors.link.sockets import LinkSocket
 from majula.actors.signaling.client import SignalingClient
+from majula.actors.signaling.path import FoundPort, PeerPath
+from majula.actors.signaling.port_search import PortSearches
 from majula.actors.signaling.remembered import AddressFile, RememberedPeers
 from majula.actorsystem.serving import Bound, serves
 from majula.findings import Finding
 from majula.identity.keys import is_node_id
 from majula.kcp.segments import HELLO
-from majula.link.connections import Connection
 from majula.link.handshake import HANDSHAKE_S
 from majula.link.settings import SIGNALING, LinkSettings
 from majula.messages import link
@@ -45,37 +46,9 @@ from majula.signaling.protocol import Nodes, Packets, Welcome
 from majula.system.clock import PreciseLoopClock
 from majula.system.sockets import Ancillary, with_ttl
 from majula.wire.frames import encode_frame
+from majula.wire.mesh import Addresses, PortSearch
 
 _LISTED = 10_000  # names that are taken from the server
-
-
-class _Path:
-    """An open connection with its ways.
-
-    address: the peer's address for KCP. used: the way for which KCP has measured. reported: what the router was told.
-    """
-
-    def __init__(self, sock: LinkSocket, connection: Connection, ways: Ways) -> None:
-        assert sock.conversation is not None and connection.peer is not None
-        self.peer, self.key = connection.peer.node_id, connection.peer.key
-        self.conversation, self.connection, self.ways = sock.conversation, connection, ways
-        self.address = sock.address if _began_at(sock) else _address(self.peer)
-        self.number = self.conversation.number.to_bytes(4, "little")
-        self.used = self._last_direct = ways.confirmed
-        self.reported: link.WayChanged | None = None
-
-    def follow_way(self) -> None:
-        """Tell KCP that the way has changed.
-
-        A slow line is mostly a node's own, which the relay shares. A new model would flood it, and so silence the way again.
-        """
-        sender = self.conversation.sender
-        self.used = self.ways.confirmed
-        if not sender.rate.is_slow or self.used not in (None, self._last_direct):
-            sender.path_changed(has_failed=self.used is None)
-        elif self.used is None:
-            sender.probe_now()
-        self._last_direct = self.used or self._last_direct
 
 
 class SignalingLinkActor(LinkActor):
@@ -85,7 +58,7 @@ class SignalingLinkActor(LinkActor):
         assert config.signaling is not None
         self._signaling = config.signaling
         self._precise_time = PreciseLoopClock(self.loop.time)
-        self._paths: dict[bytes, _Path] = {}  # by the first four bytes of their datagrams
+        self._paths: dict[bytes, PeerPath] = {}  # by the first four bytes of their datagrams
         self._listed: set[str] = set()
         self._endpoint = KcpEndpoint(self, self._counts)
         admission = await self._prepare_accepting(config, now)
@@ -113,6 +86,19 @@ class SignalingLinkActor(LinkActor):
             links=lambda: {path.peer: (path.key, path.ways.confirmed) for path in self._paths.values()},
             on_change=self._located,
         )
+        self._port_searches = PortSearches(
+            self,
+            self._client,
+            self._precise_time,
+            send_frame=self._send_frame,
+            on_datagrams=self._from_found_port,
+            on_end=lambda path: self._step(path, self._precise_time()),
+        )
+
+    def on_settings(self, config: LinkSettings) -> None:
+        super().on_settings(config)
+        for path in list(self._paths.values()):
+            self._step(path, self._precise_time())
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         super().on_role(role, address, incarnation)
@@ -127,6 +113,11 @@ class SignalingLinkActor(LinkActor):
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, link.Unregister):
             self._client.leave()
+            return
+        if isinstance(message, link.SentTo):
+            for path in self._paths.values():
+                if path.peer in message.nodes:
+                    self._port_searches.sent_to(path)
             return
         super().on_message(message, sender)
         if isinstance(message, link.Dial):
@@ -147,6 +138,8 @@ class SignalingLinkActor(LinkActor):
     async def on_stop(self) -> None:
         await super().on_stop()
         self._endpoint.end_all()
+        for path in self._paths.values():
+            self._port_searches.link_ended(path)
         self._client.close()
         await self._addresses.write()
 
@@ -217,7 +210,9 @@ class SignalingLinkActor(LinkActor):
             )
             if endpoint := _began_at(sock):
                 ways.begin_direct(endpoint, connection.protocol.handshake.rtt_s, now)
-            self._paths[number] = _Path(sock, connection, ways)
+            assert connection.peer is not None
+            address = sock.address if endpoint else _address(connection.peer.node_id)
+            self._paths[number] = PeerPath(address, sock.conversation, connection, ways)
             if self.settings.is_metered:
                 self._client.check_soon()
         path = self._paths.get(number)
@@ -225,7 +220,9 @@ class SignalingLinkActor(LinkActor):
             self._step(path, now)
 
     def socket_closed(self, sock: LinkSocket, reason: str) -> None:
-        self._paths = {number: path for number, path in self._paths.items() if path.connection is not sock.connection}
+        for path in [path for path in self._paths.values() if path.connection is sock.connection]:
+            del self._paths[path.number]
+            self._port_searches.link_ended(path)
         self._remembered.update()
         super().socket_closed(sock, reason)
 
@@ -248,9 +245,15 @@ class SignalingLinkActor(LinkActor):
             return
         self._follow_heartbeat(path)  # this may end the rest of the way
         if path.ways.direct is not None:
-            self._client.send(path.ways.direct, datagrams)
+            self._send_by_udp(path, path.ways.direct, datagrams)
         if path.ways.needs_relay:
             self._client.relay(peer, datagrams)
+
+    def _send_by_udp(self, path: PeerPath, target: Endpoint, datagrams: list[bytes]) -> None:
+        if path.found is not None and path.found.target == target:
+            path.found.udp.send_all(datagrams, target)
+        else:
+            self._client.send(target, datagrams)
 
     def _send_direct(
         self, endpoint: Endpoint, datagrams: list[bytes], *, key: bytes = b"", ancillary: Ancillary | None = None
@@ -302,7 +305,7 @@ class SignalingLinkActor(LinkActor):
     def _from_peer(self, datagrams: list[bytes], sender: Endpoint, ancillary: Ancillary) -> None:
         for number, batch in groupby(datagrams, lambda datagram: datagram[:4]):
             if path := self._paths.get(number):
-                self._from_path(path, batch, sender, ancillary)
+                self._from_path(path, batch, sender, lambda reply: self._client.send(sender, [reply], ancillary))
             else:
                 self._from_unlinked(batch, sender, ancillary)
 
@@ -325,12 +328,19 @@ class SignalingLinkActor(LinkActor):
                 segments.append(hello)
         self._endpoint.receive(joined(sender), segments, partial(self._send_direct, sender, ancillary=ancillary))
 
-    def _from_path(self, path: _Path, datagrams: Iterable[bytes], sender: Endpoint, ancillary: Ancillary) -> None:
+    def _from_found_port(self, path: PeerPath, datagrams: list[bytes], found: FoundPort) -> None:
+        of_link = [datagram for datagram in datagrams if datagram.startswith(path.number)]
+        if of_link:
+            self._from_path(path, of_link, found.target, lambda reply: found.udp.send(reply, found.target))
+
+    def _from_path(
+        self, path: PeerPath, datagrams: Iterable[bytes], sender: Endpoint, send_reply: Callable[[bytes], object]
+    ) -> None:
         segments = []
         for datagram in datagrams:
             if len(datagram) > 4 and datagram[4] in (PROBE, PROBE_ANSWER):
                 if reply := path.ways.receive(datagram, sender, self._precise_time()):
-                    self._client.send(sender, [reply], ancillary)
+                    send_reply(reply)
                 self._step(path, self._precise_time())
             else:
                 segments.append(datagram)
@@ -352,26 +362,30 @@ class SignalingLinkActor(LinkActor):
         self._targets.hurry(peers)
         self._after_event(self._time())
 
-    def _step(self, path: _Path, now: float) -> None:
+    def _step(self, path: PeerPath, now: float) -> None:
         """Send what the ways of a connection have to send, and follow their changes."""
         ways, protocol = path.ways, path.connection.protocol
         if protocol.ended is not None:
             return
         self._follow_heartbeat(path)
+        ways.allow_port_search(self.settings.allows_port_search, now)
         while protocol.addresses:
-            ways.receive_frame(protocol.addresses.popleft(), now)
+            received = protocol.addresses.popleft()
+            if isinstance(received, PortSearch):
+                self._port_searches.receive_frame(path, received)
+            else:
+                ways.receive_frame(received, now)
         for target, opener in ways.take_openers(now):
             self._client.send(target, [opener], with_ttl(target[0], ways.opener_ttl))
         if frame := ways.take_frame(now):
-            protocol.send_queue.try_put_control(encode_frame(frame), is_routine=True)
-            self._to_flush.add(path.connection)
-            self._schedule_flush()
+            self._send_frame(path, frame)
             if self._client.reachability.nat == "blocked":  # the network may have opened
                 self._client.check_soon()
         if ways.way == "both" and self._client.problem:
             ways.try_remembered(self._remembered.endpoints(path.peer), now)
         for target, probe in ways.take_probes(now):
-            self._client.send(target, [probe])
+            self._send_by_udp(path, target, [probe])
+        self._port_searches.follow(path)
         if path.used != ways.confirmed:
             path.follow_way()
             # Now, not at KCP's next timeout: the peer may have heard nothing for two thirds of `dead_after_s`.
@@ -382,20 +396,25 @@ class SignalingLinkActor(LinkActor):
         self._report_way(path)
         self._arm_at(ways.next_deadline())
 
+    def _send_frame(self, path: PeerPath, frame: Addresses | PortSearch) -> None:
+        path.connection.protocol.send_queue.try_put_control(encode_frame(frame), is_routine=True)
+        self._to_flush.add(path.connection)
+        self._schedule_flush()
+
     def _arm_all(self) -> None:
         super()._arm_all()
         self._arm_at(min((path.ways.next_deadline() for path in self._paths.values()), default=inf))
 
-    def _follow_heartbeat(self, path: _Path) -> None:
+    def _follow_heartbeat(self, path: PeerPath) -> None:
         heartbeat = path.connection.protocol.heartbeat
         _, silence_s = heartbeat.agreed
         path.ways.is_metered = heartbeat.is_metered
         if path.ways.follow(silence_s, self._precise_time(), is_quiet=heartbeat.is_quiet and path.conversation.sender.is_done):
             self._arm_at(path.ways.next_deadline())
 
-    def _report_way(self, path: _Path) -> None:
+    def _report_way(self, path: PeerPath) -> None:
         direct = path.ways.confirmed
-        by_ways = path.ways.why_relayed(self.node_id, path.peer)
+        by_ways = path.ways.why_relayed(self.node_id, path.peer) + self._port_searches.describe(path)
         reason = self._client.why_relayed(path.peer) or by_ways
         way = "direct" if direct else "relayed"
         address = joined(direct) if direct else self._client.address

@@ -119,7 +119,7 @@ class SignalingActor(MajulaActor):
     async def on_start(self, config: SignalingSettings) -> None:
         self._settings = config
         self._trust = (await asyncio.to_thread(load_identity, config.identity, secrets.token_bytes)).trust
-        self._registry = Registry(config)
+        self._registry = Registry(config, secrets.token_bytes(32))
         self._ipv4_hosts: tuple[str, ...] = ()
         self._hosts_read_at = -inf
         self._reading_hosts = asyncio.Lock()
@@ -227,7 +227,8 @@ class SignalingActor(MajulaActor):
 
     def _tell_addresses(self, bound: socket.socket) -> UdpSocket:
         def receive(request: bytes, sender: Any, ancillary: Ancillary) -> None:
-            if answer := netcheck.answer(request, sender[:2]):
+            stamp = self._registry.stamp(sender[0], self.loop.time())
+            if answer := netcheck.answer(request, sender[:2], stamp):
                 udp.send(answer, sender, ancillary)
 
         tell_destinations(bound)

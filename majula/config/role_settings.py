@@ -60,6 +60,7 @@ _LIVE = {
     "advertise": (),
     "own_hosts": (),
     "reports_traffic": False,
+    "allows_port_search": False,
 }
 
 
@@ -420,7 +421,7 @@ def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot
         cert_file=tls.cert_file if isinstance(tls, Tls) else "",
         key_file=tls.key_file if isinstance(tls, Tls) else "",
         advertise=config.mesh.advertise,
-        reports_traffic=config.mesh.auto_connect == "traffic",
+        reports_traffic=_reports_traffic(config),
     )
 
 
@@ -447,7 +448,7 @@ def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> Li
         is_strict=bool(mesh.dead_after_s),
         is_metered=mesh.metered,
         tls="off" if is_clear else "on",
-        reports_traffic=mesh.auto_connect == "traffic",
+        reports_traffic=_reports_traffic(config),
         advertise=mesh.advertise,
     )
 
@@ -461,6 +462,14 @@ def takes_relayed_links(config: NodeConfig) -> bool:
     channel = _public_channel(config, "server")
     is_name_free = all(one.name != SIGNALING for one in config.channels)
     return config.public is not None and channel is not None and not channel.options.ip_whitelist and is_name_free
+
+
+def _allows_port_search(config: NodeConfig) -> bool:
+    return config.signaling_server.enabled and config.signaling_server.port_search and not config.mesh.metered
+
+
+def _reports_traffic(config: NodeConfig) -> bool:
+    return config.mesh.auto_connect == "traffic" or _allows_port_search(config)
 
 
 def _signaling_link(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
@@ -482,7 +491,8 @@ def _signaling_link(config: NodeConfig, identity: IdentitySettings, boot_epoch: 
         client = SignalingClientSettings(url="the relay of this node", udp_port=0, is_loopback=True, is_own=True)
     # 50 a second: when the server is back, all relayed peers dial at once.
     own = {"name": SIGNALING, "type": "signaling", "protocol": "kcp", "tls": "on", "max_connections_per_sec": 50}
-    return msgspec.structs.replace(_auto(config, identity, boot_epoch), signaling=client, **own)
+    auto = _auto(config, identity, boot_epoch)
+    return msgspec.structs.replace(auto, signaling=client, allows_port_search=_allows_port_search(config), **own)
 
 
 def _tunnel(config: NodeConfig, boot_epoch: int) -> TunnelSettings:

@@ -104,7 +104,8 @@ class LinkSettings(msgspec.Struct, frozen=True, kw_only=True):
     cert_file: str = ""
     key_file: str = ""
     advertise: tuple[str, ...] = ()
-    reports_traffic: bool = False  # to the router, for `auto_connect: traffic`
+    reports_traffic: bool = False  # to the router, for `auto_connect: traffic` and for port searches
+    allows_port_search: bool = False
     signaling: SignalingClientSettings | None = None
 
     @property

@@ -3,6 +3,9 @@ destination to another port, and so the address is of no use to a third party (R
 
 Some NATs rewrite their public address wherever they find it in a datagram, so the answer obscures it (RFC 8489, 14.2). A request
 asks for that in a field that older servers ignore; they and older nodes use the plain answer.
+
+The answer also has a *stamp* for the host to which it goes. A node returns it inside its WebSocket, and so shows the server that
+it receives there. The address of the WebSocket would not do: that may be of IPv6, or of a proxy.
 """
 
 from __future__ import annotations
@@ -24,11 +27,13 @@ ASK_ADDRESS: Final = 102
 TELL_ADDRESS: Final = 103
 TELL_OBSCURED: Final = 104
 NONCE_BYTES: Final = 12
+STAMP_BYTES: Final = 4
 IPV4_HOSTS: Final = 3
 """Addresses of one server that a node tries beside that of its WebSocket."""
 
 _ENDPOINT: Final = struct.Struct("<16sH")
-_DATAGRAM: Final = struct.Struct(f"<4xB12s{_ENDPOINT.size}s")  # command, nonce, endpoint: a request is as long as its answer
+# Stamp, command, nonce, endpoint. A request is as long as its answer.
+_DATAGRAM: Final = struct.Struct(f"<{STAMP_BYTES}sB{NONCE_BYTES}s{_ENDPOINT.size}s")
 _WANTS_OBSCURED: Final = _ENDPOINT.pack(b"", 1)
 
 # The server has one address, so a check sees neither how a NAT filters nor which port it takes for another address.
@@ -36,21 +41,21 @@ _DIRECT_WITH: Final[dict[NatKind, str]] = {
     "unknown": "not known: only one of the server's two UDP ports answers",
     "blocked": "nodes of the same network; others only if it is the server's firewall that drops UDP",
     "none": "nodes that can send to the public address, behind any NAT, unless a firewall is in the way",
-    "stable": "most nodes behind a NAT that keeps its port; behind one that changes it, only if this NAT does not filter by port",
-    "changing": "nodes without a NAT or firewall, with a forwarded port, or whose NAT keeps its port and does not filter by port",
+    "stable": "most nodes behind a NAT; if that changes its port and this one filters by port, after a port search",
+    "changing": "nodes without a NAT, or whose NAT keeps or forwards its port; if they filter by port, after a port search",
 }
 
 
-def answer(request: bytes, sender: Endpoint) -> bytes | None:
+def answer(request: bytes, sender: Endpoint, stamp: bytes = b"") -> bytes | None:
     """The server's answer; None: this is no request."""
     if len(request) != _DATAGRAM.size or request[4] != ASK_ADDRESS:
         return None
-    _, nonce, wish = _DATAGRAM.unpack(request)
+    _, _, nonce, wish = _DATAGRAM.unpack(request)
     host, port = sender
     endpoint = _ENDPOINT.pack(IPv6Address(host if is_ipv6(host) else f"::ffff:{host}").packed, port)
     if wish == _WANTS_OBSCURED:
-        return _DATAGRAM.pack(TELL_OBSCURED, nonce, _masked(endpoint, nonce))
-    return _DATAGRAM.pack(TELL_ADDRESS, nonce, endpoint)
+        return _DATAGRAM.pack(stamp, TELL_OBSCURED, nonce, _masked(endpoint, nonce))
+    return _DATAGRAM.pack(b"", TELL_ADDRESS, nonce, endpoint)
 
 
 def is_ipv6(host: str) -> bool:
@@ -124,23 +129,31 @@ class Netcheck:
         self._must_answer = must_answer
         self._sent_at: dict[tuple[Endpoint, bytes], float] = {}
         self._seen: dict[Endpoint, Endpoint] = {}
+        self._stamps: dict[Endpoint, bytes] = {}
         self.rtt_s = 0.0
 
     def requests(self, nonce: bytes, now: float) -> list[tuple[Endpoint, bytes]]:
         """The requests to send: one for each port that has not answered."""
         silent = [server for servers in self._ports.values() for server in servers if server not in self._seen]
         self._sent_at |= {(server, nonce): now for server in silent}
-        return [(server, _DATAGRAM.pack(ASK_ADDRESS, nonce, _WANTS_OBSCURED)) for server in silent]
+        return [(server, _DATAGRAM.pack(b"", ASK_ADDRESS, nonce, _WANTS_OBSCURED)) for server in silent]
 
     def receive(self, datagram: bytes, sender: Endpoint, now: float) -> None:
         """Take an answer. Anything else is ignored."""
         if len(datagram) != _DATAGRAM.size or datagram[4] not in (TELL_ADDRESS, TELL_OBSCURED):
             return
-        command, nonce, endpoint = _DATAGRAM.unpack(datagram)
+        stamp, command, nonce, endpoint = _DATAGRAM.unpack(datagram)
         if (sent_at := self._sent_at.get((sender, nonce))) is not None:
             packed, port = _ENDPOINT.unpack(_masked(endpoint, nonce) if command == TELL_OBSCURED else endpoint)
-            host = IPv6Address(packed)
-            self._seen[sender], self.rtt_s = (str(host.ipv4_mapped or host), port), now - sent_at
+            address = IPv6Address(packed)
+            host = str(address.ipv4_mapped or address)
+            self._seen[sender] = (host, port)
+            self._stamps[sender] = stamp
+            self.rtt_s = now - sent_at
+
+    def stamp_of(self, public: Endpoint | None) -> bytes:
+        """The stamp that has come with this address; empty: there is none."""
+        return next((self._stamps[server] for server, seen in self._seen.items() if seen == public), b"")
 
     @property
     def is_complete(self) -> bool:

@@ -36,6 +36,7 @@ from math import inf
 from typing import Final, Literal
 
 from majula.nat.netcheck import Endpoint, Reachability, is_ipv6
+from majula.nat.port_search import Plan
 from majula.rates import Bucket
 from majula.wire.mesh import Addresses
 
@@ -84,6 +85,7 @@ class Ways:
         """The candidate in use; None: the way is `relayed`."""
         self.silence_s = silence_s
         self.is_metered = False
+        self.allows_port_search = False
         self._conversation, self._key, self._own, self._allows_loopback = conversation, key, own, allows_loopback
         self._theirs: Addresses | None = None
         self._named: list[Endpoint] = []  # by the peer's frame
@@ -120,6 +122,28 @@ class Ways:
     @property
     def opener_ttl(self) -> int:
         return _OPENER_TTLS[self._forgotten_searches % len(_OPENER_TTLS)]
+
+    @property
+    def peer_allows_port_search(self) -> bool:
+        return self._theirs is not None and self._theirs.allows_port_search
+
+    def allow_port_search(self, is_allowed: bool, now: float) -> None:
+        """Take this node's setting. The peer learns of a change by a new search."""
+        if is_allowed != self.allows_port_search and self._own != _UNCHECKED:
+            self._search_at = now
+        self.allows_port_search = is_allowed
+
+    def port_plan(self) -> Plan | None:
+        """This end's part in a port search. None: the link needs none, or none can help."""
+        theirs, own = self._theirs, self._own.public
+        if self.way != "relayed" or not self._has_searched or theirs is None or own is None or not self._named:
+            return None
+        if {self._own.nat, theirs.nat} not in ({"changing", "stable"}, {"changing", "none"}):
+            return None
+        target = self._named[0]
+        if is_ipv6(own[0]) or is_ipv6(target[0]) or own[0] == target[0]:
+            return None
+        return Plan(own[0], target, is_prober=theirs.nat == "changing")
 
     def begin_direct(self, endpoint: Endpoint, rtt_s: float, now: float) -> None:
         """The handshake has taken this way. The peer needs the key for its probes, also if this node has no candidates."""
@@ -189,10 +213,9 @@ class Ways:
 
     def receive(self, datagram: bytes, sender: Endpoint, now: float) -> bytes | None:
         """Take a probe or its answer. Returns the answer to a probe that is valid and new."""
-        signed, digest = datagram[: _PROBE.size], datagram[_PROBE.size :]
-        if self._theirs is None or not hmac.compare_digest(digest, _hash(signed, self._key)) or not self._checked(sender):
+        if self._theirs is None or not self.is_authentic(datagram) or not self._checked(sender):
             return None
-        _, command, number = _PROBE.unpack(signed)
+        _, command, number = _PROBE.unpack_from(datagram)
         if command == PROBE_ANSWER:
             target, sent_at = self._sent.get(number, (None, -inf))
             if target == sender and now - sent_at < _ANSWER_S:
@@ -209,6 +232,19 @@ class Ways:
             self._triggered[sender] = None
         return self._datagram(PROBE_ANSWER, number)
 
+    def is_authentic(self, datagram: bytes) -> bool:
+        """Whether this is a probe or an answer that the peer has made."""
+        signed, digest = datagram[: _PROBE.size], datagram[_PROBE.size :]
+        return hmac.compare_digest(digest, _hash(signed, self._key))
+
+    def probe(self, target: Endpoint, now: float) -> bytes:
+        """A new probe. Its answer counts only from `target`."""
+        self._number += 1
+        self._sent[self._number] = (target, now)
+        if len(self._sent) > _REMEMBERED:
+            self._sent.popitem(last=False)
+        return self._datagram(PROBE, self._number)
+
     def is_peer(self, sender: Endpoint) -> bool:
         """Whether datagrams of KCP are accepted from there. Each end chooses its way by itself."""
         return sender == self.direct or sender in self._learned
@@ -218,7 +254,7 @@ class Ways:
         if not self._owes_openers:
             return []
         self._owes_openers = False
-        return [(target, self._probe(target, now)) for target in self._within_budget(self._named, now, reserve=_RESERVE)]
+        return [(target, self.probe(target, now)) for target in self._within_budget(self._named, now, reserve=_RESERVE)]
 
     def take_frame(self, now: float) -> Addresses | None:
         """Leave a way that is silent, and begin a search that is due. Returns the frame to send inside the link."""
@@ -232,7 +268,8 @@ class Ways:
         elif not self._owes_frame:
             return None
         self._owes_frame = False
-        return Addresses(self._key, self._own.candidates[:CANDIDATES], self._own.nat, is_answer=not is_due)
+        candidates = self._own.candidates[:CANDIDATES]
+        return Addresses(self._key, candidates, self._own.nat, is_answer=not is_due, allows_port_search=self.allows_port_search)
 
     def take_probes(self, now: float) -> list[tuple[Endpoint, bytes]]:
         """The datagrams to send, each with its destination."""
@@ -249,7 +286,7 @@ class Ways:
                 self._rested_until = now
             self._probed_at = now
             targets.append(self.direct)
-        return [(target, self._probe(target, now)) for target in targets]
+        return [(target, self.probe(target, now)) for target in targets]
 
     def next_deadline(self) -> float:
         watching = (self._check_at(), self._silent_at()) if self.direct is not None else ()
@@ -349,13 +386,6 @@ class Ways:
         if len(self._received) > _REMEMBERED:
             self._received.remove(min(self._received))
         return True
-
-    def _probe(self, target: Endpoint, now: float) -> bytes:
-        self._number += 1
-        self._sent[self._number] = (target, now)
-        if len(self._sent) > _REMEMBERED:
-            self._sent.popitem(last=False)
-        return self._datagram(PROBE, self._number)
 
     def _datagram(self, command: int, number: int) -> bytes:
         assert self._theirs is not None

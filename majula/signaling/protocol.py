@@ -18,7 +18,7 @@ from majula.identity.trust import Accepted, Rejected, Trust
 from majula.link.handshake import LINK_BYTES, Handshake, LocalSide
 from majula.link.settings import KnownServer
 from majula.messages.base import DECODE_ERRORS
-from majula.nat.netcheck import NatKind
+from majula.nat.netcheck import STAMP_BYTES, NatKind
 from majula.wire.frames import PREFIX_BYTES
 from majula.wire.mesh import LINK_VERSION, HelloLink, Proof, decode_link_header
 
@@ -29,6 +29,8 @@ METERED: Final = "metered.1"
 """Named only by a node that pays for each byte. The server pings it seldom."""
 FALLBACK: Final = "fallback.1"
 """Capability of nodes that leave a relayed link to the server's own node as soon as their channel works."""
+SIGHTINGS: Final = "sightings.1"
+"""Capability of servers that answer `Sighting`."""
 NAMES: Final = 1_024
 """Nodes in one message."""
 
@@ -82,6 +84,8 @@ class Report(Struct, frozen=True, array_like=True, tag=4):
     """The share of the node's UDP requests to the server that were lost."""
     wants_all: bool = False
     """Whether the node asks for all `Nodes`."""
+    stamp: Annotated[bytes, msgspec.Meta(max_length=STAMP_BYTES)] = b""
+    """What the server has sent to `public` by UDP. Older nodes do not return it."""
 
 
 class Lookup(Struct, frozen=True, array_like=True, tag=5):
@@ -106,7 +110,16 @@ class CopyRefused(Struct, frozen=True, array_like=True, tag=7):
     """The host of the refused machine."""
 
 
-AnyMessage = Welcome | Refusal | Packets | Report | Lookup | Nodes | CopyRefused
+class Sighting(Struct, frozen=True, array_like=True, tag=8):
+    """A node asks whether the server sees the node with this id and key at this host. The server returns it with its verdict."""
+
+    node: _Name
+    key: Annotated[bytes, msgspec.Meta(max_length=32)]
+    host: _Text
+    is_confirmed: bool = False
+
+
+AnyMessage = Welcome | Refusal | Packets | Report | Lookup | Nodes | CopyRefused | Sighting
 
 encode = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[AnyMessage] = msgspec.msgpack.Decoder(AnyMessage)
@@ -173,7 +186,7 @@ def begin_handshake(
 ) -> Handshake:
     """The handshake of a node, or of the server. clock_ms: tells a node whose certificate has expired that it must renew."""
     keys = trust.keys
-    capabilities = (CAPABILITY, COPIES, FALLBACK, *([METERED] if is_metered else []))
+    capabilities = (CAPABILITY, COPIES, FALLBACK, SIGHTINGS, *([METERED] if is_metered else []))
     hello = HelloLink(LINK_VERSION, capabilities, trust.node_id, keys.public, keys.sealing, 0, nonce, link=bytes(LINK_BYTES))
     verifier = _TrustInServer(trust, server or KnownServer()) if is_node else trust
     return Handshake(LocalSide(replace(hello, clock_ms=clock_ms), is_node, certificate=_BINDING), verifier, dict, now=now)

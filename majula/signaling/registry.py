@@ -4,18 +4,23 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
+from hashlib import blake2s
 from typing import Final
+
+from msgspec.structs import replace
 
 from majula.errors import Conflict, LimitReached, ProtocolError
 from majula.kcp.segments import DATAGRAM_BYTES
 from majula.link.admission import ADDRESSES, counted_as
+from majula.nat.netcheck import STAMP_BYTES
 from majula.rates import Bucket
-from majula.signaling.protocol import NAMES, Lookup, Nodes, Packets, Report, decode, encode
+from majula.signaling.protocol import NAMES, Lookup, Nodes, Packets, Report, Sighting, decode, encode
 from majula.signaling.settings import SignalingSettings
 
 _BURST_S: Final = 0.05  # of the rate of a node
 _MESSAGE_COST_BYTES: Final = 128  # beside its length, so that tiny messages are limited too
 _AWAITED: Final = 256  # offline nodes of which one node is told when they come
+_STAMP_S: Final = 3_600.0  # stamps change this often, and the former one still counts
 
 
 class Registration:
@@ -46,10 +51,11 @@ class Registration:
 
 class Registry:
     """All nodes. online, offline: the registrations by node id. own: the public node that runs this server. It is in no list, as
-    a relayed link to it is only for members whose channel fails."""
+    a relayed link to it is only for members whose channel fails. secret: random, for stamps."""
 
-    def __init__(self, settings: SignalingSettings) -> None:
+    def __init__(self, settings: SignalingSettings, secret: bytes) -> None:
         self._settings = settings
+        self._secret = secret
         self.message_bytes = max(settings.message_bytes, DATAGRAM_BYTES)
         self.online: dict[str, Registration] = {}
         self.offline: OrderedDict[str, Registration] = OrderedDict()  # the oldest first
@@ -73,6 +79,10 @@ class Registry:
         if len(self._attempts) > ADDRESSES:
             self._attempts.popitem(last=False)
         return is_allowed
+
+    def stamp(self, host: str, now: float) -> bytes:
+        """The stamp for UDP answers to this host; see `majula.nat.netcheck`."""
+        return blake2s(f"{host} {now // _STAMP_S}".encode(), key=self._secret, digest_size=STAMP_BYTES).digest()
 
     def holder_of(self, node: str, key: bytes) -> Registration | None:
         """The connection that must prove dead before another one registers. A node has one at a time, so if it answers, two
@@ -139,6 +149,8 @@ class Registry:
                 if message.wants_all and not sender.report.wants_all:
                     self._unlisted.add(sender.node)
                 sender.report = message
+            case Sighting():
+                self._send(sender, encode(replace(message, is_confirmed=self._confirms(message, now))))
             case _:
                 raise ProtocolError(f"a node does not send {type(message).__name__}")
         if sender.budget is None:
@@ -181,6 +193,11 @@ class Registry:
         elif self._send(receiver, encode(Packets(sender.node, message.datagrams))):
             sender.relayed_bytes += size
             self.counts["relayed_bytes_total"] += size
+
+    def _confirms(self, asked: Sighting, now: float) -> bool:
+        holder = self.holder_of(asked.node, asked.key)
+        valid = (self.stamp(asked.host, now), self.stamp(asked.host, now - _STAMP_S))
+        return holder is not None and holder.report.stamp in valid
 
     def _receiver(self, sender: Registration, node: str) -> Registration | None:
         if self.own is not None and node == self.own.node and sender.may_reach_own:

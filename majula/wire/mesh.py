@@ -367,13 +367,20 @@ class Addresses(Header, frozen=True, array_like=True, tag=54):
     """Where the sender may be reached by UDP; only in links through a signaling server.
 
     key: the key for the hash of probes to the sender. nat: the kind of NAT, as in `majula netcheck`. is_answer: False: the
-    receiver sends its own.
+    receiver sends its own. allows_port_search: the sender takes `PortSearch`; older nodes do not send this field.
     """
 
     key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
     candidates: tuple[tuple[str, int], ...]
     nat: str
     is_answer: bool
+    allows_port_search: bool = False
+
+
+class PortSearch(Header, frozen=True, array_like=True, tag=62):
+    """A step of `majula.nat.port_search`: `ready` proposes it or agrees; `probed` lets the receiver open sockets."""
+
+    step: str
 
 
 class Piece(Header, frozen=True, array_like=True, tag=PIECE_TYPE):
@@ -386,7 +393,7 @@ class Piece(Header, frozen=True, array_like=True, tag=PIECE_TYPE):
     is_last: bool
 
 
-AnyLinkHeader = HelloLink | Proof | Ready | RefusedLink | Beat | Routing | Trace | Returned | Addresses
+AnyLinkHeader = HelloLink | Proof | Ready | RefusedLink | Beat | Routing | Trace | Returned | Addresses | PortSearch
 _link_decoder: msgspec.msgpack.Decoder[AnyLinkHeader] = msgspec.msgpack.Decoder(AnyLinkHeader)
 _link_header = _link_decoder.decode
 _mark = msgspec.msgpack.Decoder(Mark).decode

@@ -1,14 +1,17 @@
 """Measure links through NATs, with the default settings of nodes. `nat`: each pair of NATs. `ways`: cuts, and a killed server.
-`idle`, `idle-relayed`: the traffic of a node with one idle link."""
+`idle`, `idle-relayed`: the traffic of a node with one idle link. `ports`: port searches between a hotspot and a home."""
 
 import argparse
 import asyncio
 import json
 import sys
 import tempfile
+import time
+from contextlib import suppress
 from pathlib import Path
 from statistics import median
 
+from tests.netns.hotspot import open_hotspot
 from tests.netns.internet import INTERFACE, open_internet
 from tests.netns.needs import missing
 from tests.netns.traversal import DIRECT, OTHERS, PAIRS, RELAYED, open_traversal
@@ -41,6 +44,28 @@ async def idle(rig, nats):
     print(f"{per_s:.0f} bytes a second, {per_s * 30 * 86_400 / 1e9:.2f} GB a month; ways: {', '.join(ways)}")
 
 
+async def ports(runs):
+    print("| routers | direct within a minute | after, ms: median, longest | sockets: median, most |\n|---|---|---|---|")
+    for name, has_filters in (("with input filters", True), ("without", False)):
+        results = [await _search(has_filters=has_filters) for _ in range(runs)]
+        times = [seconds for seconds, _ in results if seconds < 60]
+        sockets = [count for _, count in results]
+        print(f"| {name} | {len(times)} of {runs} | {_ms(times)} | {median(sockets):.0f}, {max(sockets)} |", flush=True)
+
+
+async def _search(*, has_filters):
+    """The seconds of traffic until a new link is direct, and the sockets of its first search."""
+    with tempfile.TemporaryDirectory() as folder:
+        async with open_hotspot(Path(folder), has_filters=has_filters) as rig:
+            async with rig.load() as load:
+                began = time.monotonic()
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(rig.until_way("direct"), 60)
+                seconds = time.monotonic() - began
+                await load.until(load.sent + 1_000)
+            return seconds, rig.nodes["a"].said("link.port_search")[0]["datagrams"]
+
+
 def _bytes(rig):
     (interface,) = json.loads(rig.internet.spaces["a"].run("ip", "-json", "-statistics", "link", "show", INTERFACE))
     return sum(interface["stats64"][direction]["bytes"] for direction in ("rx", "tx"))
@@ -52,11 +77,14 @@ def _ms(seconds):
 
 async def main():
     parser = argparse.ArgumentParser(prog="python -m tests.netns", description=__doc__)
-    parser.add_argument("what", choices=["nat", "ways", "idle", "idle-relayed"])
+    parser.add_argument("what", choices=["nat", "ways", "idle", "idle-relayed", "ports"])
     parser.add_argument("--runs", type=int, default=20, help="of each pair of NATs")
     options = parser.parse_args()
     if reason := missing():
         sys.exit(reason)
+    if options.what == "ports":
+        await ports(options.runs)
+        return
     with open_internet() as internet, tempfile.TemporaryDirectory() as folder:
         async with open_traversal(internet, Path(folder)) as rig:
             match options.what:

@@ -9,38 +9,17 @@ import pytest
 from tests.cluster.rigs.node_rig import NodeRig
 from tests.cluster.rigs.signaling_rig import SignalingRig, until_way
 from tests.netns.needs import missing
+from tests.netns.routers import DROP_UDP, MASQUERADE, MEMBER, PUBLIC, behind, until_next_hop
 from tests.netns.space import Space
-from tests.patience import PATIENCE_S, POLL_S
 
 pytestmark = pytest.mark.compact
 
-PUBLIC = """
-public: {address: 10.28.0.2}
-channels: [{type: server, listen_addr: "0.0.0.0:18444"}]
-"""
-MEMBER = """
-channels: [{type: client, remote_addr: "10.28.0.2:18444"}]
-signaling_server: {enabled: true, url: "ws://10.28.0.2:18443/ws", udp_port: 18444, peer_id: vps}
-mesh: {auto_connect: traffic, dead_after_s: 5}
-"""
-MASQUERADE = "add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; oifname up0 masquerade; }"
-DROP_UDP = "add table ip cut; add chain ip cut passing { type filter hook forward priority 0; ip protocol udp drop; }"
 DROP_TCP = "add table inet cut; add chain inet cut passing { type filter hook forward priority 0; meta l4proto tcp drop; }"
 # Only to the server, so that a direct way needs IPv4.
 NO_UDP6 = (
     "add table ip6 cut; add chain ip6 cut passing { type filter hook forward priority 0;"
     " ip6 saddr != fd28::2 ip6 daddr != fd28::2 drop; }"
 )
-
-
-def behind(router, network, stack):
-    """A new machine, 10.28.NETWORK.2."""
-    host, down, net = stack.enter_context(Space()), f"down{network}", f"10.28.{network}"
-    router.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
-    router.run("ip", "link", "add", down, "type", "veth", "peer", "name", "up0", "netns", str(host.pid))
-    router.run("ip", "-batch", "-", stdin=f"addr add {net}.1/24 dev {down}\nlink set {down} up\n")
-    host.run("ip", "-batch", "-", stdin=f"addr add {net}.2/24 dev up0\nlink set up0 up\nroute add default via {net}.1\n")
-    return host
 
 
 def add_ipv6(router, host, network):
@@ -80,12 +59,6 @@ async def linked_by_ipv6(folder, more):
         await client.connect_to_node("b")
         assert (await until_direct(client, "b")).address.startswith("10.28.2.2:")
         yield internet, routers, nodes
-
-
-async def until_next_hop(client, node, next_hop):
-    async with asyncio.timeout(PATIENCE_S):
-        while (node, next_hop) not in [(route.destination, route.next_hop) for route in await client.routes()]:
-            await asyncio.sleep(POLL_S)
 
 
 async def test_traffic_gets_a_direct_link_and_takes_the_channels_while_that_is_relayed(tmp_path):

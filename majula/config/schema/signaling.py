@@ -43,6 +43,13 @@ class SignalingClient(
             shown="made from the node id",
         ),
     ] = 0
+    port_search: Annotated[
+        bool,
+        meta(
+            "Whether a relayed link with traffic searches for a port through a symmetric NAT. Both ends must allow it.",
+            applies="at_once",
+        ),
+    ] = True
     reconnect_interval_s: Annotated[
         float, meta("Longest pause between attempts to connect. More than 5 s counts as 5 s.", "duration", ge=0.1, le=3600)
     ] = 30.0

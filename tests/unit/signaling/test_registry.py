@@ -4,13 +4,14 @@ import pytest
 
 from majula.errors import Conflict, LimitReached, ProtocolError
 from majula.identity.settings import IdentitySettings
-from majula.signaling.protocol import Lookup, Nodes, Packets, Report, Welcome, decode, encode
+from majula.signaling.protocol import Lookup, Nodes, Packets, Report, Sighting, Welcome, decode, encode
 from majula.signaling.registry import Registration, Registry
 from majula.signaling.settings import SignalingSettings
 
 
 def server(**settings):
-    return Registry(SignalingSettings(identity=IdentitySettings(node_id="s", data_dir=""), http_port=1, udp_port=2, **settings))
+    identity = IdentitySettings(node_id="s", data_dir="")
+    return Registry(SignalingSettings(identity=identity, http_port=1, udp_port=2, **settings), b"secret")
 
 
 class Node(Registration):
@@ -142,3 +143,22 @@ def test_only_nodes_that_return_to_their_channel_reach_the_public_node_by_its_re
         node.says(Packets("vps", [b"x"]))
     assert got == [Packets("new", [b"x"])] and "vps" not in registry.online
     assert (new.got, old.got) == ([Nodes(("vps",), False), Nodes(("vps",), True)], [Nodes(("vps",), False)])
+
+
+@pytest.mark.parametrize(
+    ("asked", "now", "is_confirmed"),
+    [
+        (Sighting("b", b"key", "203.0.113.7"), 0, True),
+        (Sighting("b", b"key", "203.0.113.7"), 3_600, True),
+        (Sighting("b", b"key", "203.0.113.7"), 7_200, False),
+        (Sighting("b", b"key", "203.0.113.8", is_confirmed=True), 0, False),
+        (Sighting("b", b"another key", "203.0.113.7"), 0, False),
+        (Sighting("a", b"key", "203.0.113.7"), 0, False),
+        (Sighting("ghost", b"key", "203.0.113.7"), 0, False),
+    ],
+)
+def test_server_confirms_only_the_host_at_which_a_node_has_lately_received_its_stamp(registry, asked, now, is_confirmed):
+    a, b = Node(registry, "a"), Node(registry, "b")
+    b.says(Report(public="203.0.113.8:1", stamp=registry.stamp("203.0.113.7", 0)))
+    a.says(asked, now)
+    assert a.got == [Sighting(asked.node, asked.key, asked.host, is_confirmed)]
