@@ -52,12 +52,12 @@ def template(kind: str) -> NoReturn:
 
 @config.command("show")
 @click.option(
-    "--revision", type=Integer(0), metavar="REVISION", default=0, help="Show this earlier revision. Default: the one in force."
+    "--revision", type=Integer(0), metavar="REVISION", default=0, help="Show this earlier revision. Default: the newest."
 )
 @click.option("--given", is_flag=True, help="Only the keys in the file, without the defaults.")
 @node_options
 def show_config(options: NodeOptions, revision: int, given: bool) -> None:
-    """Show the configuration in force as YAML. Secrets appear as ***."""
+    """Show the configuration as YAML. A warning names the keys that wait for a restart. Secrets appear as ***."""
     request = config_operations.ConfigShowRequest(defaults=not given, revision=revision)
     show(options, config_operations.SHOW, request, _print_document)
 
@@ -68,6 +68,8 @@ def _print_document(answer: config_operations.ConfigDocument) -> None:
     click.echo(f"# revision {answer.revision}" + (f", {printable(answer.file)}" if answer.file else ""))
     click.echo(yaml.safe_dump(answer.document, sort_keys=False, allow_unicode=False), nl=False)
     print_warnings(answer.warnings)
+    if answer.restart:
+        print_warnings((f"not in force until the node restarts: {', '.join(answer.restart)}",))
 
 
 @config.command()

@@ -33,7 +33,7 @@ from majula.config.changes.editing import edited
 from majula.config.changes.engines import Count, refused_engines
 from majula.config.changes.learners import learner_change
 from majula.config.changes.narrowing import only_withdraws
-from majula.config.changes.outcome import Outcome, effect_warnings, item_of, new_warnings
+from majula.config.changes.outcome import Outcome, effect_warnings, item_of, new_warnings, restart_warnings
 from majula.config.changes.raft_peers import abandoned_groups, entry_change, refused_peers
 from majula.config.changes.revisions import Entry, RevisionStore, Source
 from majula.config.changes.rival_stores import FindOffers, refused_stores
@@ -41,8 +41,9 @@ from majula.config.changes.temporary import TemporaryTunnels
 from majula.config.changes.tunnels import TunnelChange, tunnel_change
 from majula.config.channels import ChannelChange, change_of, channels_of
 from majula.config.checks.check import Certificate, certificates_of, unusable_certificates
-from majula.config.checks.reach import reachable
+from majula.config.checks.reach import reachable_until_restart
 from majula.config.checks.rules import refuse_start
+from majula.config.checks.tls_files import not_in_force, unusable_client_files, unusable_proxy_files
 from majula.config.decode import Places
 from majula.config.derive import settings_of
 from majula.config.document import Problems, by_key
@@ -521,12 +522,16 @@ class LiveConfiguration:
             raise ConfigError(problems=refusals)
         changes = differences(_values(self._newest.config), _values(loaded.config))
         waiting = self._waiting_for_restart(loaded.config)
-        items = tuple(item_of(difference, waiting) for difference in changes)
+        unusable = self._unusable_files(loaded.config, changes)
+        items = tuple(item_of(difference, waiting, unusable) for difference in changes)
         # The text may be the same while a secret that it refers to has changed.
         is_new = not is_dry and (text != self._newest.text or bool(items))
         warnings = new_warnings(self._newest, loaded) + effect_warnings(items)
         warnings += tuple(abandoned_groups(self.config, loaded.config, self._voters_of))
         warnings += _unwritable_log(self.config, loaded.config)
+        warnings += not_in_force(unusable) + restart_warnings(waiting, changes)
+        if self.closed_roles:  # any other unusable certificate has refused the change
+            warnings += tuple(f"{line}; its listener stays closed" for line in unusable_certificates(loaded, self._certificate))
         held = listening_of(self.config)
         wanted = listening_of(active)
         if wanted != held and (problem := self._prepare(wanted)):
@@ -543,8 +548,19 @@ class LiveConfiguration:
         finally:
             if wanted != held and self._newest is not loaded:  # a dry run, nothing new, or the revision was not stored
                 self._prepare(held)
-        answer = ConfigChangeAnswer(self.revision, items, warnings, reachable(loaded.config), dry_run=is_dry)
+        listeners = reachable_until_restart(active_config(self._running, loaded.config), loaded.config)
+        answer = ConfigChangeAnswer(self.revision, items, warnings, listeners, dry_run=is_dry)
         return Outcome(answer, is_new, {} if is_dry else self._activate())
+
+    def _unusable_files(self, wanted: NodeConfig, changes: tuple[Difference, ...]) -> dict[str, str]:
+        """Why certificate files cannot be used, by key. They are read if their section changes, or nothing does."""
+        sections = {difference.place[0] for difference in changes}
+        reasons: dict[str, str] = {}
+        if not sections or "proxy" in sections:
+            reasons |= unusable_proxy_files(wanted.proxy)
+        if not sections or sections & {"nats", "signaling_server"}:
+            reasons |= unusable_client_files(wanted, self._certificate)
+        return reasons
 
     def _refusals_of_file(self, loaded: LoadedConfig) -> tuple[str, ...]:
         """The refusals of the first check that has some."""

@@ -77,10 +77,28 @@ def new_warnings(former: LoadedConfig, loaded: LoadedConfig) -> tuple[str, ...]:
     return tuple(warning for warning in loaded.warnings if message(warning) not in known)
 
 
-def item_of(difference: Difference, waiting: tuple[Difference, ...]) -> ConfigItem:
-    """The line of the answer for one key. waiting: see `needs_restart`."""
-    effect = "restart" if needs_restart(difference, waiting) else "applied"
+def item_of(difference: Difference, waiting: tuple[Difference, ...], unusable: Collection[str]) -> ConfigItem:
+    """The line of the answer for one key. waiting: see `needs_restart`. unusable: the keys whose files cannot be used."""
+    if needs_restart(difference, waiting):
+        effect = "restart"
+    elif any(_overlap(difference.path, key) for key in unusable):
+        effect = "unusable"
+    else:
+        effect = "applied"
     return ConfigItem(path=difference.path, old=difference.old, new=difference.new, effect=effect)
+
+
+def _overlap(path: str, other: str) -> bool:
+    """Whether two keys are the same, or one contains the other."""
+    return path == other or path.startswith(f"{other}.") or other.startswith(f"{path}.")
+
+
+def restart_warnings(waiting: tuple[Difference, ...], changes: tuple[Difference, ...]) -> tuple[str, ...]:
+    """The warning for keys of earlier changes that wait for a restart. Those of `changes` have that as their effect."""
+    changed = {difference.place for difference in changes}
+    earlier = [difference.path for difference in waiting if difference.place not in changed]
+    paths = ", ".join(earlier[:_KEYS_SHOWN])
+    return (f"not in force until the node restarts: {paths}",) if paths else ()
 
 
 def effect_warnings(items: tuple[ConfigItem, ...]) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from typing import Literal
 from msgspec import Struct
 
 from majula.config.checks.reach import reachable
+from majula.config.checks.tls_files import not_in_force, unusable_proxy_files
 from majula.config.load import LoadedConfig, load_node_config, read_file
 from majula.config.plain import given_values
 from majula.config.role_settings import gateway_role, link_role
@@ -64,9 +65,10 @@ def check_file(
         return Checked(kind, error.problems)
     refusals = [_labelled(line, loaded.source, "refused at start") for line in loaded.refusals]
     closed = [_labelled(line, loaded.source, "its listener stays closed") for line in unusable_certificates(loaded, certificate)]
+    unused = [f"{loaded.source}:1:1: {line}" for line in not_in_force(unusable_proxy_files(loaded.config.proxy))]
     return Checked(
         kind,
-        warnings=(*refusals, *closed, *loaded.warnings),
+        warnings=(*refusals, *closed, *unused, *loaded.warnings),
         reachable=reachable(loaded.config),
         starts=not refusals and not closed and not loaded.missing_keys,
         is_refused=bool(refusals),

@@ -62,6 +62,13 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
     return tuple(found)
 
 
+def reachable_until_restart(running: NodeConfig, newest: NodeConfig) -> tuple[str, ...]:
+    """The lines of a node that runs, and then, marked, those that only a restart makes true."""
+    present = reachable(running)
+    known = set(present)
+    return (*present, *(f"only after a restart: {line}" for line in reachable(newest) if line not in known))
+
+
 def _gateway(entry: Gateway, run_dir: str) -> list[str]:
     scheme = "http" if entry.tls is None else "https"
     origins = [origin for origin in entry.origins if "*" not in origin]  # the others match nothing

@@ -86,7 +86,10 @@ async def test_only_the_named_address_is_trusted_and_only_until_direct(tmp_path)
         assert await forwarded(url, "127.0.0.1") == ("127.0.0.1", "http")
 
         assert "needs --http" in await run_at(node, "proxies enable --behind 172.17.0.0/16", code=2)
-        await run_at(node, f"config apply --set 'proxy.certificates=[{{cert_file: {tmp_path}/a, key_file: {tmp_path}/a}}]'")
+        missing = f"config apply --set 'proxy.certificates=[{{cert_file: {tmp_path}/a, key_file: {tmp_path}/a}}]'"
+        for line in (missing, "proxies enable"):
+            assert "proxy.certificates[0] is not in force" in await run_at(node, line)
+        assert "https:" not in await run_at(node, "proxies list")
         for line in ("enable --behind localhost", "disable", "enable"):
             await run_at(node, f"proxies {line}")
         assert await forwarded(url, "127.0.0.1") == ("203.0.113.9", "https")
