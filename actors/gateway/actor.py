@@ -173,6 +173,12 @@ class GatewayActor(MajulaActor):
             transport.apply_settings(config)
         self.wake()
 
+    def on_log_level(self, level: int) -> None:
+        self.switch.log_traffic(self._write_traffic if level <= logging.DEBUG else None)
+
+    def _write_traffic(self, event: str, fields: dict[str, object]) -> None:
+        _log.debug(event, extra={"actor_role": self.role, **fields})
+
     async def _serve(self) -> None:
         """Start the transports when the tables are here. Until then clients wait in the queues of the sockets."""
         try:
@@ -353,6 +359,7 @@ class GatewayActor(MajulaActor):
         for session in list(self.switch.sessions.values()):
             self.switch.close(session, Draining("this gateway has stopped"), now)
         self._flush()
+        self.switch.log_traffic(None)
         for transport in self._transports:
             await transport.stop()
 
@@ -503,6 +510,8 @@ class GatewayActor(MajulaActor):
             self.switch.end_sessions(accounts.over(), now)
             self.switch.end_signed_sessions(now)
             self.switch.session_changes.followers.tick(now)
+            if self.switch.traffic_log is not None:
+                self.switch.traffic_log.tick(now)
             for address, times, why in accounts.take_news(now):
                 self.event("auth.failed", address=address, gateway=self.role, reason=why, repeated=times - 1)
             self.wake()

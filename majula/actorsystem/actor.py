@@ -74,6 +74,9 @@ class MajulaActor(Actor):
         """What the answer to a change waits for after `on_settings`; None: nothing."""
         return None
 
+    def on_log_level(self, level: int) -> None:
+        """The role has this level of `logging`. It is called after `on_start`, and whenever the level is set."""
+
     def on_frames(self, frames: bytes, sender: Address) -> None:
         """Handle an opaque batch that `send_frames` sent."""
 

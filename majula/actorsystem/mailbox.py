@@ -247,6 +247,7 @@ class ActorMailbox:
             return
         self.state = State.RUNNING
         self._open = True
+        self.actor.on_log_level(self.log_level)
         started = Started(actor.incarnation, os.getpid(), self.statistics(), self._findings())
         self.endpoint.send_message(self.parent, self.local_id, started)
         for role, entry in list(self.role_entries.items()):
@@ -310,6 +311,8 @@ class ActorMailbox:
         self.log_level = _LEVELS.get(order.level, logging.INFO)
         hosted = [one for one in self.endpoint.mailboxes.values() if isinstance(one, ActorMailbox) and one.local_id]
         logging.getLogger().setLevel(min(one.log_level for one in (self, *hosted)))
+        if self._open:
+            self.actor.on_log_level(self.log_level)
 
     def _pong(self, ping: Ping, sender: Address) -> None:
         self.notice_wake()

@@ -543,7 +543,7 @@ class MeshIngress:
         rights = known.sender.rights
         match header:
             case Call():
-                self._call(peer, rights, header, chunk[body:end], now)
+                self.serve_call(peer, rights, header, chunk[body:end], now)
             case Result():
                 self._calls.result(peer, header, chunk[body:end], now)
             case Cancel():
@@ -571,7 +571,8 @@ class MeshIngress:
             case _:
                 raise ProtocolError(f"{type(header).__name__} does not travel between nodes")
 
-    def _call(self, peer: RemoteGateway, rights: Rights, header: Call, body: bytes, now: float) -> None:
+    def serve_call(self, peer: RemoteGateway, rights: Rights, header: Call, body: bytes, now: float) -> None:
+        """Check a decoded CALL of another node, and start or refuse it."""
         if header.call <= 0:
             raise ProtocolError("the number of a call is more than 0")
         error: MajulaError | None = None

@@ -3,6 +3,7 @@
 - `calls`: from a call to its one answer. `plans`: calls under way, and headers that repeat.
 - `user_calls`: the bound on the calls and streams of a session with a signed token.
 - `abandoned_streams`: streams whose reader has left before it held them.
+- `unavailable`: why no provider takes a call, and which one would.
 - `failed_calls`: which calls count as failed, and under which code.
 - `builtin`: the functions of the node itself.
 """

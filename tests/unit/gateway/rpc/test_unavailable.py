@@ -1,0 +1,55 @@
+"""A call that finds no provider is told of another one."""
+
+import pytest
+
+from majula.wire.headers import Call, Register
+from tests.unit.gateway.mesh_world import Mesh
+from tests.unit.gateway.shop import Shop
+from tests.unit.gateway.world import Node
+
+
+def refusal(caller, function, **choice):
+    caller.send(Call(1, function, **choice))
+    (result,) = caller.headers()
+    assert result.fault.code == "no_provider"
+    return result.fault.message
+
+
+@pytest.mark.parametrize(
+    "choice",
+    [{"node": "a"}, {"provider": "q"}, {"provider": "p", "node": "a"}, {"provider": "init"}, {"provider": "init", "node": "b"}],
+)
+def test_call_to_a_wrong_provider_or_node_is_told_the_right_ones(choice):
+    mesh = Mesh(2)
+    mesh["b"].client("p").send(Register(0, "f"))
+    assert refusal(mesh["a"].client(), "f", **choice).endswith("; the provider 'p' at node 'b' does")
+
+
+def test_provider_that_the_call_names_is_preferred_to_a_nearer_one():
+    mesh = Mesh(2)
+    mesh["a"].client("q").send(Register(0, "f"))
+    mesh["b"].client("p").send(Register(0, "f"))
+    assert refusal(mesh["a"].client(), "f", provider="p", node="a").endswith("'p' at node 'b' does")
+
+
+@pytest.mark.parametrize("choice", [{}, {"node": "b"}, {"provider": "q"}])
+def test_call_of_a_builtin_function_is_told_to_name_init(choice):
+    assert refusal(Mesh(2)["a"].client(), "add", **choice).endswith("name the provider 'init'")
+
+
+def test_init_is_not_suggested_while_the_real_provider_is_expected_back():
+    node = Node(2)
+    node.client("p", 2).send(Register(0, "add"))
+    node.kill(2)
+    assert refusal(node.client(), "add") == "nobody offers 'add'"
+
+
+@pytest.mark.parametrize(
+    ("scope", "hint"),
+    [("observe:p", "the provider 'p' at node 'n1' does"), ("observe:q", "another provider does: name neither provider nor node")],
+)
+def test_provider_is_named_only_to_a_caller_who_may_list_it(scope, hint):
+    shop = Shop()
+    shop.client("p").send(Register(0, "f"))
+    caller = shop.tab(shop.stored("ann", "call:f", scope), "ann")
+    assert refusal(caller, "f", provider="q") == f"'q' does not offer 'f'; {hint}"
