@@ -189,3 +189,10 @@ def test_router_gateway_and_every_link_know_that_the_node_is_metered(is_metered:
     told = {role: one for role, one in found.items() if isinstance(one, LinkSettings | RouterSettings | GatewaySettings)}
     assert told.keys() >= {"router", "gateway:1", "link:east", "link:west", "link:auto", "link:signaling"}
     assert {one.is_metered for one in (*told.values(), told["link:signaling"].signaling)} == {is_metered}
+
+
+@pytest.mark.parametrize(("is_on", "is_metered", "searches"), [(True, False, True), (False, False, False), (True, True, False)])
+def test_node_searches_ports_unless_that_is_off_or_it_is_metered(is_on, is_metered, searches):
+    server = SignalingClient(enabled=True, url="ws://127.0.0.1:9/ws", port_search=is_on)
+    found = settings(replace(LINKED, mesh=MeshOptions(metered=is_metered), signaling_server=server))
+    assert found["link:signaling"].allows_port_search == found["link:east"].reports_traffic == searches
