@@ -7,7 +7,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from majula.actors.config.rollout import CHANGING
+from majula.actors.config.service_check import service_warning
 from majula.actors.config.transactions import Transactions
 from majula.actorsystem.serving import serves
 from majula.config import operations
@@ -72,7 +75,12 @@ class ConfigHandlers:
 
     @serves(tunnel.ADD, bound=CHANGING)
     async def add_tunnel(self, request: tunnel.TunnelAddRequest, caller: Caller) -> ConfigChangeAnswer:
-        return await self._edit(tunnel.ADD, self._live.change_tunnel, request, caller)
+        answer = await self._edit(tunnel.ADD, self._live.change_tunnel, request, caller)
+        rule = next((rule for rule in self._live.tunnel.rules if rule.name == request.new_name), None)
+        if rule is None or request.dry_run or not request.check:
+            return answer
+        warning = await service_warning(self._transactions.actor, rule)
+        return replace(answer, warnings=(*answer.warnings, warning)) if warning else answer
 
     @serves(tunnel.REMOVE, bound=CHANGING)
     async def remove_tunnel(self, request: tunnel.TunnelRemoveRequest, caller: Caller) -> ConfigChangeAnswer:

@@ -12,6 +12,7 @@ from msgspec import to_builtins
 from majula import roles
 from majula.actors.config.disk import ConfigDisk
 from majula.actors.config.rollout import CHANGING, SettingsRollout
+from majula.actors.config.service_check import service_warning
 from majula.actors.config.tokens import TokenWriter
 from majula.actors.config.withdrawals import WithdrawalSender
 from majula.actorsystem.actor import MajulaActor
@@ -64,7 +65,7 @@ class TemporaryPorts:
             rule, wanted = self.live.temporary.started(request, caller)
             self._check_right(caller, rule.node)
             await self._set(wanted, caller.who, by=caller.client_id)
-        return TunnelOpenAnswer(rule.listen, rule.name)
+        return await self._answer(rule.listen, rule.name, request.check)
 
     async def remove(self, request: TunnelRemoveRequest, caller: Caller) -> ConfigChangeAnswer | None:
         """Close a tunnel. None: no temporary tunnel has this name."""
@@ -124,7 +125,12 @@ class TemporaryPorts:
                 except Conflict:  # another program has the port
                     if listen == addresses[-1] or clock.now() > now + _SEARCH_S:
                         raise
-        return TunnelOpenAnswer(listen, temporary_name(request, listen))
+        return await self._answer(listen, temporary_name(request, listen), request.check)
+
+    async def _answer(self, listen: str, name: str, check: bool | None) -> TunnelOpenAnswer:
+        held = self.live.temporary.held.get(name)  # None: the request has closed it
+        warning = await service_warning(self.actor, held.rule) if check and held is not None else ""
+        return TunnelOpenAnswer(listen, name, warning)
 
     def _check_right(self, caller: Caller, node: str) -> None:
         """Raise PermissionDenied without the right to the tunnel. The right may have been withdrawn while the request waited."""

@@ -474,12 +474,12 @@ class ProxyManagerActor(MajulaActor):
         )
 
     @serves(operations.MAP, bound=_CHANGING)
-    async def map_path(self, request: MappedPath, caller: Caller) -> MappedPath:
+    async def map_path(self, request: MappedPath, caller: Caller) -> operations.MappingAnswer:
         entry = checked_mapping(request, self.node_id)
         if not self._settings.has_open_gateway:
             raise InvalidRequest("only gateways with auth: none serve mapped paths, and this node has none: use proxies.set")
-        await self._mapped.add(entry, caller)
-        return entry
+        problem = await self._mapped.add(entry, caller)
+        return operations.MappingAnswer(entry.path, entry.to, entry.url, entry.args, problem)
 
     @serves(operations.UNMAP, bound=_CHANGING)
     async def unmap_path(self, request: MappedPath, caller: Caller) -> None:

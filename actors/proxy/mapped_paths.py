@@ -51,14 +51,15 @@ class MappedPaths:
         self._numbers = count(1)
         self._gateways: set[Role] = set()
 
-    async def add(self, entry: MappedPath, caller: Caller) -> None:
-        """Map a checked path. It ends some time after the caller's session, if the caller has one."""
+    async def add(self, entry: MappedPath, caller: Caller) -> str:
+        """Map a checked path, and return the problem of its service. It ends some time after the caller's session, if any."""
         async with self._store.changing:
-            await self._try_target(entry.path, entry.to, entry.url)
+            problem = await self._try_target(entry.path, entry.to, entry.url)
             mapping = Mapping(entry, caller.gateway if caller.session else "", caller.session, caller.who)
             await self._store.save(self._store.entries.with_mapping(mapping))
             self._audit(caller.who, operations.MAP, entry, by=caller.client_id)
         await self._until_mapped()
+        return problem
 
     async def remove(self, request: MappedPath, caller: Caller) -> None:
         """Unmap a path in any spelling. Raises InvalidRequest and NotFound."""

@@ -382,9 +382,10 @@ class TunnelActor(MajulaActor):
             self._failed(TunnelRequest(rule.target, rule.name), rule.node, f"{reason}, not user {peer.uid}", None)
 
     async def _check_for_proxy(self, check: CheckService, sender: Address) -> None:
+        rule = Rule(name=check.name[:128], listen="", node=check.node, target=check.target, protocol=check.protocol, at=check.at)
         try:
             async with asyncio.timeout(check.within_s):
-                failure = await self._check_service(Rule(name=check.name[:128], listen="", node=check.node, target=check.target))
+                failure = await self._check_service(rule)
         except TimeoutError:
             failure = Failure(
                 f"{check.target} behind node {check.node} did not answer within {check.within_s:g} s", DeadlineExceeded.code

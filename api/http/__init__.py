@@ -9,6 +9,7 @@ upgrade. `mapped_request`: a request that goes on to a service instead.
 HTTP): the handlers.
 - `request_session`: a short session of the gateway for one request; a plain publication needs none. `events`: event streams.
 `responses`: values and errors as HTTP.
+- `nearest`, `recipes`, `go_parameters`: what a wrong guess is told.
 - `transport`: connects these parts.
 
 `openapi` builds the API document, `reference` the generated pages. `paths` describes what does not follow from operations: the Go

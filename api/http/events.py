@@ -9,7 +9,7 @@ from typing import Protocol
 import msgspec
 from aiohttp import web
 
-from majula.api.http.request_session import attach_for
+from majula.api.http.request_session import WARNING, attach_for
 from majula.api.http.responses import SAFETY_HEADERS
 from majula.api.packages.package import is_object
 from majula.api.packages.private import packages_of_send
@@ -210,6 +210,7 @@ async def stream(
     events = EventStream(context, only_objects=only_objects)
     try:
         await events.open(http, label, subscribe)
-        return await respond(http, events, b": subscribed\n\n")  # from here on the client misses nothing
+        warning = f": {http[WARNING]}\n\n".encode() if http.get(WARNING) else b""
+        return await respond(http, events, b": subscribed\n\n" + warning)  # from here on the client misses nothing
     finally:
         events.close()

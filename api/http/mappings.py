@@ -14,7 +14,7 @@ from majula.api.packages.mappings import split_url
 from majula.errors import Conflict, InvalidRequest, NotFound
 from majula.gateway.transport import GatewayContext
 from majula.operations import Operation
-from majula.proxy.operations import MAP, MAPPINGS, UNMAP, MappedPath, MappingsAnswer, ProxiesRequest
+from majula.proxy.operations import MAP, MAPPINGS, UNMAP, MappedPath, MappingAnswer, MappingsAnswer, ProxiesRequest
 from majula.wire.headers import JSON, Request
 
 PATH = "/majula/map/{action}"
@@ -36,10 +36,16 @@ async def _answer(context: GatewayContext, http: web.Request, parameters: dict[s
     if operation is MAPPINGS:
         listed = msgspec.json.decode(await _ask(context, http, operation, ProxiesRequest()), type=MappingsAnswer)
         return [_line(entry, http.host) for entry in listed.mappings]
+    if not {"url", "remote_node"} <= parameters.keys():
+        raise InvalidRequest("the parameter url or remote_node is missing, as in url=http://127.0.0.1:8000/shop&remote_node=NODE")
     url, path = split_url(as_text(parameters, "url"))
     args = {name: as_text(parameters, name) for name in parameters.keys() - {"url", "remote_node"}}
-    await _ask(context, http, operation, MappedPath(path, as_text(parameters, "remote_node"), url, args))
-    return {"ok": True, "local": http.host} if operation is MAP else {"ok": True}
+    body = await _ask(context, http, operation, MappedPath(path, as_text(parameters, "remote_node"), url, args))
+    if operation is UNMAP:
+        return {"ok": True}
+    answer = {"ok": True, "local": http.host}
+    warning = msgspec.json.decode(body, type=MappingAnswer).warning
+    return answer | {"warning": warning} if warning else answer
 
 
 async def _ask(context: GatewayContext, http: web.Request, operation: Operation, request: msgspec.Struct) -> bytes:

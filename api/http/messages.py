@@ -11,7 +11,7 @@ from aiohttp import web
 
 from majula.api.http import events
 from majula.api.http.parameters import as_text
-from majula.api.http.request_session import RequestSession, asker_of, attached, label_of
+from majula.api.http.request_session import WARNING, RequestSession, asker_of, attached, label_of
 from majula.api.http.responses import json_answer, json_object
 from majula.errors import InvalidRequest
 from majula.flow.operations import (
@@ -124,7 +124,7 @@ async def subscribe(context: GatewayContext, http: web.Request, request: Subscri
 async def pub(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
     """Serve `/majula/pub`: `msg` is text or any JSON. The text of a JSON object is delivered as that object."""
     topic = as_text(parameters, "topic")
-    message = parameters["args"] if "args" in parameters and "msg" not in parameters else parameters.get("msg", "")
+    message = parameters.get("msg", "")
     payload = json_object(message, nesting=context.settings.limits.nesting)
     with attached(context, http, label_of(http)) as asker:
         await asker.ask(Publish(topic, JSON), encode_run([payload]))
@@ -135,4 +135,6 @@ async def pub(context: GatewayContext, http: web.Request, parameters: dict[str, 
 async def sub(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
     """Serve `/majula/sub`, an event stream."""
     head = Subscribe(1, as_text(parameters, "topic"))
+    if {"*", ">"}.intersection(head.topic.split(".")):
+        http[WARNING] = "this topic is literal; for wildcards, use /majula/v1/topics/{topic}/messages?pattern=true"
     return await events.stream(context, http, label_of(http), head, only_objects=True)

@@ -9,7 +9,6 @@ misspelt `dryrun` would carry out what was only to be tried.
 from __future__ import annotations
 
 import asyncio
-import difflib
 import re
 import types
 import zlib
@@ -25,7 +24,7 @@ from majula.errors import InvalidRequest, TooLarge, UnsupportedMedia
 from majula.gateway.settings import GatewayLimits
 from majula.operations import PATTERN, Operation
 from majula.proxy import operations as proxy
-from majula.wire import jsontext
+from majula.wire import jsontext, mistakes
 from majula.wire.headers import check_name
 from majula.wire.sizes import package_limit
 
@@ -234,33 +233,32 @@ def typed_request(operation: Operation, parts: Parts, path: dict[str, str], *, n
         texts.setdefault(name, []).append(text)
     for name, text in path.items():
         texts[name] = [text]
-    for name in (*parts.values, *texts):
-        if name not in fields:
-            near = difflib.get_close_matches(name[:64], fields, 1)
-            known = f"; did you mean {near[0]}?" if near else f"; it has {', '.join(fields)}" if fields else "; it has none"
-            raise InvalidRequest(f"{operation.name} has no parameter {name[:64]!r}{known}")
     values = dict(parts.values)
     for name, value in parts.values.items():
-        if type(value) is float and value.is_integer() and fields[name].kinds == {int}:
+        if type(value) is float and value.is_integer() and name in fields and fields[name].kinds == {int}:
             values[name] = int(value)  # JSON has one type of number, so 7.0 is a whole number
+    for name, found in texts.items():
+        values[name] = _read(name, fields[name], found, nesting) if name in fields else found
+    if not values.keys() <= fields.keys():
+        raise InvalidRequest(f"{operation.name}: {_in_words(mistakes.explain(values, operation.request))}")
     try:
-        for name, found in texts.items():
-            values[name] = _read(name, fields[name], found, nesting)
-        return msgspec.convert(values, operation.request)
+        return mistakes.convert(values, operation.request)
     except msgspec.ValidationError as error:
-        raise InvalidRequest(f"{operation.name}: {_in_words(error)}") from None
+        raise InvalidRequest(f"{operation.name}: {_in_words(str(error))}") from None
 
 
-def _in_words(error: msgspec.ValidationError) -> str:
-    """The error in words instead of a regular expression. These expressions describe names, or patterns of topics."""
-    wanted = (
-        "whose `*` and last `>` are whole levels" if PATTERN in str(error).replace("\\\\", "\\") else "without control characters"
-    )
-    if proxy.NAME in str(error):
-        wanted = proxy.NAME_IN_WORDS
-    elif "'^[A-Za-z0-9._-]" in str(error):
-        wanted = "of the letters A to Z, digits and ._-"
-    return re.sub(r"matching regex '.*'", wanted, str(error))
+def _in_words(text: str) -> str:
+    """The text with words instead of the regular expressions that msgspec quotes."""
+    return re.sub(r"matching regex '(.*?)'", lambda found: _pattern_in_words(found[1]), text)
+
+
+def _pattern_in_words(pattern: str) -> str:
+    """These expressions describe names, or patterns of topics."""
+    if proxy.NAME in pattern:
+        return proxy.NAME_IN_WORDS
+    if pattern.startswith("^[A-Za-z0-9._-]"):
+        return "of the letters A to Z, digits and ._-"
+    return "whose `*` and last `>` are whole levels" if PATTERN in pattern.replace("\\\\", "\\") else "without control characters"
 
 
 class _FieldType(msgspec.Struct, frozen=True):
@@ -276,19 +274,25 @@ def _field_types(request: type[msgspec.Struct]) -> dict[str, _FieldType]:
 
 
 def _read(name: str, field: _FieldType, texts: list[str], nesting: int) -> Any:
-    """Convert text to the type of its field."""
+    """Convert text to the type of its field. A wrong list is left to the check of the whole request."""
     wanted, kinds = field.wanted, field.kinds
     if tuple in kinds or list in kinds:
-        return msgspec.to_builtins(msgspec.convert(texts, wanted, strict=False))
+        try:
+            return msgspec.to_builtins(msgspec.convert(texts, wanted, strict=False))
+        except msgspec.ValidationError:
+            return texts
     text = texts[-1]
     if not kinds or str in kinds:
         return text
     if dict in kinds:
-        return jsontext.decode(text.encode("utf-8", "surrogatepass"), nesting=nesting)
+        try:
+            return jsontext.decode(text.encode("utf-8", "surrogatepass"), nesting=nesting)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"{name} must be a JSON object: {error.message}") from None
     try:
         return msgspec.to_builtins(msgspec.convert(text, wanted, strict=False))
     except msgspec.ValidationError as error:
-        raise InvalidRequest(f"{name}: {error}") from None
+        raise InvalidRequest(f"{name} must be true or false" if bool in kinds else f"{name}: {error}") from None
 
 
 def _kinds(wanted: Any) -> frozenset[type]:

@@ -80,7 +80,7 @@ class PubParameters(msgspec.Struct, frozen=True):
     """The parameters of `/majula/pub`.
 
     topic: a literal topic. msg: text or any JSON; text that is a JSON object is delivered as that object. args: JSON in its
-    place.
+    place. Without both, `message`, `payload`, `data`, `text` or `content` is taken.
     """
 
     topic: Topic
@@ -158,7 +158,7 @@ class ListRpcAnswer(msgspec.Struct, frozen=True):
 
 class SendParameters(msgspec.Struct, frozen=True):
     """The parameters of `/majula/send`. target_client: the receiver; empty: every client of that node. target_node: its node;
-    empty: this one. msg: text or any JSON.
+    empty: this one. msg: text or any JSON; it has the same other names as at `/majula/pub`.
 
     wait_s: how long the answer may wait for a verdict. ttl_s: seconds in which it may be delivered.
     """
@@ -201,7 +201,10 @@ class FrpParameters(msgspec.Struct, frozen=True):
 
 
 class FrpAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/frp`. status is `ok`. The port stays open until the node stops, or until the tunnel is removed."""
+    """The response of `/majula/frp`. status is `ok`. The port stays open until the node stops, or until the tunnel is removed.
+
+    message: whether the service was reached, and if not, what to do.
+    """
 
     status: str
     message: str

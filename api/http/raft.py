@@ -24,8 +24,6 @@ _encode = msgspec.json.Encoder().encode
 
 async def put(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
     """Serve `/majula/raft/put`. A value in the query is text; in a JSON body it can be any JSON."""
-    if "value" not in parameters:
-        raise InvalidRequest("the parameter value is missing", parameter="value")
     return await _called(context, http, parameters, raft.PUT, {"value": parameters["value"]})
 
 

@@ -40,6 +40,10 @@ CALL_SUBMITTED: web.RequestKey[bool] = web.RequestKey("call_submitted", bool)
 that."""
 
 
+WARNING: web.RequestKey[str] = web.RequestKey("warning", str)
+"""One line on a probable mistake in a request of the Go API. An event stream begins with it, as a comment."""
+
+
 LONG_POLLS: web.AppKey[set[RequestSession]] = web.AppKey("long_polls")
 """The sessions of requests that only wait for news. A drain interrupts them."""
 

@@ -103,6 +103,15 @@ def json_answer(value: object, status: int = 200, *, location: str = "") -> web.
     return JsonAnswer(status=status, body=_encode(value), headers=headers)
 
 
+def add_warning(answer: JsonAnswer, warning: str) -> None:
+    """Add a text to the field `warning` of a response whose body is an object."""
+    assert isinstance(answer.body, bytes), "it is not written yet"
+    fields = msgspec.json.decode(answer.body, type=dict[str, msgspec.Raw])
+    if "warning" in fields:
+        warning = f"{msgspec.json.decode(fields['warning'])}; {warning}"
+    answer.body = _encode(fields | {"warning": warning})
+
+
 def json_object(value: Any, *, nesting: int) -> bytes:
     """A message of the Go API as a JSON object: the object itself, the object in a text, or `{"message": value}`."""
     if isinstance(value, dict):

@@ -16,10 +16,13 @@ from aiohttp import web
 
 from majula.api.http import calls, election, mappings, messages, openapi, paths, raft, rpc, sessions, signaling, transfer
 from majula.api.http.frp import frp
+from majula.api.http.go_parameters import check_parameters
 from majula.api.http.pages import ENTRANCES, HTML_PATHS, PAGE_FILES, POLICY
 from majula.api.http.parameters import GIVEN, path_texts, read_parameters, read_parts, typed_request, without_node
-from majula.api.http.request_session import attached, identity_of, permit
-from majula.api.http.responses import JSON_TYPE, json_answer
+from majula.api.http.recipes import RECIPES, add_recipe
+from majula.api.http.request_session import WARNING, attached, identity_of, permit
+from majula.api.http.responses import JSON_TYPE, JsonAnswer, add_warning, json_answer
+from majula.errors import InvalidRequest, NotFound, UnsupportedMedia
 from majula.gateway.raft.requests import FUNCTIONS as RAFT_FUNCTIONS
 from majula.gateway.transport import GatewayContext
 from majula.identity.operations import JOIN, RENEW
@@ -27,6 +30,7 @@ from majula.operations import Operation, all_operations
 from majula.raft.operations import WRITES
 from majula.rpc.operations import CALL
 from majula.telemetry.operations import METRICS, MetricsAnswer
+from majula.tunnel import operations as tunnel
 from majula.wire.headers import JSON, Reply
 from majula.wire.headers import Request as WireRequest
 from majula.wire.outcomes import NOT_APPLIED, UNKNOWN, default_outcome
@@ -103,6 +107,7 @@ PAGES = frozenset({*PROBE_PATHS, DOCUMENT_PATH, METRICS_PATH, *SHORT_PATHS, *ENT
 
 # Not the status of a candidate: when its node drains, the answer tells it that its duty has ended.
 _POLLING = frozenset({"raft.changes", "transfers.list", "debug.tap"})
+_OPENING_TUNNELS = frozenset({tunnel.ADD.name, tunnel.OPEN.name, tunnel.START.name})
 
 
 def is_remote(operation: Operation) -> bool:
@@ -145,7 +150,8 @@ def make_routes(context: GatewayContext) -> list[web.RouteDef]:
     routes.append(web.get(METRICS_PATH, _rest_route(context, operations["metrics.show"], _metrics)))
     for operation in operations.values():
         if operation.go_path:
-            inner = _stating_outcome(operation, _go_route(context, GO_HANDLERS[operation.name]))
+            inner = _go_route(context, _checking(operation, GO_HANDLERS[operation.name]))
+            inner = _showing_recipe(context, operation, _stating_outcome(operation, inner))
             for path in paths.go_paths(operation):
                 # HEAD would have the effect of GET.
                 routes += [web.get(path, inner, allow_head=False), web.post(path, inner)]
@@ -153,7 +159,7 @@ def make_routes(context: GatewayContext) -> list[web.RouteDef]:
     for operation in sorted(operations.values(), key=lambda one: one.path.count("{")):
         if operation.path:
             more = {"allow_head": not operation.streams} if operation.method == "GET" else {}
-            handler = _stating_outcome(operation, _rest_route(context, operation))
+            handler = _showing_recipe(context, operation, _stating_outcome(operation, _rest_route(context, operation)))
             routes.append(web.route(operation.method, template(operation), handler, **more))
     routes += _documents(context)
     mapping = _go_route(context, mappings.map_action)
@@ -169,6 +175,33 @@ def _stating_outcome(operation: Operation, handler: Handler) -> Handler:
             return await handler(request)
 
     return handle if operation.name in WRITES else handler
+
+
+def _showing_recipe(context: GatewayContext, operation: Operation, handler: Handler) -> Handler:
+    """Wrap the handler of an operation that takes several steps, so that a refusal shows them."""
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except (InvalidRequest, NotFound, UnsupportedMedia) as error:
+            add_recipe(error, operation.name, request.get(_NODE) or context.node_id)
+            raise
+
+    return handle if operation.name in RECIPES else handler
+
+
+def _checking(operation: Operation, handler: GoHandler) -> GoHandler:
+    """Wrap a handler of the Go API, so that its response names all parameters that are missing or ignored."""
+    struct = paths.GO_PATHS[operation.name].parameters
+
+    async def handle(context: GatewayContext, request: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
+        warning = request[WARNING] = check_parameters(parameters, struct)
+        response = await handler(context, request, parameters)
+        if warning and isinstance(response, JsonAnswer):
+            add_warning(response, warning)
+        return response
+
+    return handle
 
 
 def _go_route(context: GatewayContext, handler: GoHandler) -> Handler:
@@ -200,6 +233,8 @@ def _requested(operation: Operation) -> RestHandler:
     """A handler that sends the request to the gateway by the operation's name."""
 
     async def serve(context: GatewayContext, http: web.Request, request: Any) -> web.StreamResponse:
+        if operation.name in _OPENING_TUNNELS and request.check is None:
+            request = msgspec.structs.replace(request, check=True)
         asked = WireRequest(0, operation.name, JSON, _node_of(http, request))
         is_long_poll = operation.name in _POLLING and operation.wait_s(request) > 0
         with (

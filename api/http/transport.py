@@ -15,6 +15,7 @@ from aiohttp import hdrs, web
 from majula.api.console_address import CONSOLE_PATH
 from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
+from majula.api.http.nearest import no_route, wrong_method
 from majula.api.http.pages import API_ROOTS, DOCUMENTATION_PATH, PAGE_FILES
 from majula.api.http.request_session import CALL_SUBMITTED, IDENTITY, LONG_POLLS, RequestSession
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, JsonAnswer, error_body, error_headers, internal_error
@@ -23,7 +24,7 @@ from majula.api.http.rules import Rules, check_site_is_proven, cors_headers, mak
 from majula.api.http.sessions import SESSIONS, Sessions
 from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.websocket.connection import Tally, WebSocketConnection
-from majula.errors import InvalidRequest, MajulaError, MethodNotAllowed, NotFound, TooLarge, UnsupportedMedia
+from majula.errors import InvalidRequest, MajulaError, TooLarge, UnsupportedMedia
 from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
@@ -243,9 +244,9 @@ class HttpTransport:
         except web.HTTPMethodNotAllowed as error:
             if request.method == "OPTIONS":
                 return web.Response(status=204, headers={"Allow": ", ".join(sorted({*error.allowed_methods, "OPTIONS"}))})
-            return _wrong_method_answer(sorted(error.allowed_methods))
+            return _wrong_method_answer(request, self.context.node_id, sorted(error.allowed_methods))
         except web.HTTPNotFound:
-            return self._refuse(request, NotFound("there is nothing at this path"))
+            return self._refuse(request, no_route(request.method, request.path, self.context.node_id))
         except web.HTTPException as error:
             return self._refuse(request, _translated(error))
         except Exception as error:
@@ -307,10 +308,9 @@ def _error_answer(error: MajulaError) -> web.Response:
     return web.Response(status=error.status, body=error_body(error), headers=headers)
 
 
-def _wrong_method_answer(allowed: list[str]) -> web.Response:
-    methods = ", ".join(allowed)
-    answer = _error_answer(MethodNotAllowed(f"this path is served for {methods}", allowed=allowed))
-    answer.headers["Allow"] = methods
+def _wrong_method_answer(request: web.Request, node: str, allowed: list[str]) -> web.Response:
+    answer = _error_answer(wrong_method(request.method, request.path, node, allowed))
+    answer.headers["Allow"] = ", ".join(allowed)
     return answer
 
 

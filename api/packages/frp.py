@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from majula.api.packages.package import Package
+from majula.api.packages.package import ABSENT, Package
 from majula.errors import InvalidRequest
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, Request
@@ -56,14 +56,15 @@ def request_of(package: Package, number: int) -> tuple[bytes, str]:
     """
     args = _decode_args(bytes(package.args) or b"{}")
     given = {name: getattr(args, name) for name in _FIELDS[package.method]}
-    for name, value in given.items():
-        if not value:
-            raise InvalidRequest(f"args.{name} is missing")
+    if missing := [name for name, value in given.items() if not value]:
+        raise InvalidRequest("; ".join(f"args.{name} is missing" for name in missing))
+    check = package.id is not ABSENT  # without an id there is no answer that could warn
     if "remote_node" not in given:
         (name,) = given.values()
-        return encode_frame(Request(number, START, JSON), _encode({"name": name})), ""
+        return encode_frame(Request(number, START, JSON), _encode({"name": name, "check": check})), ""
     node, target, warning = service_of(args.remote_node, args.remote_addr)
     # The port stays open until the tunnel is removed or the node stops.
     parameters = {"to": node, "target": target, "listen": args.local_addr, "name": given.get("code", ""), "for_s": None}
     parameters["starts"] = package.method.startswith("START")
+    parameters["check"] = check
     return encode_frame(Request(number, OPEN, JSON), _encode(parameters)), warning

@@ -14,6 +14,7 @@ from majula.api.packages.package import Package
 from majula.proxy.operations import MAP, UNMAP, MappedPath
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, Request
+from majula.wire.mistakes import convert
 
 _URL = re.compile(r"((?:\w+://)?[^/?#]*)([^?#]*)")
 
@@ -34,7 +35,7 @@ def split_url(url: str) -> tuple[str, str]:
 
 def frame_of(package: Package, number: int) -> bytes:
     """The REQUEST for a package that starts or stops a mapping. Raises msgspec.DecodeError if the args are invalid."""
-    args = msgspec.json.decode(bytes(package.args) or b"{}", type=_Args)
+    args = convert(msgspec.json.decode(bytes(package.args) or b"{}"), _Args)
     extra = args.extra_args
     matched = msgspec.json.decode(extra or "null", type=dict[str, str] | None) if isinstance(extra, str) else extra
     request = MappedPath(args.mapped_path, args.remote_node, split_url(args.remote_url)[0], matched or {})

@@ -20,7 +20,22 @@ ABSENT = msgspec.Raw(b"")
 """A missing field; compare by identity."""
 
 
-class Package(msgspec.Struct):
+class PayloadAliases(msgspec.Struct, kw_only=True):
+    """The names that people guess for a payload. If they were ignored, an empty message would be delivered and confirmed."""
+
+    msg: msgspec.Raw = ABSENT
+    message: msgspec.Raw = ABSENT
+    payload: msgspec.Raw = ABSENT
+    data: msgspec.Raw = ABSENT
+    text: msgspec.Raw = ABSENT
+    content: msgspec.Raw = ABSENT
+
+    def aliased(self) -> bytes:
+        """The JSON text of the payload under one of these names; empty: there is none."""
+        return bytes(self.content or self.msg or self.message or self.payload or self.data or self.text)
+
+
+class Package(PayloadAliases):
     """One received package. `args`, `result`, `id` and `error` stay JSON text."""
 
     method: str
@@ -50,6 +65,8 @@ class Package(msgspec.Struct):
     sequence: int = 0
     oldest: int = 1
     ttl_ms: int = 60_000
+    target_node: str | None = None
+    """Stands for `node` of a call, as at `/majula/rpc`."""
 
 
 class _Batch(msgspec.Struct, forbid_unknown_fields=True):

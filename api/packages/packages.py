@@ -264,7 +264,7 @@ class Packages:
         run: list[bytes] = []
         for one in packages:
             if one.method == "PUBLISH" and not (one.ack or one.headers or one.id or one.retain or one.queue):
-                encoding, message = self._payload_of(bytes(one.args) or b"{}")
+                encoding, message = self._payload_of(bytes(one.args) or one.aliased() or b"{}")
                 if one.topic != topic or head is None or encoding != head.encoding or size + len(message) > self._run_bytes:
                     if head is not None:
                         self._flush_run(head, run, taken)
@@ -302,7 +302,7 @@ class Packages:
             if take is not None:
                 take(package, taken)
             else:
-                raise InvalidRequest(f"there is no method {package.method[:64]!r}")
+                raise InvalidRequest(f"there is no method {package.method[:64]!r}; the methods are {', '.join(self._methods)}")
         except (MajulaError, msgspec.DecodeError, UnicodeDecodeError) as error:
             self._forget_after(number)
             refusal = error if isinstance(error, MajulaError) else InvalidRequest(f"args of {package.method}: {error}")
@@ -328,7 +328,7 @@ class Packages:
             self._open.pop(self._number, None)
 
     def _publish(self, package: Package, taken: Taken) -> None:
-        encoding, args = self._payload_of(bytes(package.args) or b"{}")
+        encoding, args = self._payload_of(bytes(package.args) or package.aliased() or b"{}")
         if package.ack or package.id or package.headers:
             number = self._ask(package) if package.ack or package.id else 0
             head = headers.Publish(package.topic, encoding, RETAIN if package.retain else 0, number, "", package.headers)
@@ -366,10 +366,11 @@ class Packages:
         # A refused call is answered by RPC_RESULT too, because programs of the Go API wait for it.
         before = self._number
         try:
-            if self._batches and (package.provider or package.node):
-                node, provider, arguments = package.node, package.provider, bytes(package.args)
-            else:
-                node, provider, arguments = self._split_arguments(bytes(package.args))
+            node = package.node or package.target_node or ""
+            provider = package.provider
+            arguments = bytes(package.args) or package.aliased()
+            if not (self._batches and (provider or node)):
+                node, provider, arguments = self._split_arguments(arguments)
             if package.timeout_ms <= 0:
                 raise InvalidRequest("timeout_ms is more than 0")
             encoding, arguments = self._payload_of(arguments)

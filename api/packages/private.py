@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from majula.api.packages.package import ABSENT, Package
+from majula.api.packages.package import ABSENT, Package, PayloadAliases
 from majula.errors import InvalidRequest
 from majula.flow import message_id
 from majula.wire.frames import encode_frame, encode_run, split_run
@@ -31,12 +31,11 @@ SEND = "messages.send"
 BROADCAST = "messages.broadcast"
 
 
-class _Sent(msgspec.Struct):
-    """The `args` of SEND and BROADCAST."""
+class _Sent(PayloadAliases):
+    """The `args` of SEND and BROADCAST. The message is `content`."""
 
     target_node: str = ""
     target_client: str | None = None
-    content: msgspec.Raw = ABSENT
     ttl_s: float = 60.0
     wait_s: float = 2.0
 
@@ -69,8 +68,8 @@ def request_of_send(package: Package, number: int) -> bytes:
     fields: dict[str, Any] = {"node": args.target_node, "ttl_s": args.ttl_s}
     # Without an id the client gets no answer, so nothing needs to wait for the outcome.
     fields["wait_s"] = args.wait_s if package.id is not ABSENT else 0.0
-    if args.content is not ABSENT:
-        fields["message"] = args.content
+    if message := args.aliased() or package.aliased():
+        fields["message"] = msgspec.Raw(message)
     if package.headers:
         fields["headers"] = package.headers
     operation = BROADCAST

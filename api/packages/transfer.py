@@ -8,13 +8,17 @@ from __future__ import annotations
 
 import msgspec
 
-from majula.api.packages.package import Package
+from majula.api.packages.package import ABSENT, Package
 from majula.operations import ClientName, FunctionName
 from majula.transfer.operations import START, Direction, PathText, Patterns, TransferLine, TransferStartRequest
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, Request
+from majula.wire.mistakes import convert
 
 DIRECTIONS: dict[str, Direction] = {"UPLOAD_FILE": "upload", "DOWNLOAD_FILE": "download"}
+
+AGREEMENT_S = 2.0
+"""How long an answer waits to learn whether both nodes accept the transfer. It does not wait for the copy."""
 
 
 class CopyParameters(msgspec.Struct, frozen=True):
@@ -32,15 +36,15 @@ class CopyParameters(msgspec.Struct, frozen=True):
     dry_run: bool = False
     transfer_id: ClientName = ""
 
-    def request(self, direction: Direction) -> TransferStartRequest:
-        """The request that starts the transfer. It does not wait: programs of the Go API expect the answer at once."""
+    def request(self, direction: Direction, wait_s: float = 0.0) -> TransferStartRequest:
+        """The request that starts the transfer."""
         return TransferStartRequest(
             direction,
             self.remote_node,
             self.local_path,
             self.remote_path,
             self.overwrite,
-            wait_s=0.0,
+            wait_s=wait_s,
             perms=self.perms,
             outward_links=self.outward_links,
             exclude=self.exclude,
@@ -49,20 +53,22 @@ class CopyParameters(msgspec.Struct, frozen=True):
         )
 
 
-class CopyAnswer(msgspec.Struct, frozen=True):
+class CopyAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     """The response to an upload or download in the Go API. status is `upload dispatched` or `download dispatched`. transfer_id:
-    its `id` in `/majula/v1/transfers`, which has the result."""
+    its `id` in `/majula/v1/transfers`, which has the result. warning: why it has failed already."""
 
     status: str
     transfer_id: str
     remote_node: str
     local_path: str
     remote_path: str
+    warning: str = ""
 
 
 def frame_of(package: Package, number: int) -> bytes:
     """The REQUEST for a package that starts a transfer. Raises msgspec.DecodeError if the args are invalid."""
-    request = msgspec.json.decode(bytes(package.args) or b"{}", type=CopyParameters).request(DIRECTIONS[package.method])
+    given = convert(msgspec.json.decode(bytes(package.args) or b"{}"), CopyParameters)
+    request = given.request(DIRECTIONS[package.method], 0.0 if package.id is ABSENT else AGREEMENT_S)
     return encode_frame(Request(number, START.name, JSON), msgspec.json.encode(request))
 
 

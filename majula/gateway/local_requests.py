@@ -41,6 +41,7 @@ from majula.operations import Operation, all_operations
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, RAW, Ack, Encoding, Error, Reply, Request
+from majula.wire.mistakes import convert
 
 # Requests that wait for actors, of all clients of this gateway.
 _OPEN = 4_096
@@ -387,10 +388,10 @@ def _decode(operation: Operation, encoding: Encoding, body: bytes) -> msgspec.St
     """
     try:
         if not body:
-            return msgspec.convert({}, operation.request)
+            return convert({}, operation.request)
         if encoding == RAW:
             raise InvalidRequest("the parameters of a REQUEST are MessagePack or JSON")
         value = _decode_json(body) if encoding == JSON else _decode_msgpack(body)
-        return msgspec.convert(value, operation.request, strict=False)
+        return convert(value, operation.request, strict=False)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidRequest(f"{operation.name}: {error}") from None

@@ -6,6 +6,8 @@ tunnel -> proxy_manager     Outcome, for each of them; DialFailed, NodeChanged
 
 from __future__ import annotations
 
+from typing import Literal
+
 from msgspec import Struct
 
 from majula.messages.base import Message
@@ -42,13 +44,15 @@ class OpenSockets(Message, frozen=True, array_like=True, tag="proxy.OpenSockets"
 
 
 class CheckService(Message, frozen=True, array_like=True, tag="proxy.CheckService"):
-    """Connect to a service once."""
+    """Connect to a service once. The config actor asks this too, for a new tunnel; `protocol` and `at` are those of its rule."""
 
     number: int
     name: str
     node: str
     target: str
     within_s: float
+    protocol: Literal["tcp", "udp"] = "tcp"
+    at: str = ""
 
 
 class DialFailed(Message, frozen=True, array_like=True, tag="proxy.DialFailed"):

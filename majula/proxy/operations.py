@@ -247,6 +247,16 @@ class MappedPath(msgspec.Struct, frozen=True):
     args: Annotated[dict[_Text, _Text], msgspec.Meta(max_length=16)] = {}
 
 
+class MappingAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The path as it was mapped. warning: why its service cannot be reached now."""
+
+    path: str
+    to: str
+    url: str
+    args: dict[str, str]
+    warning: str = ""
+
+
 class MappingsAnswer(msgspec.Struct, frozen=True):
     """The mappings, ordered by path."""
 
@@ -396,7 +406,7 @@ MAP = Operation(
     summary="Serve a path of the gateways with `auth: none` from a service; a session's mapping ends 30 s after it.",
     request=MappedPath,
     example='{"path": "/index.html", "to": "b", "url": "http://127.0.0.1:18000"}',
-    answer=MappedPath,
+    answer=MappingAnswer,
     idempotent=True,
     websocket="REGISTER_NGINX_FRP_AND_RUN",
     errors=(NotFound, Conflict, LimitReached, DiskFull),

@@ -74,6 +74,7 @@ class TunnelAddRequest(msgspec.Struct, frozen=True):
     2. protocol: the protocol of the service; `garage:53/udp` says the same. at: another node that listens, for a service behind
     this one; empty: this one.
 
+    check: connect to the service once, and warn if that fails; null: only at the paths of the REST API.
     dry_run: show the result without changing anything.
     """
 
@@ -84,6 +85,7 @@ class TunnelAddRequest(msgspec.Struct, frozen=True):
     dry_run: bool = False
     protocol: Protocol = "tcp"
     at: ClientName = ""
+    check: bool | None = None
 
     @property
     def new_name(self) -> str:
@@ -127,6 +129,8 @@ class TunnelOpenRequest(msgspec.Struct, frozen=True):
     empty: `temporary-` and the port. proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
     starts: false: the port stays closed until `tunnels.start`. protocol: the protocol of the service; a target `53/udp` says the
     same.
+
+    check: connect to the service once, and warn if that fails; null: only at the paths of the REST API.
     """
 
     to: FunctionName
@@ -137,22 +141,29 @@ class TunnelOpenRequest(msgspec.Struct, frozen=True):
     proxy_protocol: bool = False
     starts: bool = True
     protocol: Protocol = "tcp"
+    check: bool | None = None
 
 
-class TunnelOpenAnswer(msgspec.Struct, frozen=True):
-    """The temporary tunnel. listen: where the tunnel listens, `host:port`. name: the name of the tunnel, for `tunnels.remove`."""
+class TunnelOpenAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The temporary tunnel. listen: where the tunnel listens, `host:port`. name: the name of the tunnel, for `tunnels.remove`.
+
+    warning: why `check` has not reached the service.
+    """
 
     listen: str
     name: str = ""
+    warning: str = ""
 
 
 class TunnelStartRequest(msgspec.Struct, frozen=True):
     """A request for the operation `tunnels.start`.
 
     name: the name of a tunnel that was registered by `tunnels.open` with `starts: false`, or the address where it will listen.
+    check: connect to the service once, and warn if that fails; null: only at the paths of the REST API.
     """
 
     name: AddressText
+    check: bool | None = None
 
 
 class TunnelCheckRequest(msgspec.Struct, frozen=True):

@@ -113,7 +113,9 @@ export const addTunnel = action("Add tunnel", "tunnels.add", {
     at: ["Open the port on another machine", "For a service on this one.", { kind: MACHINE, isMachine: true }],
     proxy_protocol: ["Tell the service each program's address", "By PROXY protocol version 2, which it must expect."],
   },
-  values: (entered) => ({ ...entered, ...ends(entered), target: [entered.machine, entered.host, entered.port].filter(Boolean).join(":") }),
+  values: (entered) => ({
+    ...entered, ...ends(entered), target: [entered.machine, entered.host, entered.port].filter(Boolean).join(":"), check: false,
+  }),
   verify: ({ items }, { node }) => tried(items.find((item) => item.new?.listen).new.name, node),
 });
 
