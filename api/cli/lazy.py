@@ -16,6 +16,34 @@ from majula.api.cli.commands import DECLARED
 from majula.api.cli.exits import Stopped
 from majula.api.cli.help_page import Group
 
+_GUESSES = {
+    "start": "majula up",
+    "stop": "majula down",
+    "shutdown": "majula down",
+    "run": "majula node run",
+    "node start": "majula node run",
+    "node status": "majula status",
+    "node restart": "majula restart",
+    "signaling start": "majula signaling run",
+    "signaling stop": "majula node stop",
+    "reload": "majula config reload",
+    "publish": "majula pub",
+    "subscribe": "majula sub",
+    "rpc": "majula call",
+    "functions": "majula services",
+    "peers": "majula nodes",
+    "ps": "majula actors",
+    "tree": "majula actors",
+    "roles": "majula actors",
+    "health": "majula status",
+    "logs": "majula events",
+    "frp": "majula tunnels",
+    "forward": "majula tunnels",
+    "help": "majula --help",
+    "version": "majula --version",
+}
+"""Words that other programs have taught, and the command for each. By its spelling, `stop` would lead to `top`."""
+
 
 class LazyGroup(Group):
     """A group of commands.
@@ -65,10 +93,13 @@ class LazyGroup(Group):
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:
-            nearest = _nearest(args[0], self.list_commands(ctx)) if args else ""
+            nearest = self._meant_by(ctx, args[0]) if args else ""
             if not nearest:
                 raise
             raise click.UsageError(f"{error.message} Did you mean `{nearest}`?", ctx) from None
+
+    def _meant_by(self, ctx: click.Context, word: str) -> str:
+        return _GUESSES.get(f"{self._words} {word}".strip().lower()) or _nearest(word, self.list_commands(ctx))
 
 
 def next_words(words: str) -> set[str]:

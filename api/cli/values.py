@@ -98,8 +98,9 @@ async def read_lines(*, raw: bool, skip_blank: bool = False, retain: bool = Fals
         retain: an empty message will delete the retained value.
     """
     warned: set[str] = set()
+    has_kept_cr = False
     number = 0
-    async for line in _lines():
+    async for line in _lines(ends_at_cr=not raw):
         number += 1
         with naming_line(number):
             if number == 1 and is_utf16(line) and (skip_blank or not raw):
@@ -114,6 +115,9 @@ async def read_lines(*, raw: bool, skip_blank: bool = False, retain: bool = Fals
                 click.echo(
                     f"warning: line {number} is blank and {effect}, as will others like it; --skip-blank skips them", err=True
                 )
+        if not has_kept_cr and b"\r" in line:
+            has_kept_cr = True
+            click.echo(f"warning: line {number} has a carriage return (CR), which ends a line only without --raw", err=True)
         yield number, message
 
 
@@ -128,9 +132,15 @@ def naming_line(number: int) -> Iterator[None]:
         raise
 
 
-async def _lines() -> AsyncIterator[bytes]:
+async def _lines(*, ends_at_cr: bool) -> AsyncIterator[bytes]:
+    """The lines of standard input, each as soon as it has ended: by LF, CRLF, or with `ends_at_cr` by a bare CR."""
     rest = b""
-    while data := await _read_in_thread():
+    follows_cr = False
+    while chunk := await _read_in_thread():
+        data = chunk.removeprefix(b"\n") if follows_cr else chunk  # a CRLF may come in two chunks
+        if ends_at_cr:
+            follows_cr = chunk.endswith(b"\r")
+            data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
         *lines, rest = (rest + data).split(b"\n")
         for line in lines:
             yield line.removesuffix(b"\r")

@@ -107,3 +107,10 @@ def test_help_gives_the_range_and_the_default_that_the_command_has() -> None:
 def test_invalid_number_is_refused_with_its_range_in_words(words: str, error: str) -> None:
     refused = CliRunner().invoke(main, words.split())
     assert (refused.exit_code, refused.stderr.splitlines()[-1]) == (2, f"Error: Invalid value for '{words.split()[-2]}': {error}")
+
+
+@pytest.mark.parametrize(("guess", "meant"), [("start", "up"), ("stop", "down"), ("node start", "node run"), ("publish", "pub")])
+def test_usual_guess_names_the_command(guess: str, meant: str) -> None:
+    refused = CliRunner().invoke(main, guess)
+    assert refused.exit_code == 2
+    assert f"Did you mean `majula {meant}`?" in refused.stderr

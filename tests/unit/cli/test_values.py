@@ -269,3 +269,20 @@ def test_a_line_holds_the_longest_signed_token_and_is_never_cut(monkeypatch: pyt
     assert read_line() == line
     with pytest.raises(InvalidRequest, match="too long"):
         read_line()
+
+
+async def test_bare_cr_ends_a_line_at_once_and_crlf_in_two_chunks_ends_only_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    chunks = [b"1\r", b"\n", b"\n2\r3\r", b"\n4", b""]
+    monkeypatch.setattr("majula.api.cli.values.read_input", lambda: chunks.pop(0))
+    lines = read_lines(raw=False)
+    assert (await anext(lines), len(chunks)) == ((1, 1), 4)
+    assert [message async for _, message in lines] == ["", 2, 3, 4]
+
+
+async def test_raw_lines_keep_a_bare_cr_and_say_so_once(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"a\r\nb\rc\nd\re")))
+    assert [message async for _, message in read_lines(raw=True)] == [b"a", b"b\rc", b"d\re"]
+    (warning,) = capsys.readouterr().err.splitlines()
+    assert "line 2 has a carriage return" in warning
