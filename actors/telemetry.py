@@ -61,7 +61,7 @@ from majula.telemetry.operations import (
 )
 from majula.telemetry.operations import StatusRequest as ShowStatus
 from majula.telemetry.prometheus import NodeStatistics, ProcessUse, expose
-from majula.telemetry.roles import LoadMeter, RoleStates, insecure_paths
+from majula.telemetry.roles import LoadMeter, RoleStates, aged, insecure_paths
 from majula.telemetry.settings import TelemetrySettings
 
 T = TypeVar("T")
@@ -387,7 +387,8 @@ class TelemetryActor(MajulaActor):
 
     def _lines(self) -> tuple[RoleLine, ...]:
         self.notice_wake()
-        return self._role_states.lines(self._names, self.loop.time(), trees=max(self._facts.trees, 1))
+        deaths = aged(self._facts.tree_ends, time.monotonic())
+        return self._role_states.lines(self._names, self.loop.time(), trees=max(self._facts.trees, 1), root_deaths=deaths)
 
     @serves(operations.EVENTS)
     def list_events(self, request: EventsRequest, caller: Caller) -> EventsAnswer:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from majula.api import folders
 from majula.system import HAS_SYSTEMD, files, holders
-from majula.system.sockets import is_local_socket
+from majula.system.sockets import is_listening, is_local_socket
 
 LOCK = "node.lock"
 """The lock file in the data directory and in the run directory of a node. It contains the pid, unless the disk is full."""
@@ -49,7 +49,7 @@ def spare_root(uid: int) -> Path:
 def find_sockets(roots: Iterable[Path], uid: int, name: str) -> list[Path]:
     """The sockets that match `name` in the run directories of this user. Below /tmp, other users may have made directories.
 
-    Root also finds the nodes of the system's services, whatever users they run as, unless it has nodes of its own.
+    Root also finds the nodes of the system's services, whatever users they run as, unless a node of its own listens.
     """
     own: list[Path] = []
     of_services: list[Path] = []
@@ -59,7 +59,7 @@ def find_sockets(roots: Iterable[Path], uid: int, name: str) -> list[Path]:
         for directory in sorted(root.glob("*")):
             if is_service or _is_own(directory, uid):
                 found += sorted(path for path in directory.glob(name) if is_local_socket(path))
-    return own or of_services
+    return of_services if of_services and not any(map(is_listening, own)) else own
 
 
 def mark_server(run_dir: Path, *, is_server: bool) -> None:

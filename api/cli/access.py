@@ -181,7 +181,8 @@ def share(
     shared folders.
     """
     if folder is not None:
-        is_here = folder and not options.node  # an empty variable of a script must not share the working directory
+        # An empty variable of a script must not share the working directory.
+        is_here = folder and (options.is_node_local or not options.node)
         path = os.path.abspath(os.path.expanduser(folder)) if is_here else folder
         if not remove and to != _ALL_NODES:
             _known_nodes(options, _names(to))

@@ -11,7 +11,7 @@ import click
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import file_argument, run_runner
 from majula.api.cli.output import print_json, print_table, printable
-from majula.api.cli.requests import NodeOptions, ask, node_options, show
+from majula.api.cli.requests import NodeOptions, address_options, ask, node_options, show
 from majula.api.cli.values import Duration
 from majula.errors import Conflict, PermissionDenied
 from majula.identity import operations as identity
@@ -70,7 +70,7 @@ def up(folder: Path, data: Path | None) -> NoReturn:
 @cluster.command()
 @EXPIRES
 @click.option("--node", "node_id", default="", metavar="NAME", help="Only a node with this name, or pattern, may use the invite.")
-@node_options
+@address_options
 def invite(options: NodeOptions, expires_in_s: float, node_id: str) -> None:
     """Make an invite for `majula node join`, at the authority.
 

@@ -126,7 +126,7 @@ def _only_socket(running: list[Path], searched: list[Path], *, prefers_up: bool)
     run_dirs = preferred(run_dirs) if prefers_up else without_servers(run_dirs)
     if len(run_dirs) > 1:
         listed = ", ".join(map(quoted, run_dirs))
-        raise Conflict(f"several nodes run: {listed}; name one with --run-dir, or its address in {_ADDRESS}")
+        raise Conflict(f"several nodes run: {listed}; name one with --run-dir, or its address in {_ADDRESS}", several_nodes=True)
     return run_dirs[0] / CONTROL
 
 

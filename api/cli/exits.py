@@ -166,6 +166,8 @@ def _hint(error: MajulaError) -> str:
             return _token_hint()
         case PermissionDenied():
             return _permission_hint(error)
+        case Conflict(detail={"several_nodes": True}):
+            return _choice_hint()
         case NoProvider():
             return "`majula services` lists the functions that can be called. The node's own functions need --provider init."
         case NoSuchNode() if node := _node_of(error):
@@ -176,6 +178,14 @@ def _hint(error: MajulaError) -> str:
             return f"`--node {printable(str(node_with_client))}` sends to the client there."
         case _:
             return ""
+
+
+def _choice_hint() -> str:
+    from majula.api.cli.local_nodes import choices  # noqa: PLC0415  # `--help` asks no node
+
+    context = click.get_current_context(silent=True)
+    options = [] if context is None else choices(context)
+    return "\n  ".join(["Choose the node to connect to by one of these options:", *map(printable, options)]) if options else ""
 
 
 def _certificate_hint() -> str:

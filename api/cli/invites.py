@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -16,7 +17,7 @@ from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import print_json, print_table, printable
-from majula.api.cli.requests import NodeOptions, ask, mesh_options, node_options, print_answer
+from majula.api.cli.requests import NodeOptions, address_options, ask, mesh_options, print_answer
 from majula.config import operations as config
 from majula.errors import Conflict, NotFound, PermissionDenied
 from majula.identity import operations as identity
@@ -24,12 +25,15 @@ from majula.operations import Operation
 
 _BEGIN = "begin a mesh with `majula up --public HOST`"
 
+# Beside an invite, a name reads as that of the invited machine. So it must not decide which mesh is meant.
+_authority_options = partial(mesh_options, chooses_connection=False)
+
 
 @click.command(cls=Command)
 @click.argument("name", default="")
 @click.option("--uses", type=Integer(1, 10_000), default=1, show_default=True, help="How many machines may join.")
 @EXPIRES
-@node_options
+@address_options
 def invite(options: NodeOptions, name: str, uses: int, expires_in_s: float) -> None:
     """Print an invite, with which another machine joins the mesh.
 
@@ -93,7 +97,7 @@ def _warn_of_patterns(rules: list[dict[str, Any]], uses: int) -> None:
 
 @click.group(cls=LazyGroup, words="invites", invoke_without_command=True)
 @click.option("--offset", type=Integer(0), default=0, help="Number of lines to skip first.")
-@mesh_options
+@_authority_options
 def invites(options: NodeOptions, offset: int) -> None:
     """List the open invites, or revoke one. Run it at the authority, the node that began the mesh."""
     context = click.get_current_context()
@@ -119,7 +123,7 @@ def _print_invites(answer: identity.InvitesAnswer) -> None:
 
 @invites.command()
 @click.argument("given", metavar="ID")
-@mesh_options
+@_authority_options
 def revoke(options: NodeOptions, given: str) -> None:
     """Revoke the invite with this ID for good. The machines that have joined with it stay members."""
     try:

@@ -10,6 +10,7 @@ import majula
 from majula.api.cli.lazy import LazyGroup
 
 _MODULES = {
+    "actors": "actors",
     "allow": "access",
     "audit": "monitoring",
     "backup": "machine",
@@ -74,7 +75,7 @@ _SECTIONS = {
     "Messages and calls": ("pub", "sub", "call", "reply", "send", "receive", "store", "topics", "services", "clients", "nats"),
     "Agreement between nodes": ("raft", "elect"),
     "The mesh": ("invites", "links", "routes", "ping", "trace", "why", "connect", "netcheck"),
-    "Monitoring": ("top", "events", "metrics", "audit", "log", "debug"),
+    "Monitoring": ("top", "actors", "events", "metrics", "audit", "log", "debug"),
     "This machine": ("restart", "down", "backup", "restore", "config", "token", "completion"),
     "By hand (up, invite and join do this for you)": ("init", "node", "cluster", "channels", "signaling"),
 }
@@ -85,7 +86,7 @@ _LAST_SECTION = "Other commands"
 
 _LISTING = (
     *("allow", "audit", "clients", "deny", "events", "expose", "invites", "links", "metrics", "nodes", "routes", "services"),
-    *("share", "topics", "config revisions", "proxies certificates", "signaling nodes"),
+    *("actors", "share", "topics", "config revisions", "proxies certificates", "signaling nodes"),
 )
 """Commands that list by themselves."""
 

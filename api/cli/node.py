@@ -16,6 +16,7 @@ from majula.api.cli import control
 from majula.api.cli.exits import exit_on_error
 from majula.api.cli.help_page import Command
 from majula.api.cli.lazy import LazyGroup
+from majula.api.cli.local_nodes import NodeChoice, find_named
 from majula.api.cli.logins import YES, confirm_stop
 from majula.api.cli.numbers import PORT
 from majula.api.cli.requests import NodeOptions, ask, complete_node, mesh_options
@@ -90,17 +91,22 @@ def run_node(config: Path | None) -> NoReturn:
 
 @node.command("stop")
 @click.option("--run-dir", type=click.Path(path_type=Path), metavar="DIRECTORY", help="Stop the node with this run directory.")
+@click.option("--node", "name", cls=NodeChoice, metavar="NODE", help="Stop the node of this machine that has this name.")
 @click.option("--now", is_flag=True, help="Do not wait for work in flight.")
 @YES
-def stop_node(run_dir: Path | None, *, now: bool, yes: bool) -> None:
+def stop_node(run_dir: Path | None, name: str | None, *, now: bool, yes: bool) -> None:
     """Drain and stop a node on this machine.
 
     Usually `majula down` stops the node.
 
-    Without --run-dir, the node is the one that MAJULA_ADDRESS names, else the only one that you run. The command returns when the
-    node has begun to stop.
+    Without --node or --run-dir, the node is the one that MAJULA_ADDRESS names, else the only one that you run. The command
+    returns when the node has begun to stop.
     """
+    if name is not None and run_dir is not None:
+        raise click.UsageError("give either --node or --run-dir, not both")
     with exit_on_error():
+        if name is not None:
+            run_dir = Path(find_named(name).run_dir)
         socket = control.find_control_socket(run_dir, prefers_up=False)
         if socket is None:
             raise NoSuchNode(f"{os.environ['MAJULA_ADDRESS']}, named by MAJULA_ADDRESS, is no node that you run on this machine")

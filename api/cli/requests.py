@@ -22,6 +22,7 @@ import msgspec
 from majula.api.cli import control
 from majula.api.cli.exits import OK, TOO_LATE, Stopped, exit_on_error, unfinished
 from majula.api.cli.help_page import ConnectionOption
+from majula.api.cli.local_nodes import NodeChoice, address_among_several, address_of_named
 from majula.api.cli.numbers import Real
 from majula.api.cli.output import CLEAR_SCREEN, draw, print_json, printable
 from majula.api.cli.values import read_line
@@ -59,9 +60,11 @@ class NodeOptions(NamedTuple):
     """The node of the mesh that answers; empty: the one at `address`."""
     plaintext: bool = False
     """The token may go to another machine without TLS. `majula.connect` also looks at MAJULA_PLAINTEXT."""
+    is_node_local: bool = False
+    """`--node` has chosen the connection, so that node runs on this machine."""
 
 
-def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def address_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add `--address`, `--token`, `--ca`, `--plaintext`, `--timeout` and `--json`. The command gets them first, as `options`."""
 
     @_connection_option(
@@ -120,23 +123,60 @@ def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return run
 
 
-def mesh_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of `node_options`, and `--node`: the node of the mesh that answers."""
+def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options of `address_options`, and `--node`: the node of this machine to connect to."""
+
+    @click.option(
+        "--node",
+        "local_node",
+        cls=NodeChoice,
+        metavar="NODE",
+        help="Connect to this one of the nodes that you run on this machine.",
+    )
+    @address_options
+    @wraps(command)
+    def run(options: NodeOptions, local_node: str | None, **more: Any) -> Any:
+        if local_node is not None:
+            if options.address:
+                raise click.UsageError("--address or MAJULA_ADDRESS names the node already: leave out that, or --node")
+            options = options._replace(address=address_of_named(local_node))
+        return command(options, **more)
+
+    return run
+
+
+def mesh_options(command: Callable[..., Any], *, chooses_connection: bool = True) -> Callable[..., Any]:
+    """Add the options of `address_options`, and `--node`: the node of the mesh that answers.
+
+    Args:
+        chooses_connection: `--node` also has the effect of `choose_connection`.
+    """
 
     @click.option(
         "--node",
         "-n",
+        cls=NodeChoice if chooses_connection else click.Option,
         default="",
         metavar="NODE",
         shell_complete=complete_node,
         help="Pass the request on to this node of the mesh. Default: the connected node handles it.",
     )
-    @node_options
+    @address_options
     @wraps(command)
     def run(options: NodeOptions, node: str, **more: Any) -> Any:
+        if chooses_connection:
+            options = choose_connection(options, node)
         return command(options._replace(node=node), **more)
 
     return run
+
+
+def choose_connection(options: NodeOptions, node: str) -> NodeOptions:
+    """The options with the address of `node`, if several nodes run on this machine and nothing else chooses between them."""
+    if options.address or not node:
+        return options
+    address = address_among_several(node)
+    return options._replace(address=address, is_node_local=address is not None)
 
 
 def complete_node(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 import click
@@ -27,11 +27,16 @@ _WATCH_S = 1.0
 _SHOWN_DEATHS = 20
 _COLUMNS = ("role", "state", "pid", "up", "restarts", "queue", "last reason")
 
+RUN_DIR = click.option(
+    "--run-dir", type=click.Path(path_type=Path), metavar="DIRECTORY", help="Ask the node with this run directory."
+)
+WATCH = click.option("--watch", is_flag=True, help="Repeat each second until Ctrl-C.")
+
 
 @click.command(cls=Command)
-@click.option("--run-dir", type=click.Path(path_type=Path), metavar="DIRECTORY", help="Ask the node with this run directory.")
+@RUN_DIR
 @click.option("--wide", is_flag=True, help="On a terminal too, print what a pipe gets: all problems in one line.")
-@click.option("--watch", is_flag=True, help="Repeat each second until Ctrl-C.")
+@WATCH
 @mesh_options
 def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) -> None:
     """Show whether a node is well, and what is wrong with it.
@@ -41,6 +46,18 @@ def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) 
     A node on this machine answers also while its gateways are dead. With --node or --address, and on another machine, it is asked
     through a gateway.
     """
+
+    def as_text(report: NodeStatus | StatusAnswer) -> str:
+        room = 0 if wide else terminal_columns()
+        return render(report, room) if isinstance(report, NodeStatus) else render_answer(report, room)
+
+    show_status(options, run_dir, as_text, watch=watch)
+
+
+def show_status(
+    options: NodeOptions, run_dir: Path | None, as_text: Callable[[NodeStatus | StatusAnswer], str], *, watch: bool
+) -> None:
+    """Ask for the status once, or each second until Ctrl-C, and print it."""
     source = click.get_current_context().get_parameter_source("address")
     # MAJULA_ADDRESS may name a node of this machine, whose control socket answers also without a gateway.
     is_remote = bool(options.node) or source is click.core.ParameterSource.COMMANDLINE
@@ -55,8 +72,7 @@ def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) 
         if options.as_json:
             print_json(report, is_line=watch)  # as it came: another version has other keys
         else:
-            room = 0 if wide else terminal_columns()
-            text = render_answer(report, room) if socket is None else render(read_status(report), room)
+            text = as_text(report if socket is None else read_status(report))
             if watch and is_terminal(sys.stdout):
                 draw(CLEAR_SCREEN)
             click.echo(text)
@@ -189,17 +205,16 @@ def _last_deaths(listed: Iterable[RoleLine]) -> list[str]:
 
 
 def _row(role: RoleLine) -> tuple[str, ...]:
+    last_end = min((*role.deaths, *role.planned_stops), key=lambda end: end.ago_s, default=None)
+    return (role.role, *role_cells(role), size(sum(role.queues.values())), last_end.reason if last_end else "")
+
+
+def role_cells(role: RoleLine) -> tuple[str, str, str, str]:
+    """The state, pid, uptime and restarts of a role, for a table."""
     state = role.state
     if role.retry_in_s >= 0:
         state = f"{state} ({seconds(role.retry_in_s)})"
     if not role.is_fresh:
         state = f"{state} (last known: its supervisor does not answer)"
-    return (
-        role.role,
-        state,
-        str(role.pid or "-"),
-        seconds(role.up_s) if role.up_s >= 0 else "-",
-        str(role.restarts),
-        size(sum(role.queues.values())),
-        role.deaths[0].reason if role.deaths else "",
-    )
+    restarts = f"{role.restarts} ({role.planned_restarts} planned)" if role.planned_restarts else str(role.restarts)
+    return state, str(role.pid or "-"), seconds(role.up_s) if role.up_s >= 0 else "-", restarts

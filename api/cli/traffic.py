@@ -14,9 +14,10 @@ from click.core import ParameterSource
 
 from majula.api.cli.exits import unfinished
 from majula.api.cli.help_page import Command
+from majula.api.cli.local_nodes import NodeChoice
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable
-from majula.api.cli.requests import Ending, NodeOptions, complete_node, connect, node_options
+from majula.api.cli.requests import Ending, NodeOptions, address_options, choose_connection, complete_node, connect, node_options
 from majula.api.cli.values import Duration, Messages, naming_line, read_arguments, read_messages, read_pairs, read_value
 from majula.api.streams import LONGEST_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NoRoute, Overloaded, PermissionDenied
@@ -161,11 +162,16 @@ def _print_message(options: NodeOptions, message: Any) -> None:
 @click.argument("arguments", nargs=-1)
 @click.option("--provider", default="", metavar="ID", help="Client id of the provider; init means the node itself.")
 @click.option(
-    "--node", default="", metavar="NODE", shell_complete=complete_node, help="Node of the provider. Default: a near one."
+    "--node",
+    cls=NodeChoice,
+    default="",
+    metavar="NODE",
+    shell_complete=complete_node,
+    help="Node of the provider. Default: a near one.",
 )
 @click.option("--idempotent", is_flag=True, help="Allow another provider to be tried after a failure.")
 @HEADER
-@node_options
+@address_options
 @unfinished()
 def call(options: NodeOptions, *, function: str, arguments: tuple[str, ...], headers: tuple[str, ...], **more: Any) -> None:
     """Call FUNCTION and print its result.
@@ -173,6 +179,7 @@ def call(options: NodeOptions, *, function: str, arguments: tuple[str, ...], hea
     ARGUMENTS are name=value pairs or one JSON value. A streamed result is printed item by item. It may last an hour after its
     first item, unless --timeout is given.
     """
+    options = choose_connection(options, more["node"])
     is_default = click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT
     more |= {"headers": read_pairs(headers), "timeout_s": LONGEST_S if is_default else options.timeout_s}
     asyncio.run(_call(options, function, read_arguments(arguments), more=more))
@@ -194,6 +201,7 @@ async def _call(options: NodeOptions, function: str, arguments: object, *, more:
 @click.argument("words", nargs=-1, required=True, metavar="[CLIENT] MESSAGE")
 @click.option(
     "--node",
+    cls=NodeChoice,
     default="",
     metavar="NODE",
     shell_complete=complete_node,
@@ -211,7 +219,7 @@ async def _call(options: NodeOptions, function: str, arguments: object, *, more:
 @_CLIENT_ID
 @RAW
 @HEADER
-@node_options
+@address_options
 def send(
     options: NodeOptions,
     *,
@@ -229,6 +237,7 @@ def send(
     """
     if len(words) != (1 if to_all else 2):
         raise InvalidRequest("give a CLIENT and a MESSAGE, or --all and a MESSAGE")
+    options = choose_connection(options, node)
     client = None if to_all else words[0]
     more = {"node": node, "ttl_s": ttl_s, "headers": read_pairs(headers)}
     try:

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from majula.api.local_sockets import find_sockets, preferred, run_dir_of_up, run_roots
+from majula.api.local_sockets import find_sockets, holder_of, preferred, run_dir_of_up, run_roots
 from majula.errors import Conflict, InvalidRequest, NoSuchNode
 from majula.system.files import quoted, user_id
 from majula.system.sockets import is_listening
@@ -88,9 +88,8 @@ def find_address(environment: Mapping[str, str], *, uid: int, temporary: Path = 
         nodes.setdefault(path.parent, []).append(path)
     if (own := run_dir_of_up(roots)) is not None:
         nodes = {own: nodes[own]} if own in nodes else {}
-    if len(nodes) > 1:
-        alive = [directory for directory, sockets in nodes.items() if any(map(is_listening, sockets))]
-        nodes = {directory: nodes[directory] for directory in preferred(alive)} or nodes
+    else:
+        nodes = {directory: nodes[directory] for directory in _living(nodes)}
     if len(nodes) == 1:
         first = min(next(iter(nodes.values())), key=_age)
         return Address("unix", f"unix:{first}", path=str(first))
@@ -99,7 +98,18 @@ def find_address(environment: Mapping[str, str], *, uid: int, temporary: Path = 
         raise NoSuchNode(f"no node of this user runs here (searched {searched}); start one, or give an address or {ENVIRONMENT}")
     found = ", ".join(quoted(f"unix:{min(sockets, key=_age)}") for sockets in nodes.values())
     message = f"{len(nodes)} nodes of this user run here; choose one by its address or {ENVIRONMENT}: {found}"
-    raise Conflict(message, found=found)
+    raise Conflict(message, found=found, several_nodes=True)
+
+
+def _living(nodes: Mapping[Path, list[Path]]) -> list[Path]:
+    """The `preferred` ones of the run directories whose nodes live. A killed node leaves its sockets behind.
+
+    A node that restarts its process does not listen, but keeps its lock.
+    """
+    if len(nodes) == 1 and all(map(holder_of, nodes)):
+        return list(nodes)  # the usual case costs the node no connection
+    listening = [directory for directory, sockets in nodes.items() if any(map(is_listening, sockets))]
+    return preferred(listening or list(filter(holder_of, nodes)))
 
 
 def _age(path: Path) -> tuple[int, int]:

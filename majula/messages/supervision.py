@@ -273,6 +273,8 @@ class ChildStatus(msgspec.Struct, frozen=True):
         up_s: seconds since it was ready; negative where it does not run.
         silent_s: seconds since its last sign of life.
         statistics, queues, findings: the contents of its last Pong.
+        planned_restarts, planned_stops: how many of the restarts a changed setting has caused, and the last 8 of these ends.
+        is_changing: it stops or starts because a setting has changed.
     """
 
     role: Role
@@ -288,6 +290,9 @@ class ChildStatus(msgspec.Struct, frozen=True):
     statistics: dict[str, Figure] = msgspec.field(default_factory=dict)
     queues: dict[Address, int] = msgspec.field(default_factory=dict)
     findings: tuple[Finding, ...] = ()
+    planned_restarts: int = 0
+    planned_stops: tuple[Death, ...] = ()
+    is_changing: bool = False
 
 
 class Status(Message, frozen=True, array_like=True, tag="supervision.Status"):

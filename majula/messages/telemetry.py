@@ -85,6 +85,14 @@ class ClientFigures(Message, frozen=True, array_like=True, tag="telemetry.Client
     gone: tuple[int, ...] = ()
 
 
+class TreeEnd(msgspec.Struct, frozen=True, array_like=True):
+    """The end of a whole tree of actors: at which monotonic second, why, and the number of that tree."""
+
+    at: float
+    reason: str
+    tree: int
+
+
 class NodeFacts(Message, frozen=True, array_like=True, tag="telemetry.NodeFacts"):
     """What only the runner knows. Sent when telemetry comes up and whenever it changes.
 
@@ -96,6 +104,7 @@ class NodeFacts(Message, frozen=True, array_like=True, tag="telemetry.NodeFacts"
         data_dir: where the flight recorder may write.
         insecure: what is served without the protection that it should have, a sentence each.
         findings: what is wrong with the machine.
+        tree_ends: the last 8, newest first.
     """
 
     droppable: ClassVar[bool] = True
@@ -108,6 +117,7 @@ class NodeFacts(Message, frozen=True, array_like=True, tag="telemetry.NodeFacts"
     data_dir: str
     insecure: tuple[str, ...] = ()
     findings: tuple[Finding, ...] = ()
+    tree_ends: tuple[TreeEnd, ...] = ()
 
 
 class WaitsFor(Message, frozen=True, array_like=True, tag="telemetry.WaitsFor"):

@@ -35,7 +35,7 @@ from majula.runner.plan import Plan, imported_at_start, listener_of
 from majula.runner.process import without_authorities
 from majula.runner.readiness import Readiness
 from majula.runner.reloading import ConfigReloader
-from majula.runner.status import State, StatusBoard, summary
+from majula.runner.status import State, StatusBoard, find_program, summary
 from majula.runner.telemetry_reports import TelemetryReports
 from majula.runner.tree import Tree, TreeCallbacks, TreeEnded
 from majula.system.process import has_terminal, new_loop, raise_descriptor_limit
@@ -87,6 +87,7 @@ class Node(ABC):
         self._machine = MachineWatch(
             self._config, self._reports.set_findings, imported_at_start(self._config, plan), loaded.secret_files
         )
+        self._program = find_program()
         self._board = StatusBoard(self._config, plan.listeners, self._machine, began_at=self._started_at)
 
     def run(self) -> int:
@@ -192,6 +193,7 @@ class Node(ABC):
             TreeEnded: the tree failed.
         """
         self._trees += 1
+        self._reports.tree_ends = tuple(self._board.tree_ends)
         start = Start(roles.ROOT_SUPERVISOR, self._config.node_id, self._trees, b"")
         self._tree = tree = self._new_tree(start, TreeCallbacks(self._on_roles, self._on_report, self._on_level, self._on_config))
         try:
@@ -324,7 +326,12 @@ class Node(ABC):
             return
         verdict = self._readiness.verdict()
         if verdict == "incomplete":
-            self._state = "recovering" if self._is_ready else "starting"
+            if not self._is_ready:
+                self._state = "starting"
+            elif self._readiness.lacks_only_changing():
+                self._state = "degraded" if self._readiness.quarantined else "serving"
+            else:
+                self._state = "recovering"
             return
         self._state = verdict
         if not self._is_ready:
@@ -347,6 +354,7 @@ class Node(ABC):
             ready_s=ready_s,
             quarantined=self._readiness.quarantined,
             is_server=isinstance(self._config, ServerNode),
+            program=self._program,
         )
         self._print(text)
 

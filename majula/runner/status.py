@@ -3,30 +3,30 @@
 from __future__ import annotations
 
 import os
+import shutil
+import sys
 import time
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
 from typing import Literal
-
-import msgspec
 
 import majula
 from majula import findings, roles
 from majula.api.console_address import console_url
-from majula.api.local_sockets import run_roots
 from majula.api.node_status import ListenerLine, NodeStatus
 from majula.config import NodeConfig
 from majula.messages.base import Role
-from majula.messages.supervision import ChildStatus, Death, RoleEntry, Status
+from majula.messages.supervision import ChildStatus, RoleEntry, Status
+from majula.messages.telemetry import TreeEnd
 from majula.runner.listeners import Closed, Listener, closed_findings
 from majula.runner.machine_watch import MachineWatch
 from majula.runner.telemetry_reports import insecure_listeners
 from majula.runner.tree import Tree
-from majula.system.files import quoted, user_id
+from majula.system.files import quoted
+from majula.system.terminal import command_line
 from majula.telemetry.health import node_findings
 from majula.telemetry.operations import RoleLine
-from majula.telemetry.roles import insecure_paths, role_line
+from majula.telemetry.roles import aged, insecure_paths, role_line
 
 State = Literal["starting", "serving", "degraded", "recovering", "draining", "stopping"]
 """The state of a node. `degraded`: a role is in quarantine, the others work. `recovering`: a role is down and restarts."""
@@ -46,13 +46,12 @@ class StatusBoard:
         self._config, self.listeners, self._began_at = config, listeners, began_at
         self._machine = machine
         self._known: dict[Role, Status] = {}
-        self._tree_ends: deque[Death] = deque(maxlen=8)
+        self.tree_ends: deque[TreeEnd] = deque(maxlen=8)
 
     def tree_ended(self, reason: str, number: int, at: float) -> None:
         """Forget the answers of this tree, and remember its end. at: its time, by `time.monotonic`."""
         self._known.clear()
-        # Here `ago_s` is the moment itself; `_root` turns it into an age.
-        self._tree_ends.appendleft(Death(ago_s=at, reason=reason, incarnation=number))
+        self.tree_ends.appendleft(TreeEnd(at, reason, number))
 
     async def read(self, *, state: State, tree: Tree | None, trees: int, closed: Mapping[str, Closed]) -> NodeStatus:
         """The status. The caller adds `file` and `configuration`, and the `pid` of a watchdog.
@@ -108,7 +107,7 @@ class StatusBoard:
             address="" if entry is None else entry.address,
             incarnation=trees,
             restarts=trees - 1,
-            deaths=tuple(msgspec.structs.replace(end, ago_s=now - end.ago_s) for end in self._tree_ends),
+            deaths=aged(self.tree_ends, now),
             retry_in_s=-1.0,
             up_s=now - tree.began_at,
             silent_s=0.0,
@@ -117,6 +116,13 @@ class StatusBoard:
 
 def _listener_line(listener: Listener, reason: str = "") -> ListenerLine:
     return ListenerLine(listener.name, listener.role, address_of(listener), reason)
+
+
+def find_program() -> str:
+    """How the user's shell finds `majula`: by its path, if the virtual environment is not activated. It reads directories."""
+    if shutil.which("majula"):
+        return "majula"
+    return shutil.which("majula", path=os.path.dirname(sys.executable)) or "majula"
 
 
 def summary(
@@ -132,11 +138,14 @@ def summary(
     closed: Mapping[str, Closed] | None = None,
     quarantined: Iterable[Role] = (),
     is_server: bool = False,
+    program: str = "majula",
 ) -> str:
     """Several lines: the node, its addresses and console, its closed listeners, its roles with their pids or in quarantine,
-    and the commands for status and stop. Paths and addresses are quoted for a shell.
+    and the commands for status and stop. Paths and addresses are quoted for a shell. Each command names this node's socket or
+    directory, because another node may start later, even under the same name.
 
     is_server: it is a signaling server, whose gateway's port serves only metrics and health.
+    program: from `find_program`.
     """
     closed = closed or {}
     listeners = [listener for listener in listeners if listener.name not in closed]
@@ -152,15 +161,19 @@ def summary(
             what, address = "metrics", address.removesuffix("/majula") + "/metrics"
         lines.append(f"  {what:10} {quoted(address)}   {listener.role}")
     gateways = [address_of(listener) for listener in listeners if listener.is_gateway_port]
+    sockets = [address_of(listener) for listener in listeners if listener.path and listener.role.startswith(roles.GATEWAYS)]
+    status = command_line((program, "status", "--run-dir", run_dir))
+    if sockets and is_server:
+        lines.append(f"  nodes      `{command_line((program, 'signaling', 'nodes', '--address', sockets[0]))}` lists them")
     if gateways and not is_server:
-        lines.append(f"  console    {quoted(console_url(gateways[0]))}   `majula console` opens it")
+        console = command_line((program, "console", "--address", (sockets or gateways)[0]))
+        lines.append(f"  console    {quoted(console_url(gateways[0]))}   `{console}` opens it")
     lines += [f"  closed     {one.text}" for one in closed.values()]
     quarantined = tuple(quarantined)
     width = max((len(role) for role in (*running, *quarantined)), default=0)
     lines += [f"  role       {role:{width}}  pid {entry.pid}" for role, entry in running.items()]
-    lines += [f"  role       {role:{width}}  in quarantine: `majula status` says why" for role in sorted(quarantined)]
-    where = "" if Path(run_dir).parent in run_roots(os.environ, user_id()) else f" --run-dir {quoted(run_dir)}"
-    lines.append(f"  stop with Ctrl-C or SIGTERM; look with: majula status{where}")
+    lines += [f"  role       {role:{width}}  in quarantine: `{status}` says why" for role in sorted(quarantined)]
+    lines.append(f"  stop with Ctrl-C or SIGTERM; look with: {status}")
     return "\n".join(lines)
 
 

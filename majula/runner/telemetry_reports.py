@@ -15,7 +15,7 @@ from majula.config.schema.signaling_server import ServerNode
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.supervision import Figure, RoleEntry
-from majula.messages.telemetry import Event, NodeFacts
+from majula.messages.telemetry import Event, NodeFacts, TreeEnd
 
 _KEPT: Final = 256
 _ENDS: Final = frozenset({"child.died", "child.hung", "child.stopped", "child.quarantined"})
@@ -42,6 +42,7 @@ class TelemetryReports:
         self._of_listeners: tuple[Finding, ...] = ()
         self._sent: tuple[str, tuple[Finding, ...]] | None = None
         self._insecure = insecure_listeners(config)
+        self.tree_ends: tuple[TreeEnd, ...] = ()
 
     def event(self, name: str, *, role: Role, pid: int, fields: Mapping[str, object]) -> None:
         """Report an event that the main process has just logged."""
@@ -97,6 +98,7 @@ class TelemetryReports:
             data_dir=self._config.data_dir,
             insecure=self._insecure,
             findings=findings,
+            tree_ends=self.tree_ends,
         )
         if self._send(self._entry.address, facts):
             self._sent = (self._state, findings)

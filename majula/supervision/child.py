@@ -30,6 +30,9 @@ class Child:
         self.pid = 0
         self.restarts = 0
         self.deaths: deque[tuple[float, str, int]] = deque(maxlen=8)
+        self.planned_restarts = 0
+        self.planned_stops: deque[tuple[float, str, int]] = deque(maxlen=8)
+        self.is_changing = False  # it stops or starts because a setting has changed
         self.failed_at: deque[float] = deque(maxlen=_REPEATED_FAILURES)  # deaths that no sibling is known to have caused
         self.settled = False  # it was ready once, or is in quarantine: the next children may start
         self.ready_at = 0.0
@@ -53,6 +56,8 @@ class Child:
         """Record that the child's process is being created."""
         if self.incarnation:
             self.restarts += 1
+            if self.is_changing:
+                self.planned_restarts += 1
         self.incarnation = incarnation
         self.state = "starting"
         self.timer_at = now + self.spec.start_s
@@ -65,6 +70,7 @@ class Child:
         self.state = "running"
         self.timer_at = inf
         self.settled = True
+        self.is_changing = False
         self.pid = pid or self.pid
         self.ready_at = self.heard_at = now
         self.missed = 0
@@ -98,4 +104,7 @@ class Child:
             statistics=self.statistics,
             queues=self.queues,
             findings=self.findings,
+            planned_restarts=self.planned_restarts,
+            planned_stops=tuple(Death(now - at, reason, number) for at, reason, number in self.planned_stops),
+            is_changing=self.is_changing,
         )

@@ -66,6 +66,8 @@ from majula.supervision.spec import SupervisorSettings, validate, with_settings
 # A timer that is late by so much shows that the supervisor itself has not run, as when the machine sleeps.
 _STOOD_STILL_S = 2.0
 
+_SETTING_CHANGED = "a setting changed"
+
 Mode = Literal["idle", "running", "draining", "drained", "given_up", "stopping", "stopped"]
 
 
@@ -215,12 +217,15 @@ class SupervisorCore:
             else:
                 self._replace_spec(child, spec, now)
         for spec in wanted.values():
-            self._children[spec.role] = Child(spec, self._next_position(), RestartBudget(self._settings.budget))
+            added = Child(spec, self._next_position(), RestartBudget(self._settings.budget))
+            added.is_changing = True
+            self._children[spec.role] = added
         validate(msgspec.structs.replace(self._settings, children=tuple(child.spec for child in self._children.values())))
 
     def _remove(self, child: Child, now: float) -> None:
         child.is_leaving = True
         if child.state in ("starting", "running"):
+            child.is_changing = True
             self._stop(child, now)
         elif not child.is_alive:
             self._forget(child)
@@ -234,6 +239,7 @@ class SupervisorCore:
             return
         child.budget = RestartBudget(self._settings.budget)
         if child.state in ("starting", "running"):
+            child.is_changing = True
             self._stop(child, now)
         elif not child.is_alive:
             child.state = "waiting"
@@ -273,6 +279,9 @@ class SupervisorCore:
         former_state = child.state
         pid = child.pid
         reason = child.verdict or event.reason
+        if child.is_changing and former_state == "stopping":
+            reason = _SETTING_CHANGED if event.normal else f"{_SETTING_CHANGED}; {reason}"
+            child.planned_stops.appendleft((now, reason, child.incarnation))
         is_bystander = event.is_bystander and not child.verdict
         child.set_ended()
         if self._registry.remove(event.role):
@@ -283,11 +292,12 @@ class SupervisorCore:
             return
         if former_state == "stopping":
             self._report("child.stopped", child, pid=pid, reason=reason)
-            # Stopped because of a sibling: it restarts too, unless it is temporary.
+            # Stopped because of a sibling or a setting: it restarts, unless it is temporary.
             comes_back = self._mode == "running" and child.spec.restart != "temporary"
             child.state = "waiting" if comes_back else "stopped"
             child.is_due = comes_back
             return
+        child.is_changing = False
         child.deaths.appendleft((now, reason, child.incarnation))
         self._report("child.start_failed" if former_state == "starting" else "child.died", child, pid=pid, reason=reason)
         if self._mode != "running":

@@ -42,7 +42,7 @@ def node_findings(state: str, lines: Sequence[RoleLine], of_machine: Iterable[Fi
 def _absence(line: RoleLine) -> Iterator[Finding]:
     if not line.is_fresh:
         yield _silence(line.role if line.supervisor == roles.RUNNER else line.supervisor)
-    elif line.state != "running":
+    elif line.state != "running" and not line.is_changing:
         code = findings.ROLE_QUARANTINED if line.state == "quarantined" else findings.ROLE_DOWN
         yield code(f"{line.role} is {line.state}", role=line.role)
     elif line.silent_s > _SILENT_S:

@@ -397,7 +397,8 @@ PEER: Final[Mapping[str, Metric]] = {
 
 ROLE: Final[Mapping[str, Metric]] = {
     "running": Metric("1 if the role runs."),
-    "restarts_total": _count("Restarts of the role."),
+    "restarts_total": _count("Restarts of the role after a fault."),
+    "planned_restarts_total": _count("Restarts of the role for a changed setting."),
     "up_seconds": Metric("Seconds since the role became ready."),
     "queue_bytes": Metric("Bytes that wait in the role for other roles."),
     "memory_bytes": Metric("Resident memory of its process."),

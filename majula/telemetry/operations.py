@@ -32,7 +32,8 @@ class RoleLine(msgspec.Struct, frozen=True):
     state: `starting`, `running`, `waiting`, `quarantined`, `stopping`, `stopped`. last_exit: why it ended last.
     statistics: its own figures. is_fresh: false if its supervisor does not respond. up_s: seconds, negative if it does not run.
     retry_in_s: seconds, negative if no restart is planned. deaths: the last 8, newest first. queues: bytes that wait for other
-    roles. findings: what it reports itself.
+    roles. findings: what it reports itself. planned_restarts: how many of `restarts` a changed setting has caused; they are no
+    faults. planned_stops: the last 8 of these, newest first. is_changing: it stops or starts because a setting has changed.
     """
 
     role: str
@@ -51,6 +52,9 @@ class RoleLine(msgspec.Struct, frozen=True):
     deaths: tuple[Ending, ...] = ()
     queues: dict[str, int] = {}
     findings: tuple[Finding, ...] = ()
+    planned_restarts: int = 0
+    planned_stops: tuple[Ending, ...] = ()
+    is_changing: bool = False
 
 
 class SlowClient(msgspec.Struct, frozen=True):
@@ -306,6 +310,7 @@ LEVEL = Operation(
     name="log.level",
     summary="Set the log level of a role at run time.",
     request=LevelRequest,
+    example='{"role": "router", "level": "debug", "for_s": 60}',
     answer=None,
     scope_field="=debug",
     path="/debug/roles/{role}/log-level",
@@ -320,6 +325,7 @@ STACKS = Operation(
     name="debug.stacks",
     summary="Show the stacks of a role's process.",
     request=RoleRequest,
+    example='{"role": "router"}',
     answer=StacksAnswer,
     scope="admin",
     path="/debug/roles/{role}/stacks",
@@ -333,6 +339,7 @@ TASKS = Operation(
     name="debug.tasks",
     summary="List the tasks of a role.",
     request=RoleRequest,
+    example='{"role": "router"}',
     answer=TasksAnswer,
     scope="admin",
     path="/debug/roles/{role}/tasks",
@@ -346,6 +353,7 @@ QUEUES = Operation(
     name="debug.queues",
     summary="List the queues of a role.",
     request=RoleRequest,
+    example='{"role": "router"}',
     answer=QueuesAnswer,
     scope="admin",
     path="/debug/roles/{role}/queues",
@@ -359,6 +367,7 @@ TAP = Operation(
     name="debug.tap",
     summary="Show the messages of a role for some seconds, without their payloads.",
     request=TapRequest,
+    example='{"role": "router"}',
     answer=TapAnswer,
     idempotent=True,
     path="/debug/roles/{role}/tap",

@@ -88,7 +88,8 @@ def _add_role(page: _Page, line: RoleLine, use: ProcessUse | None) -> None:
     role = line.role
     own: dict[str, Value] = {
         "running": int(line.state == "running"),
-        "restarts_total": line.restarts,
+        "restarts_total": line.restarts - line.planned_restarts,
+        "planned_restarts_total": line.planned_restarts,
         "up_seconds": max(line.up_s, 0.0),
         "queue_bytes": sum(line.queues.values()),
     }

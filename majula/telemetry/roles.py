@@ -13,7 +13,8 @@ from majula import roles
 from majula.findings import Finding, Level, joined
 from majula.messages.base import Address, Role
 from majula.messages.routing import Busy
-from majula.messages.supervision import ChildStatus, Status
+from majula.messages.supervision import ChildStatus, Death, Status
+from majula.messages.telemetry import TreeEnd
 from majula.telemetry.operations import Ending, RoleLine
 
 # A gateway whose timer is 100 ms late is as busy as one that uses a whole processor.
@@ -56,10 +57,22 @@ def role_line(child: ChildStatus, *, supervisor: Role, names: Mapping[Address, R
         up_s=child.up_s,
         silent_s=child.silent_s,
         retry_in_s=child.retry_in_s,
-        deaths=tuple(Ending(round(death.ago_s, 3), death.reason, death.incarnation) for death in child.deaths),
+        deaths=_endings(child.deaths),
         queues={names.get(address, address): size for address, size in child.queues.items()},
         findings=child.findings,
+        planned_restarts=child.planned_restarts,
+        planned_stops=_endings(child.planned_stops),
+        is_changing=child.is_changing,
     )
+
+
+def _endings(ends: Iterable[Death]) -> tuple[Ending, ...]:
+    return tuple(Ending(round(end.ago_s, 3), end.reason, end.incarnation) for end in ends)
+
+
+def aged(tree_ends: Iterable[TreeEnd], now: float) -> tuple[Death, ...]:
+    """The ends of former trees as deaths of the root supervisor."""
+    return tuple(Death(now - end.at, end.reason, end.tree) for end in tree_ends)
 
 
 def _as_figures(found: Sequence[Finding]) -> dict[str, str]:
@@ -96,11 +109,14 @@ class RoleStates:
         supervisors = (role for role in running if role.startswith(roles.SUPERVISORS))
         return all(role in self._reports and self._reports[role][0].number >= number for role in supervisors)
 
-    def lines(self, names: Mapping[Address, Role], now: float, *, trees: int = 1) -> tuple[RoleLine, ...]:
+    def lines(
+        self, names: Mapping[Address, Role], now: float, *, trees: int = 1, root_deaths: Sequence[Death] = ()
+    ) -> tuple[RoleLine, ...]:
         """Every role, grouped by supervisor; first the root, which the runner supervises.
 
         Args:
             trees: how often the tree of actors was started; the root's restarts follow from it.
+            root_deaths: why the former trees have ended, newest first.
         """
         lines: list[RoleLine] = []
         for supervisor, (status, at) in sorted(
@@ -117,6 +133,8 @@ class RoleStates:
                         supervisor=roles.RUNNER,
                         is_fresh=is_fresh,
                         incarnation=trees,
+                        last_exit=root_deaths[0].reason if root_deaths else "",
+                        deaths=_endings(root_deaths),
                     )
                 )
             lines += [role_line(child, supervisor=supervisor, names=names, is_fresh=is_fresh) for child in status.children]

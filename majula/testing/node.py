@@ -192,7 +192,7 @@ class Node:
                 roles = {one["role"]: one for one in status["roles"]}
                 found = roles.get(role)
                 if found is None:
-                    if _is_complete(status) and status["state"] not in ("starting", "recovering"):
+                    if _is_complete(status) and status["state"] not in ("starting", "recovering") and not _is_changing(status):
                         raise InvalidRequest(f"this node has no role {role!r}; it has {', '.join(sorted(roles))}")
                 elif found["state"] == "quarantined":
                     raise InvalidRequest(f"{role} is in quarantine and has no process")
@@ -206,7 +206,7 @@ class Node:
             while True:
                 with suppress(MajulaError):
                     status = await self.status()
-                    if status["state"] == "serving":
+                    if status["state"] == "serving" and not _is_changing(status):
                         return status
                 await asyncio.sleep(POLL_S)
 
@@ -363,6 +363,11 @@ def _is_complete(status: dict[str, Any]) -> bool:
     lines = status["roles"]
     supervisors = {line["role"] for line in lines if line["role"].startswith(SUPERVISORS)}
     return bool(lines) and supervisors <= {line["supervisor"] for line in lines if line["is_fresh"]}
+
+
+def _is_changing(status: dict[str, Any]) -> bool:
+    """Whether a role stops or starts for a changed setting. The node counts as serving meanwhile."""
+    return any(line.get("is_changing") for line in status["roles"])
 
 
 def _is_short(run_dir: Path) -> bool:

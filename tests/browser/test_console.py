@@ -105,11 +105,36 @@ async def test_every_view_opens_without_a_complaint_and_fits_a_phone(console):
     assert console.complaints == []
 
 
+def below(supervisor, roles):
+    for role in roles:
+        if role.supervisor == supervisor:
+            yield role
+            yield from below(role.role, roles)
+
+
+async def test_roles_are_a_tree_in_which_only_faults_are_red(console):
+    changes = {
+        "router": {"restarts": 1, "planned_restarts": 1, "planned_stops": [{"ago_s": 3, "reason": "a setting changed"}]},
+        "identity": {"restarts": 1},  # as an older node reports the same
+        "tunnel": {"restarts": 3, "planned_restarts": 1, "deaths": [{"ago_s": 5, "reason": MARKUP}]},
+    }
+    await console.alter(
+        "status", lambda status: status | {"roles": [one | changes.get(one["role"], {}) for one in status["roles"]]}
+    )
+    await console.open("roles")
+    await console.sees("3 s ago: a setting changed", console.row("Roles", "router"))
+    await console.sees(MARKUP, console.row("Roles", "tunnel"))
+    assert [await console.row("Roles", role).locator(".bad").all_inner_texts() for role in changes] == [[], [], ["2"]]
+    cells = [console.row("Roles", role).locator("td").first for role in ("supervisor:root", "supervisor:control", "router")]
+    root, control, router = [await cell.evaluate("(td) => parseFloat(getComputedStyle(td).paddingLeft)") for cell in cells]
+    assert root < control < router
+
+
 async def test_figures_are_those_of_the_api(console, pair):
     client = pair.client
     async with client.election("door", base_overtime_ms=60_000) as duty:
         for view, title, column, expected in (
-            ("roles", "Roles", "pid", [role.pid for role in (await client.status()).roles]),
+            ("roles", "Roles", "pid", [role.pid for role in below("runner", (await client.status()).roles)]),
             ("mesh", "Nodes", "hops", [node.hops for node in await client.nodes()]),
             ("mesh", "Links", "state", [link.state for link in await client.links()]),
             ("mesh", "Routes", "path", [" → ".join(route.path) for route in await client.routes()]),

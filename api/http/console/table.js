@@ -17,7 +17,7 @@ function buttons(actions, row, act) {
     <button key=${action.label} class=${action.confirm && "danger"} onClick=${() => act({ action, row })}>${action.label}</button>`);
 }
 
-export function Table({ columns, rows, order = {}, onOrder, rowActions, act }) {
+export function Table({ columns, rows, order = {}, onOrder, isTree, rowActions, act }) {
   const classes = columns.map((column) => `column-${column} ${typeof rows[0]?.[column] === "number" ? "figure" : ""}`);
   const head = (column, at) => {
     const sign = order.column === column ? order.sign : 0;
@@ -29,7 +29,8 @@ export function Table({ columns, rows, order = {}, onOrder, rowActions, act }) {
   const line = (row) => {
     const name = row[columns[0]]; // as its key, so that the focus stays with a row that moves
     seen.set(name, (seen.get(name) ?? 0) + 1);
-    return html`<tr key="${name} ${seen.get(name)}">
+    const isBranch = isTree && row.depth > 0;
+    return html`<tr key="${name} ${seen.get(name)}" class=${isBranch && "branch"} style=${isBranch && { "--depth": row.depth }}>
       ${columns.map((column, at) => html`<td class=${classes[at]}>${shown(column, row[column])}</td>`)}
       ${rowActions && html`<td class="actions">${buttons(rowActions, row, act)}</td>`}
     </tr>`;
@@ -117,7 +118,8 @@ export function Panel({
     <div class="content">
       ${answer && body?.(answer)}
       ${rows.length > 0 && html`
-        <${Table} columns=${names} rows=${rows} order=${order} onOrder=${setOrder} rowActions=${rowActions} act=${act} />`}
+        <${Table} columns=${names} rows=${rows} order=${order} onOrder=${setOrder} isTree=${!order.column && !wanted}
+          rowActions=${rowActions} act=${act} />`}
       ${isBusy && html`<p class="empty">Reading …</p>`}
       ${(isAbsent || (answer && names && !rows.length)) && html`<p class="empty">${wanted ? noMatch : prose(empty ?? "None.")}</p>`}
     </div>

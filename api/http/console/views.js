@@ -2,7 +2,7 @@
 //   read, values   the operation and its fixed parameters;  filter: the parameter by which the node narrows the list
 //   list, rows     the list in the answer (default: its first field), or a function that makes it; the rows of each entry
 //   about          the role, and the subject if it has several, whose findings concern a row
-//   columns        fields of a row; if the first is `number`, the newest row comes first
+//   columns        fields of a row; if the first is `number`, the newest row comes first. A row's `depth` places it in a tree
 //   notices, body  warnings, and what stands above the table, from the answer; `rows` and `notices` also get the status
 //   empty          the sentence for no rows, or for `not_found`;  optional: hidden while it is empty
 //   actions, rowActions   buttons of the panel (their row is the answer), and of each row
@@ -139,20 +139,36 @@ const elections = [{
   columns: "group state node candidate token base_overtime_ms backed_by", rowActions: [actions.giveUp],
 }];
 
+// Each role after its supervisor. Only the root's supervisor is not listed, unless a report is still missing.
+function asTree({ roles: all = [] }) {
+  const place = (siblings, rest, depth) => siblings.flatMap((one) => {
+    const isChild = ({ supervisor }) => supervisor === one.role;
+    return [{ ...one, depth }, ...place(rest.filter(isChild), rest.filter((other) => !isChild(other)), depth + 1)];
+  });
+  const names = new Set(all.map(({ role }) => role));
+  return place(all.filter(({ supervisor }) => !names.has(supervisor)), all, 0);
+}
+
+// The restarts after a fault. Older nodes do not count the planned ones, but list the deaths of each role below the root.
+function faultsOf({ restarts = 0, planned_restarts = 0, deaths = [], supervisor }) {
+  return deaths.length || supervisor === "runner" ? restarts - planned_restarts : 0;
+}
+
 const roles = [
   {
     title: "Node", read: "status.show",
     body: ({ uptime_s, version, roles: all = [], peers = [], ...status }) => facts({
       state: condition(status),
-      uptime_s, version, peers: peers.length, restarts: all.reduce((sum, role) => sum + role.restarts, 0),
+      uptime_s, version, peers: peers.length, faults: all.reduce((sum, role) => sum + faultsOf(role), 0),
     }),
   },
   {
-    title: "Roles", read: "status.show", list: "roles", columns: "role state pid up_s restarts findings deaths",
-    rows: ({ state, is_fresh, deaths, ...role }, status) => ({
-      ...role, state: is_fresh === false ? "unknown" : state,
+    title: "Roles", read: "status.show", list: asTree, columns: "role state pid up_s restarts faults findings reasons",
+    rows: ({ state, is_fresh, ...role }, status) => ({
+      ...role, state: is_fresh === false ? "unknown" : state, faults: faultsOf(role),
       findings: [...new Set(concerning(status, role).map(({ code }) => code ?? ABOVE))],
-      deaths: deaths?.map(({ ago_s, reason }) => `${duration(ago_s)} ago: ${reason}`),
+      reasons: [...role.deaths ?? [], ...role.planned_stops ?? []].sort((a, b) => a.ago_s - b.ago_s)
+        .map(({ ago_s, reason }) => `${duration(ago_s)} ago: ${reason}`),
     }),
     about: ({ role }) => ({ role }),
     actions: [actions.setLogLevel],

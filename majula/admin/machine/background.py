@@ -102,7 +102,7 @@ def until_ready(config: NodeConfig, check_alive: Callable[[], None] | None = Non
         NodeExit: a role is in quarantine, or the node has ended or takes too long (NOT_READY).
     """
     deadline = time.monotonic() + READY_S
-    while (status := status_of(config)) is None or status.state != "serving":
+    while (status := status_of(config)) is None or status.state != "serving" or any(role.is_changing for role in status.roles):
         if check_alive is not None:
             check_alive()
         elif (pid := holder_of(Path(config.data_dir))) is None:

@@ -1,0 +1,76 @@
+"""`--node` as the choice between several nodes that a user runs on this machine."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import click
+
+from majula.api.cli.control import local_statuses
+from majula.api.node_status import NodeStatus
+from majula.errors import Conflict, NoSuchNode, Unavailable
+from majula.system.terminal import command_line
+
+
+class NodeChoice(click.Option):
+    """A `--node` that can choose the node to connect to. That of an invite cannot."""
+
+
+def find_named(name: str) -> NodeStatus:
+    """The node of this user and machine that has this name.
+
+    Raises:
+        Conflict: several nodes run, and the name does not choose one of them.
+        NoSuchNode: no node answers, or only another one.
+    """
+    running = list(local_statuses())
+    named = [status for status in running if status.node_id == name]
+    if len(named) == 1:
+        return named[0]
+    if len(running) > 1:
+        how_many = f"{len(named)} of them are" if named else "none that answers is"
+        raise Conflict(f"several nodes run on this machine, and {how_many} named {name!r}", several_nodes=True)
+    other = f", only {running[0].node_id}" if running else ""
+    raise NoSuchNode(f"no node {name!r} of yours answers on this machine{other}")
+
+
+def address_of_named(name: str) -> str:
+    """The address of the node of `find_named`. Raises as that does, or Unavailable if no gateway of it listens."""
+    address = _address(find_named(name))
+    if address is None:
+        raise Unavailable(f"node {name} has no open listener for clients")
+    return address
+
+
+def address_among_several(name: str) -> str | None:
+    """`address_of_named`, if a client without an address could not choose a node. None: it can, or no node runs."""
+    from majula.api.sdk.address import find_default_address  # noqa: PLC0415  # `--help` loads no client
+
+    try:
+        find_default_address()
+    except Conflict:
+        return address_of_named(name)
+    except NoSuchNode:
+        return None  # the command reports it when it connects
+    return None
+
+
+def choices(context: click.Context) -> list[str]:
+    """For each node that runs, an option with which the running command reaches it."""
+    running = list(local_statuses())
+    uses = Counter(status.node_id for status in running)
+    takes_name = any(isinstance(parameter, NodeChoice) for parameter in context.command.params)
+    has_tried_name = bool(context.params.get("node"))  # then it still needs a node to pass the request on
+    options = []
+    for status in running:
+        if takes_name and not has_tried_name and uses[status.node_id] == 1:
+            options.append(("--node", status.node_id))
+        elif "address" not in context.params:
+            options.append(("--run-dir", status.run_dir))
+        elif address := _address(status):
+            options.append(("--address", address))
+    return [command_line(option) for option in options]
+
+
+def _address(status: NodeStatus) -> str | None:
+    return status.unix_socket or status.gateway_url
