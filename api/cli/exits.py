@@ -169,7 +169,7 @@ def _hint(error: MajulaError) -> str:
         case Conflict(detail={"several_nodes": True}):
             return _choice_hint()
         case NoProvider():
-            return "`majula services` lists the functions that can be called. The node's own functions need --provider init."
+            return "`majula services` lists the functions that can be called."
         case NoSuchNode() if node := _node_of(error):
             return f"`majula nodes` lists the known nodes. `majula why {node}` says what is missing."
         case NoSuchNode() | ConnectionLost():
