@@ -18,7 +18,8 @@ async def test_printed_address_leads_every_client_to_the_page_of_the_api(auth):
                 answer = await exchange(served.port, request("GET", path, *headers))
                 assert status_of(answer) == 302 and b"\r\nLocation: /majula/docs\r\n" in answer, path
                 assert answer.endswith(b" /majula/docs\n")
-            assert b"<title>Majula: HTTP API" in await exchange(served.port, request("GET", "/majula/docs", *headers))
+            title = b"<title>Majula: HTTP API" if BROWSER[1] in headers else b"# Majula: HTTP API"
+            assert title in await exchange(served.port, request("GET", "/majula/docs", *headers))
         assert status_of(await exchange(served.port, request("HEAD", "/majula"))) == 302
 
 
