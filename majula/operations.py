@@ -268,8 +268,13 @@ def rfc3339(wall: float, timespec: str = "seconds") -> str:
 
 def read_docstring(struct: type[msgspec.Struct]) -> tuple[str, dict[str, str]]:
     """The first part of a struct's docstring, and the texts of its fields, written as `name: text` or `one, other: text`."""
-    text = " ".join((struct.__doc__ or "").split())
-    names = "|".join(map(re.escape, struct.__struct_encode_fields__))
+    return split_docstring(struct.__doc__ or "", struct.__struct_encode_fields__)
+
+
+def split_docstring(docstring: str, fields: Iterable[str]) -> tuple[str, dict[str, str]]:
+    """What `read_docstring` returns for a struct with this docstring and these fields."""
+    text = " ".join(docstring.split())
+    names = "|".join(map(re.escape, fields))
     starts = list(re.finditer(rf"(?:^|(?<=[.:;?)] ))((?:{names})(?:, (?:{names}))*): ", text)) if names else []
     found: dict[str, str] = {}
     for start, following in zip_longest(starts, starts[1:]):

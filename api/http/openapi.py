@@ -4,6 +4,9 @@
 
 It describes this gateway: its kind of authentication and its paths. OpenAPI cannot
 describe WebSockets; the description says where they are opened.
+
+The documentation page reads these extensions: `x-lessons`, and at an operation `x-curl` (its example), `x-needs` (what that
+example needs) and `x-lesson` (the lesson that provides it). `{gateway}` in a command stands for the address of this gateway.
 """
 
 from __future__ import annotations
@@ -15,7 +18,9 @@ from typing import Any
 import msgspec
 
 from majula.api.http import mappings, paths
-from majula.api.http.pages import CLIENT_PATH, PAGE_FILES
+from majula.api.http.examples import Example, go_example, rest_example
+from majula.api.http.lessons import PAIR, SUBJECTS, all_lessons, by_subject, lesson_for, needed_scope, prerequisites
+from majula.api.http.pages import CLIENT_PATH, DOCUMENTATION_PATH, PAGE_FILES
 from majula.api.http.paths import ANSWERS, GO_PATHS, PRINTABLE
 from majula.errors import (
     CrossSite,
@@ -37,7 +42,7 @@ from majula.errors import (
 )
 from majula.findings import CODES
 from majula.identity.operations import JOIN, RENEW
-from majula.operations import Operation, all_operations, read_docstring
+from majula.operations import Operation, read_docstring, split_docstring
 
 _REF = "#/components/schemas/{name}"
 _SESSION_HEADER = "Majula-Session"
@@ -116,7 +121,9 @@ class _Document:
         self._version = version
         self._auth = auth
         self._placed = placed
-        self._operations = all_operations()
+        self._lessons = all_lessons(needs_token=auth == "token")
+        self._subjects = by_subject()
+        self._operations = [operation for operations in self._subjects.values() for operation in operations]
         types: list[type] = [operation.request for operation in self._operations]
         types += [one for o in self._operations for one in (o.answer, o.begun) if one is not None]
         types += ANSWERS.values()
@@ -124,6 +131,7 @@ class _Document:
             types += [inner.parameters, *([inner.answer] if inner.answer is not None else [])]
         refs, self._schemas = msgspec.json.schema_components(types, ref_template=_REF)
         for name, schema in self._schemas.items():
+            _describe_fields(schema)
             if "." in name:  # two features have a type of this name, and generators name their classes by the title
                 *_, feature, _, title = name.split(".")
                 schema["title"] = feature.title() + title
@@ -134,13 +142,14 @@ class _Document:
     def build(self, short_paths: Mapping[str, str]) -> dict[str, Any]:
         named = {operation.name: operation for operation in self._operations}
         for operation in self._operations:
+            found = self._outer(operation, operation.name)
+            self._add("/majula/v1" + operation.path, operation.method, found, rest_example(operation))
+        for path, name in short_paths.items():
+            self._add(path, "GET", self._outer(named[name], "short." + name), Example("GET", path, {}))
+        self._plain()
+        for operation in self._operations:
             if operation.go_path:
                 self._inner(operation)
-            if operation.path:
-                self._add("/majula/v1" + operation.path, operation.method, self._outer(operation, operation.name))
-        for path, name in short_paths.items():
-            self._add(path, "GET", self._outer(named[name], "short." + name))
-        self._plain()
         self._map()
         used = self._used()
         return {
@@ -154,12 +163,13 @@ class _Document:
             },
             "servers": [{"url": "/"}],
             "security": self._security(),
-            "tags": [{"name": tag} for tag in dict.fromkeys(o.name.partition(".")[0] for o in self._operations if o.path)],
+            "tags": [{"name": subject, "description": SUBJECTS.get(subject, "")} for subject in self._subjects],
+            "x-lessons": {"description": PAIR, "lessons": msgspec.to_builtins(self._lessons)},
             "x-findings": [
                 {"code": code.name, "level": code.level, "meaning": code.meaning, "next_step": code.next_step}
                 for code in CODES.values()
             ],
-            "paths": dict(sorted(self._paths.items())),
+            "paths": self._paths,
             "components": {
                 "schemas": {name: schema for name, schema in sorted(self._schemas.items()) if name in used} | _ERROR_SCHEMA,
                 "responses": {name: self._refused(*what) for name, what in sorted(self._refusals.items())},
@@ -271,7 +281,7 @@ class _Document:
                     found["parameters"] = parameters
                 ok = _stream(_STREAMED[operation.name]) if taken.answer is None else self._answer(taken.answer, made=False)
                 found["responses"] = {"200": ok} | self._errors([*_ANY, *taken.errors])
-                self._add(path, method, found)
+                self._add(path, method, found, go_example(method, path, streams=operation.streams))
 
     def _start(self, operation: Operation, operation_id: str) -> dict[str, Any]:
         found: dict[str, Any] = {"operationId": operation_id, "summary": operation.summary}
@@ -279,14 +289,18 @@ class _Document:
         if operation.name in (JOIN.name, RENEW.name):
             found["security"] = [{}]  # an invite or a signature authenticates it
         if operation.scope:
-            field = operation.scope_field
-            wanted = field[1:] if field.startswith("=") else f"<{field}>"
-            found["description"] = f"Needs the scope `{operation.scope}:{wanted}`."
+            found["description"] = needed_scope(operation)
         if operation.websocket:
             found["x-websocket-method"] = operation.websocket
         if operation.cli:
             found["x-command"] = f"majula {operation.cli}"
-        return found
+        return found | self._needs(operation.name)
+
+    def _needs(self, name: str) -> dict[str, str]:
+        """What the example of an operation needs."""
+        lesson = lesson_for(name, self._lessons)
+        found = {"x-needs": prerequisites(name, lesson), "x-lesson": lesson.name if lesson else ""}
+        return {key: text for key, text in found.items() if text}
 
     def _add_probe(self, name: str, summary: str, fields: tuple[str, ...], unready: str) -> None:
         schema = {"type": "object", "properties": {field: {"type": "boolean"} for field in fields}, "required": list(fields)}
@@ -294,7 +308,7 @@ class _Document:
         answers = {"200": {"description": "It serves.", "content": content}, "503": {"description": unready, "content": content}}
         errors = {status: one for status, one in self._errors(_ANY).items() if status != "503"}
         probe = {"operationId": name, "summary": f"{summary} Needs no token.", "security": [{}], "responses": answers | errors}
-        self._add(f"/majula/{name}", "GET", probe)
+        self._add(f"/majula/{name}", "GET", probe, Example("GET", f"/majula/{name}", {}))
 
     def _plain(self) -> None:
         """Paths without an operation."""
@@ -310,7 +324,7 @@ class _Document:
         for path, kind, what in (
             ("/metrics", "text/plain", "The node's figures in the Prometheus text format."),
             ("/majula/openapi.json", "application/json", "This document."),
-            ("/majula/docs", "text/html", "The page that shows this document. Needs no token."),
+            (DOCUMENTATION_PATH, "text/html", "This API's page; plain text unless HTML is asked for. Needs no token."),
             ("/majula/console", "text/html", "The web console. Its files need no token."),
             (CLIENT_PATH, "text/javascript", "The JavaScript client, as one ES module. Needs no token."),
         ):
@@ -318,7 +332,10 @@ class _Document:
             found: dict[str, Any] = {"operationId": path.rpartition("/")[2].replace(".", "-"), "summary": what}
             if path in PAGE_FILES:
                 found["security"] = [{}]
-            self._add(path, "GET", found | {"responses": {"200": {"description": what, "content": content}} | self._errors(_ANY)})
+            if path == DOCUMENTATION_PATH:
+                content["text/plain"] = content[kind]
+            found["responses"] = {"200": {"description": what, "content": content}} | self._errors(_ANY)
+            self._add(path, "GET", found, Example("GET", path, {}))
 
     def _map(self) -> None:
         """One path of the Go API for three operations."""
@@ -344,21 +361,21 @@ class _Document:
                 "parameters": parameters,
                 "responses": dict(sorted((self._errors([*_ANY, NotFound, DeadlineExceeded]) | responses).items())),
             }
-            self._add(mappings.PATH, method, found)
+            self._add(mappings.PATH, method, found | self._needs("mappings"), go_example(method, mappings.PATH))
 
     # --- parts
 
-    def _add(self, path: str, method: str, operation: dict[str, Any]) -> None:
+    def _add(self, path: str, method: str, operation: dict[str, Any], example: Example | None) -> None:
+        if example is not None:
+            needs_token = operation.get("security", self._security()) != [{}]
+            operation["x-curl"] = example.curl(needs_token=needs_token)
+            _place_example(operation, example)
         self._paths.setdefault(path, {})[method.lower()] = operation
 
     def _fields(self, request: type[msgspec.Struct]) -> tuple[dict[str, Any], list[str]]:
         """(schemas by field, with descriptions from the docstring; names of required fields)."""
         schema = self._schemas[self._refs[request]["$ref"].rpartition("/")[2]]
-        said = field_notes(request)
-        fields = {
-            name: _with_types(one) | ({"description": said[name]} if name in said and "$ref" not in one else {})
-            for name, one in schema.get("properties", {}).items()
-        }
+        fields = {name: _with_types(one) for name, one in schema.get("properties", {}).items()}
         return fields, list(schema.get("required", ()))
 
     def _errors(self, errors: Iterable[type[MajulaError]]) -> dict[str, Any]:
@@ -414,7 +431,29 @@ _ERROR_SCHEMA: dict[str, Any] = {
 
 def field_notes(struct: type[msgspec.Struct]) -> dict[str, str]:
     """The descriptions of the fields in a struct's docstring, as sentences."""
-    return {name: note[:1].upper() + note[1:] for name, note in read_docstring(struct)[1].items()}
+    return {name: _capitalized(note) for name, note in read_docstring(struct)[1].items()}
+
+
+def _capitalized(text: str) -> str:
+    return text[:1].upper() + text[1:]
+
+
+def _describe_fields(schema: dict[str, Any]) -> None:
+    """Move the texts of the fields from the description of a struct, which is its docstring, to these fields."""
+    fields = schema.get("properties", {})
+    schema["description"], notes = split_docstring(schema.get("description", ""), fields)
+    for name, note in notes.items():
+        fields[name] = fields[name] | {"description": _capitalized(note)}
+
+
+def _place_example(operation: dict[str, Any], example: Example) -> None:
+    """Put the values of an example where OpenAPI's tools look for them."""
+    fields = dict(example.fields)
+    for parameter in operation.get("parameters", ()):
+        if parameter["name"] in fields:
+            parameter["example"] = fields.pop(parameter["name"])
+    if "requestBody" in operation:
+        operation["requestBody"]["content"]["application/json"]["example"] = fields
 
 
 def _parameter(name: str, place: str, schema: dict[str, Any], *, required: bool = False) -> dict[str, Any]:

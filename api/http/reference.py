@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import inspect
 import json
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
+from majula.api.http.examples import GATEWAY_A, THIS_GATEWAY
+from majula.api.http.lessons import PAIR, SUBJECTS
 from majula.api.http.openapi import build
 from majula.api.http.routes import SHORT_PATHS, is_remote
 from majula.api.websocket.connection import close_code
@@ -69,28 +72,28 @@ lists further statuses.
 """
 
 _USUAL = frozenset({"400", "401", "403", "413", "415", "421", "429", "500", "503"})
-_METHODS = ("get", "post", "put", "patch", "delete")
 
 
 def paths() -> str:
     """The text of `docs/reference/http.md`."""
     placed = [operation.name for operation in all_operations() if is_remote(operation)]
-    found = build(version="", auth="token", placed=placed, short_paths=SHORT_PATHS)
+    found = build(version="", auth="none", placed=placed, short_paths=SHORT_PATHS)
     document: dict[str, Any] = json.loads(msgspec.json.encode(found))
-    parts = [_PATHS]
+    parts = [_PATHS, f"\n{PAIR} [The guide](../guides/http.md#work-with-two-nodes) has the steps that prepare them.\n"]
     groups: dict[str, list[str]] = {}
     for path, methods in document["paths"].items():
-        for method in (one for one in _METHODS if one in methods):
-            operation = methods[method]
+        for method, operation in methods.items():
             if path.endswith("/{client}") and operation["operationId"].startswith("inner."):
                 continue  # the same with a label
             group = operation.get("tags", ["node"])[0] if path.startswith("/majula/v1/") else "Outside /majula/v1"
             groups.setdefault(group, []).append(_section(document, path, method, operation))
-    for group in sorted(groups, key=lambda one: (one[0].isupper(), one)):
+    for group, sections in groups.items():
         parts.append(f"\n## {group}\n")
         if group[0].isupper():
             parts.append("\nThe Go API. A path other than `/majula/map` may end in `/{client}`, a label for answers and logs.\n")
-        parts += groups[group]
+        elif group in SUBJECTS:
+            parts.append(f"\n{SUBJECTS[group]}\n")
+        parts += sections
     return "".join(parts)
 
 
@@ -98,15 +101,24 @@ def _section(document: dict[str, Any], path: str, method: str, operation: dict[s
     lines = [f"\n### `{method.upper()} {path}`\n\n{operation['summary']} {operation.get('description', '')}".rstrip() + "\n"]
     parameters = [(one["name"], one["in"], one["required"], one["schema"] | one) for one in operation.get("parameters", ())]
     body = operation.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
-    required = body.get("required", ())
-    parameters += [(name, "body", name in required, schema) for name, schema in body.get("properties", {}).items()]
+    parameters += _body_fields(document, body)
     if parameters:
         lines.append("\n| parameter | in | type | meaning |\n|---|---|---|---|\n")
         for name, place, must, schema in parameters:
             named = f"**`{name}`**" if must else f"`{name}`"
             lines.append(f"| {named} | {place} | {_type(document, schema)} | {_cell(schema.get('description', ''))} |\n")
     lines.append(f"\nAnswers {', '.join(_answers(document, operation))}.\n")
+    if "x-curl" in operation:
+        lines.append(f"\nExample: `{operation['x-curl'].replace(THIS_GATEWAY, GATEWAY_A)}`\n")
     return "".join(lines)
+
+
+def _body_fields(document: dict[str, Any], body: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, str, bool, Any]]:
+    """Name, place, whether it is required, and schema of each field. The fields of an object follow it, as `targets[].url`."""
+    for name, schema in body.get("properties", {}).items():
+        yield prefix + name, "body", name in body.get("required", ()), schema
+        inner = _resolved(document, schema.get("items", schema))
+        yield from _body_fields(document, inner, prefix + name + ("[]." if "items" in schema else "."))
 
 
 def _answers(document: dict[str, Any], operation: dict[str, Any]) -> list[str]:

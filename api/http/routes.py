@@ -17,11 +17,12 @@ from aiohttp import web
 from majula.api.http import calls, election, mappings, messages, openapi, paths, raft, rpc, sessions, signaling, transfer
 from majula.api.http.frp import frp
 from majula.api.http.go_parameters import check_parameters
-from majula.api.http.pages import ENTRANCES, HTML_PATHS, PAGE_FILES, POLICY
+from majula.api.http.pages import DOCUMENTATION_PATH, ENTRANCES, HTML_PATHS, PAGE_FILES, POLICY
 from majula.api.http.parameters import GIVEN, path_texts, read_parameters, read_parts, typed_request, without_node
 from majula.api.http.recipes import RECIPES, add_recipe
 from majula.api.http.request_session import WARNING, attached, identity_of, permit
 from majula.api.http.responses import JSON_TYPE, JsonAnswer, add_warning, json_answer
+from majula.api.http.text_page import text_page
 from majula.errors import InvalidRequest, NotFound, UnsupportedMedia
 from majula.gateway.raft.requests import FUNCTIONS as RAFT_FUNCTIONS
 from majula.gateway.transport import GatewayContext
@@ -267,8 +268,25 @@ def _documents(context: GatewayContext) -> list[web.RouteDef]:
     routes = [web.get(DOCUMENT_PATH, _document(context))]
     for path, file in PAGE_FILES.items():
         headers = {"Content-Type": f"{file.content_type}; charset=utf-8", "Content-Security-Policy": POLICY}
-        routes.append(web.get(path, _static(file.body, headers)))
+        handler = _static(file.body, headers)
+        if path.removesuffix("/") == DOCUMENTATION_PATH:
+            handler = _documentation(context, handler)
+        routes.append(web.get(path, handler))
     return routes
+
+
+def _documentation(context: GatewayContext, as_html: Handler) -> Handler:
+    """The API's page. A client that does not ask for HTML would not run its script, and gets plain text."""
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        if "text/html" in request.headers.get("Accept", ""):
+            return await as_html(request)
+        host = request.headers.get("Host") or "HOST"  # `rules` has checked it
+        subject = request.query.get("subject", "")
+        needs_token = context.settings.auth == "token"
+        return web.Response(text=text_page(subject, gateway=f"{request.scheme}://{host}", needs_token=needs_token))
+
+    return handle
 
 
 def _document(context: GatewayContext) -> Handler:

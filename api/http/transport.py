@@ -231,7 +231,7 @@ class HttpTransport:
             if request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers:
                 return web.Response(status=204, headers=_PREFLIGHT)  # `rules` has checked the origin
             if request.rel_url.raw_path in API_ROOTS and request.method in {"GET", "HEAD"}:
-                text = f"The API's page is at {DOCUMENTATION_PATH}\n"  # for curl, which follows no redirect by default
+                text = f"Add -L to curl for the API's page, with examples to paste. It is at {DOCUMENTATION_PATH}\n"
                 return web.Response(status=302, headers={"Location": DOCUMENTATION_PATH}, text=text)
             if request.rel_url.raw_path == "/" and request.method == "GET" and wants_page(request.headers):
                 return web.Response(status=302, headers={"Location": CONSOLE_PATH})

@@ -168,7 +168,8 @@ START = Operation(
     name="transfers.start",
     summary="Start to copy a file or folder to or from another node.",
     request=TransferStartRequest,
-    example='{"direction": "upload", "peer": "b", "local_path": "hello.txt", "remote_path": "hello.txt"}',
+    example='{"direction": "upload", "peer": "b", "local_path": "/tmp/majula-a/hello.txt", "remote_path": "/tmp/majula-b/",'
+    ' "overwrite": true}',
     answer=TransferLine,
     scope="file",
     scope_field="peer",

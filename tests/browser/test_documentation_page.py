@@ -64,7 +64,38 @@ async def test_an_operation_is_opened_by_the_keyboard_and_gives_a_line_to_try(se
     await operation.locator("summary").focus()
     await shown.page.keyboard.press("Enter")
     line = await operation.locator("pre").inner_text()
-    assert line == f"""curl -s --json '{{"function":"example"}}' '{served.url}/majula/v1/calls'"""
+    body = '{"function": "add", "provider": "init", "arguments": {"a": 1, "b": 2}}'
+    assert line == f"curl -s '{served.url}/majula/v1/calls' --json '{body}'"
+
+
+async def test_the_page_opens_with_publishing_subscribing_and_calling(shown: Shown) -> None:
+    assert await shown.page.locator("h2").first.inner_text() == "Publish, subscribe and call"
+    operations = await shown.page.locator("details").evaluate_all("(all) => all.map((one) => one.id)")
+    assert operations[:4] == ["topics.publish", "topics.subscribe", "topics.list", "rpc.call"]
+
+
+@pytest.mark.parametrize(
+    ("operation", "field", "kind"),
+    [
+        ("proxies.set", "targets[].url *", "string (at most 512 characters)"),
+        ("proxies.set", "targets[].weight", "integer (1…100, default 1)"),
+        ("proxies.list", "proxies[].targets[].state", '"down" | "up"'),
+        ("proxies.list", "proxies[].traffic.requests", "map of integer"),
+        ("raft.write", "changes[].expected", "integer | null (0…"),
+    ],
+)
+async def test_a_nested_field_is_shown_with_type_and_meaning(shown: Shown, operation: str, field: str, kind: str) -> None:
+    row = shown.page.locator(f'details[id="{operation}"] tr', has_text=field).first
+    _, _, shown_kind, meaning = await row.locator("td").all_text_contents()
+    assert shown_kind.startswith(kind) and meaning
+
+
+async def test_an_example_that_was_searched_for_leads_to_its_lesson(shown: Shown) -> None:
+    await shown.page.fill("#search", "tunnels.add")
+    operation = shown.page.locator('details[id="tunnels.add"]')
+    await operation.locator("summary").click()
+    await operation.get_by_role("link").click()
+    assert await shown.page.locator(":target pre", has_text="/tunnels/expose").first.is_visible()
 
 
 async def test_a_link_to_an_operation_opens_it(served: Served, shown: Shown) -> None:

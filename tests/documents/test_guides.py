@@ -19,7 +19,7 @@ from majula.testing import SyncNode
 from tests.cluster.rigs.homes import Home
 from tests.cluster.rigs.shared_node import until_deserted
 from tests.documents.blocks import Block
-from tests.documents.walking import document, environment_of, put_commands, said_by, section, walk
+from tests.documents.walking import chapter, document, environment_of, put_commands, said_by, section, walk
 from tests.named import REPOSITORY
 from tests.patience import POLL_S
 
@@ -77,7 +77,8 @@ def node_of_up(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeOfUp]:
 
 @pytest.mark.parametrize("guide", GUIDES_AFTER_UP)
 async def test_the_guide_is_true_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path, guide: str) -> None:
-    blocks = document(f"docs/guides/{guide}.md")
+    beside_the_pair = chapter("docs/guides/http.md", "Work with two nodes")  # test_api_examples.py runs them
+    blocks = [block for block in document(f"docs/guides/{guide}.md") if block not in beside_the_pair]
     if guide in CONTINUED_IN:
         blocks += document(CONTINUED_IN[guide])
     await node_of_up.walk(blocks, tmp_path)
@@ -85,6 +86,18 @@ async def test_the_guide_is_true_after_majula_up(node_of_up: NodeOfUp, tmp_path:
 
 async def test_the_python_client_of_the_readme_works_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path) -> None:
     await node_of_up.walk(section("README.md", "4. Use the Python client"), tmp_path)
+
+
+async def test_the_first_lesson_of_the_api_page_works_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path) -> None:
+    async with aiohttp.ClientSession() as http, http.get(f"http://127.0.0.1:{node_of_up.port}/majula") as page:
+        commands = [line.strip() for line in (await page.text()).splitlines() if line.startswith("    ")]
+    token, subscribe, publish, call = commands[:4]
+    blocks = [
+        Block("console", "subscriber", f"$ {token}; {subscribe}\n…\n: subscribed"),
+        Block("console", "", f'$ {token}; {publish}; {call}\n…\n…"sum":3…'),
+        Block("console", "subscriber", '…\ndata: …"args":{"text":"hello"}}'),
+    ]
+    await node_of_up.walk(blocks, tmp_path)
 
 
 async def test_an_event_stream_begins_with_the_retained_values_if_it_asks(node_of_up: NodeOfUp) -> None:

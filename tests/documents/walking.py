@@ -41,6 +41,12 @@ def section(name: str, heading: str) -> list[Block]:
     return blocks_of(text)
 
 
+def chapter(name: str, heading: str) -> list[Block]:
+    """The blocks of a document below this heading of the second level, with those of its sections."""
+    (text,) = [part for part in (REPOSITORY / name).read_text().split("\n## ") if part.startswith(f"{heading}\n")]
+    return blocks_of(text)
+
+
 def put_commands(folder: Path) -> Path:
     """What an installation would put there, but of this source tree and for the interpreter of this test."""
     folder.mkdir(parents=True, exist_ok=True)

@@ -1,7 +1,6 @@
 // Shows /majula/openapi.json. Everything from the document becomes text nodes: nothing of it is ever read as HTML.
 "use strict";
 
-const METHODS = ["get", "post", "put", "patch", "delete"];
 const TOKEN_KEY = "majula.token"; // the console reads it too
 
 function element(name, attributes = {}, ...children) {
@@ -24,26 +23,30 @@ function resolve(spec, value) {
   return found || {};
 }
 
-function typeOf(spec, schema, depth = 0) {
+function typeOf(spec, schema) {
   const found = resolve(spec, schema);
-  if (depth > 3) return "…";
   if (found.enum) return found.enum.map((one) => JSON.stringify(one)).join(" | ");
-  if (found.anyOf) {
-    const types = new Set(found.anyOf.map((one) => typeOf(spec, one, depth + 1)));
-    if (!found.type) return [...types].join(" | ");
-  }
-  if (found.type === "array") return `list of ${typeOf(spec, found.items || {}, depth + 1)}`;
-  if (found.title === "Json") return "any JSON";
+  if (found.anyOf && !found.type) return [...new Set(found.anyOf.map((one) => typeOf(spec, one)))].join(" | ");
+  if (found.prefixItems) return `[${found.prefixItems.map((one) => typeOf(spec, one)).join(", ")}]`;
+  if (found.type === "array") return `list of ${itemType(spec, found.items)}`;
   if (found.type === "object" && found.title) return found.title;
-  return Array.isArray(found.type) ? found.type.join(" | ") : found.type || "any";
+  if (found.additionalProperties instanceof Object) return `map of ${itemType(spec, found.additionalProperties)}`;
+  return Array.isArray(found.type) ? found.type.join(" | ") : found.type || "any JSON";
 }
 
-function bounds(schema) {
+function itemType(spec, schema) {
+  const type = typeOf(spec, schema);
+  return type.includes(" | ") ? `(${type})` : type;
+}
+
+function bounds(given) {
+  const schema = { ...(given.type ? {} : given.anyOf?.[0]), ...given }; // of a value that may also be null
   const said = [];
   if (schema.minimum !== undefined || schema.maximum !== undefined) {
     said.push(`${schema.minimum ?? ""}…${schema.maximum ?? ""}`);
   }
   if (schema.maxLength) said.push(`at most ${schema.maxLength} characters`);
+  if (schema.minItems) said.push(`at least ${schema.minItems}`);
   if (schema.maxItems) said.push(`at most ${schema.maxItems}`);
   if (schema.default !== undefined && schema.default !== null && schema.default !== "") {
     said.push(`default ${JSON.stringify(schema.default)}`);
@@ -53,13 +56,13 @@ function bounds(schema) {
 
 function fieldsTable(spec, caption, fields) {
   if (!fields.length) return null;
-  const rows = fields.map(({ name, place, required, schema, description }) => {
-    const known = resolve(spec, schema);
+  const rows = fields.map(({ name, parent, place, required, schema, description }) => {
+    const known = { ...resolve(spec, schema), ...schema };
     const star = required ? element("span", { class: "must", title: "must be there" }, " *") : null;
     return element(
       "tr",
       {},
-      element("td", {}, element("code", {}, name), ...(star ? [star] : [])),
+      element("td", {}, element("code", {}, parent ? element("span", { class: "parent" }, `${parent}.`) : null, name), star),
       element("td", {}, place),
       element("td", {}, typeOf(spec, schema) + bounds(known)),
       element("td", {}, ...prose(description || "")),
@@ -69,57 +72,65 @@ function fieldsTable(spec, caption, fields) {
   return element("table", {}, element("thead", {}, head), element("tbody", {}, ...rows));
 }
 
+// The fields of all objects in a value, each followed by those within it. `around` ends the descent of a type that contains itself.
+function fieldsIn(spec, schema, place, parent = "", around = []) {
+  const found = resolve(spec, schema);
+  if (around.includes(found)) return [];
+  const within = (inner, path) => fieldsIn(spec, inner, place, path, [...around, found]);
+  if (found.properties) {
+    return Object.entries(found.properties).flatMap(([name, one]) => {
+      const required = place === "body" && found.required?.includes(name);
+      const description = one.description || resolve(spec, one).description;
+      return [{ name, parent, place, required, schema: one, description }, ...within(one, parent ? `${parent}.${name}` : name)];
+    });
+  }
+  if (found.items) return within(found.items, `${parent}[]`);
+  if (found.additionalProperties) return within(found.additionalProperties, `${parent}.*`);
+  return (found.anyOf || []).flatMap((one) => within(one, parent));
+}
+
 function bodyFields(spec, operation) {
-  const schema = operation.requestBody && operation.requestBody.content["application/json"].schema;
-  const found = resolve(spec, schema);
-  const required = new Set(found.required || []);
-  return Object.entries(found.properties || {}).map(([name, one]) => ({
-    name, place: "body", required: required.has(name), schema: one, description: one.description,
-  }));
+  return fieldsIn(spec, operation.requestBody?.content["application/json"].schema, "body");
 }
 
-function example(spec, schema) {
-  const found = resolve(spec, schema);
-  if (found.default !== undefined && found.default !== null && found.default !== "") return found.default;
-  if (found.enum) return found.enum[0];
-  const type = Array.isArray(found.type) ? found.type[0] : found.type;
-  if (type === "integer" || type === "number") return found.minimum ?? 1;
-  if (type === "boolean") return true;
-  if (type === "array") return found.minItems === 0 ? [] : [example(spec, found.items || {})];
-  if (type === "object" || found.anyOf) return {};
-  return "example";
+function command(text) {
+  const line = text.replaceAll("{gateway}", location.origin);
+  const copy = element("button", { type: "button" }, "Copy");
+  copy.addEventListener("click", async () => {
+    try {
+      await navigator.clipboard.writeText(line);
+      copy.textContent = "Copied";
+    } catch {
+      copy.textContent = "Select it by hand";
+    }
+  });
+  return element("div", { class: "try" }, element("pre", {}, line), copy);
 }
 
-function quoted(text) {
-  return `'${text.replaceAll("'", "'\\''")}'`;
+function paragraph(text) {
+  return element("p", {}, ...prose(text));
 }
 
-// A line for a shell; what must be given stands in it, the rest is left to its default.
-function curl(spec, path, method, operation) {
-  let url = path;
-  const query = new URLSearchParams();
-  for (const one of operation.parameters || []) {
-    const value = String(example(spec, one.schema));
-    if (one.in === "path") url = url.replace(`{${one.name}}`, encodeURIComponent(value));
-    else if (one.in === "query" && one.required) query.set(one.name, value);
+// A section with a heading, and its entry in the navigation.
+function chapter(id, title, ...children) {
+  document.getElementById("rooms").append(element("a", { href: `#${id}` }, title));
+  return element("section", { id }, element("h2", {}, title), ...children);
+}
+
+function lesson({ name, title, steps, undo }) {
+  const items = steps.map((step) => element("li", {}, paragraph(step.text), command(step.command)));
+  const ending = undo.length ? [paragraph("The nodes keep these changes. To undo them:"), command(undo.join("\n"))] : [];
+  return chapter(`lesson-${name}`, title, element("ol", {}, ...items), ...ending);
+}
+
+function example(operation) {
+  if (!operation["x-curl"]) return [];
+  const parts = [command(operation["x-curl"])];
+  if (operation["x-needs"]) {
+    const link = operation["x-lesson"] ? element("a", { href: `#lesson-${operation["x-lesson"]}` }, "Show its steps.") : null;
+    parts.push(element("p", {}, ...prose(operation["x-needs"]), " ", link));
   }
-  if (query.size) url += `?${query}`;
-  const streams = Object.values(operation.responses).some((one) => Object.keys(one.content || {})[0] === "text/event-stream");
-  const words = ["curl", streams ? "-sN" : "-s"];
-  const security = operation.security || spec.security || [];
-  if (security.some((one) => one.token)) words.push("-H", `"Authorization: Bearer $MAJULA_TOKEN"`);
-  const secret = (operation.parameters || []).find((one) => one.name === "Majula-Session");
-  if (secret && secret.required) words.push("-H", `"Majula-Session: $SECRET"`);
-  const fields = bodyFields(spec, operation);
-  if (operation.requestBody) {
-    const body = Object.fromEntries(fields.filter((one) => one.required).map((one) => [one.name, example(spec, one.schema)]));
-    if (method !== "post") words.push("-X", method.toUpperCase());
-    words.push("--json", quoted(JSON.stringify(body)));
-  } else if (method !== "get") {
-    words.push("-X", method.toUpperCase());
-  }
-  words.push(quoted(location.origin + url));
-  return words.join(" ");
+  return parts;
 }
 
 function answers(spec, operation) {
@@ -137,35 +148,20 @@ function answers(spec, operation) {
 }
 
 function answerFields(spec, operation) {
-  const good = Object.entries(operation.responses).find(([status, one]) => status.startsWith("2") && one.content);
-  const schema = good && good[1].content["application/json"] && good[1].content["application/json"].schema;
-  const found = resolve(spec, schema);
-  return Object.entries(found.properties || {}).map(([name, one]) => ({
-    name, place: good[0], required: false, schema: one, description: one.description || resolve(spec, one).description,
-  }));
+  const successes = Object.entries(operation.responses).filter(([status]) => status.startsWith("2"));
+  return successes.flatMap(([status, one]) => fieldsIn(spec, one.content?.["application/json"]?.schema, status));
 }
 
 function shown(spec, path, method, operation) {
   const parameters = (operation.parameters || []).map((one) => ({ ...one, place: one.in }));
-  const line = curl(spec, path, method, operation);
-  const copy = element("button", { type: "button" }, "Copy");
-  copy.addEventListener("click", async () => {
-    try {
-      await navigator.clipboard.writeText(line);
-      copy.textContent = "Copied";
-    } catch {
-      copy.textContent = "Select it by hand";
-    }
-  });
-  const body = element("div", { class: "body" });
-  if (operation.description) body.append(element("p", {}, ...prose(operation.description)));
+  const body = element("div", { class: "body" }, ...example(operation));
+  if (operation.description) body.append(paragraph(operation.description));
   const notes = [];
   if (operation["x-websocket-method"]) notes.push("WebSocket: ", element("code", {}, operation["x-websocket-method"]), ". ");
   if (operation["x-command"]) notes.push("Command line: ", element("code", {}, operation["x-command"]), ".");
   if (notes.length) body.append(element("p", {}, ...notes));
   const given = fieldsTable(spec, "parameter", [...parameters, ...bodyFields(spec, operation)]);
   if (given) body.append(given);
-  body.append(element("div", { class: "try" }, element("pre", {}, line), copy));
   const told = fieldsTable(spec, "in the answer", answerFields(spec, operation));
   if (told) body.append(told);
   body.append(answers(spec, operation));
@@ -183,29 +179,24 @@ function shown(spec, path, method, operation) {
 
 function show(spec) {
   document.getElementById("version").textContent = spec.info.version;
-  document.getElementById("about").append(
-    ...spec.info.description.split("\n\n").map((text) => element("p", {}, ...prose(text.replaceAll("\n", " ")))),
-  );
-  const groups = new Map();
+  const about = document.getElementById("about");
+  const [first, ...others] = spec["x-lessons"].lessons.map(lesson);
+  about.append(first, paragraph(spec["x-lessons"].description), ...others);
+  about.append(chapter("reference", "All operations", ...spec.info.description.split("\n\n").map(paragraph)));
+  const groups = new Map(spec.tags.map((tag) => [tag.name, [paragraph(tag.description)]]));
+  groups.set("Go API", [paragraph("For programs that were written for Majula for Go.")]);
   for (const [path, methods] of Object.entries(spec.paths)) {
-    for (const method of METHODS.filter((one) => methods[one])) {
-      const operation = methods[method];
-      const name = path.startsWith("/majula/v1/") ? (operation.tags || ["node"])[0] : "Go API";
-      if (!groups.has(name)) groups.set(name, []);
+    for (const [method, operation] of Object.entries(methods)) {
+      const name = operation.operationId.startsWith("inner.") ? "Go API" : (operation.tags || ["node"])[0];
       groups.get(name).push(shown(spec, path, method, operation));
     }
   }
-  const rooms = document.getElementById("rooms");
   const operations = document.getElementById("operations");
-  const order = [...groups.keys()].sort((a, b) => (a === "Go API") - (b === "Go API") || a.localeCompare(b));
-  for (const name of order) {
-    const id = `room-${name.replaceAll(" ", "-")}`;
-    rooms.append(element("a", { href: `#${id}` }, name));
-    operations.append(element("section", { id }, element("h2", {}, name), ...groups.get(name)));
-  }
+  for (const [name, children] of groups) operations.append(chapter(`room-${name.replaceAll(" ", "-")}`, name, ...children));
   const search = document.getElementById("search");
   const narrow = () => {
     const words = search.value.toLowerCase().split(/\s+/).filter(Boolean);
+    about.hidden = words.length > 0;
     let count = 0;
     for (const one of operations.querySelectorAll("details")) {
       one.hidden = !words.every((word) => one.dataset.text.includes(word));
@@ -218,9 +209,15 @@ function show(spec) {
   };
   search.addEventListener("input", narrow);
   narrow();
+  document.addEventListener("click", (event) => {
+    if (!event.target.matches("a[href^='#']")) return;
+    search.value = ""; // the search may hide the target of the link
+    narrow();
+  });
   const open = () => {
     const wanted = document.getElementById(decodeURIComponent(location.hash.slice(1)));
     if (wanted instanceof HTMLDetailsElement) wanted.open = true;
+    wanted?.scrollIntoView();
   };
   window.addEventListener("hashchange", open);
   open();
