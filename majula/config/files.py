@@ -161,6 +161,14 @@ def unusable(path: Path, *, is_secret: bool) -> str:
     return f"other users have access to the private key {name} {exposure}" if exposure else ""
 
 
+def read_unless_pipe(file: str) -> bytes:
+    """Read a file as `read_limited` does. Raises OSError, and ValueError for a pipe: reading one would wait for its writer."""
+    path = Path(file)
+    if path.is_fifo():
+        raise ValueError(f"{path.name} is a pipe, not a file")
+    return read_limited(path)
+
+
 def can_write_in(folder: Path) -> bool:
     """Whether the node may make files in this folder, and the folder itself if it is missing."""
     nearest = next(filter(os.path.lexists, (folder, *folder.parents)), folder)

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from pathlib import Path
 
-from majula.config.files import read_limited
+from majula.config.files import read_unless_pipe
 from majula.config.schema.node import NodeConfig
 from majula.config.schema.proxy import ProxyOptions
 
@@ -45,9 +44,9 @@ def _why_unusable(cert_file: str, key_file: str = "") -> str:
     from majula.proxy.certificates import read_certificate, read_chain  # noqa: PLC0415 - cryptography takes 9 MB
 
     try:
-        chain = _read(Path(cert_file))
+        chain = read_unless_pipe(cert_file)
         if key_file:
-            read_certificate(chain, _read(Path(key_file)))
+            read_certificate(chain, read_unless_pipe(key_file))
         else:
             read_chain(chain)
     except OSError as error:
@@ -55,9 +54,3 @@ def _why_unusable(cert_file: str, key_file: str = "") -> str:
     except ValueError as error:
         return f"{cert_file}: {error}"
     return ""
-
-
-def _read(path: Path) -> bytes:
-    if path.is_fifo():  # reading would wait for a writer
-        raise ValueError(f"{path.name} is a pipe, not a file")
-    return read_limited(path)

@@ -141,6 +141,13 @@ def test_each_error_in_a_given_file_names_that_file(shell, tmp_path, command):
     assert f"{file}:2:14: " in error
 
 
+def test_config_show_names_the_keys_that_wait_for_a_restart(shell):
+    shell.run("config", "apply", "--set", "token=changeme")
+    error = shell.run("config", "show")[2]
+    shell.run("config", "rollback")
+    assert "not in force until the node restarts: token" in error
+
+
 def test_warning_about_a_given_file_names_that_file(shell, tmp_path):
     file = tmp_path / "draft.yaml"
     file.write_text("token: changeme\n" + shell.run("config", "show", "--given")[1])

@@ -18,7 +18,7 @@ from majula.raft import operations as raft
 from majula.raft.groups import GroupMerge, Member, NotLeader, member_entry
 from majula.tables.mesh import mesh_key
 from majula.wire.calls import AWAY_S
-from majula.wire.headers import JSON, MSGPACK, Error, Reply, Request
+from majula.wire.headers import JSON, MSGPACK, Call, Error, Reply, Request, Result
 from tests.unit.gateway.mesh_world import Mesh
 from tests.unit.gateway.world import Client
 
@@ -582,3 +582,11 @@ def test_only_a_read_that_is_first_in_its_turn_goes_to_the_member_at_once(operat
     cluster.settle()
     assert len(sent) == at_once
     assert [msgspec.msgpack.decode(request.parameters)["key"] for request in sent + cluster.asked("a")] == ["1", "2"]
+
+
+def test_call_of_put_without_a_provider_is_told_to_name_raft() -> None:
+    caller = Cluster()["d"].client()
+    caller.send(Call(1, "put"))
+    result, _ = caller.only()
+    assert isinstance(result, Result) and result.fault is not None
+    assert result.fault.message.endswith("name the provider 'raft'")
