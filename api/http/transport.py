@@ -267,7 +267,7 @@ class HttpTransport:
         resource = request.match_info.route.resource
         if resource is not None and is_call_path(resource.canonical) and not request.get(CALL_SUBMITTED):
             self.context.switch.calls.count_refused(error.code)
-        if error.status == NotFound.status and (traffic_log := self.context.switch.traffic_log):
+        if error.status == web.HTTPNotFound.status_code and (traffic_log := self.context.switch.traffic_log):
             traffic_log.not_found(request.method, request.rel_url.raw_path, self.context.loop.time())
         return _error_answer(error)
 
