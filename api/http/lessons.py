@@ -66,7 +66,7 @@ _FOLLOWS: Mapping[str, str] = {
 PAIR = (
     "Examples that name nodes are written for node `a` of the README's pair: `python run_node.py cluster_configs/pair/a.yaml` "
     f"has its gateway at `{GATEWAY_A}`, and `b.yaml` at `{GATEWAY_B}`. In another mesh, put in your own addresses, names and "
-    "token. A value in capitals, such as `ID`, stands for one from an earlier answer."
+    "token. A value in capitals, such as `ID`, stands for one from an earlier answer. All commands are for a POSIX shell."
 )
 
 

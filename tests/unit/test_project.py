@@ -282,6 +282,7 @@ def test_commands_and_hints_use_the_terminal_of_the_system() -> None:
     """On Windows `isatty` is true for NUL, and cmd does not know the quotes of `shlex`."""
     names = {module_name(path): path for path in sources(*FOLDERS.values())}
     shared = [name for name in names if not (is_linux_only(name) or name.startswith("majula.system"))]
+    shared.remove("majula.api.http.examples")  # the API's document is the same on every system, and names the shell that it means
     assert [name for name in shared if re.search(r"isatty\(|\bshlex\b", names[name].read_text())] == []
 
 
