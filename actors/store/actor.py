@@ -90,7 +90,7 @@ class StoreActor(MajulaActor):
         self.spawn(self._capture.write(), name="store.capture")
         if self._store.schedules:
             await self._start_scheduler()
-        self.spawn(self._watch(), name="store.watch")
+        self._watching = self.spawn(self._watch(), name="store.watch")
         await asyncio.wait([self.spawn(self._offer(), name="store.offer")], timeout=_READY_S)
 
     def _start_engine(self) -> Engine:
@@ -139,6 +139,7 @@ class StoreActor(MajulaActor):
             await self._capture.flush()
 
     async def on_stop(self) -> None:
+        self._watching.cancel()  # it would report the closed client as a problem
         if self._client is not None:
             await self._client.close()
         await self._other_engine.leave()

@@ -4,7 +4,7 @@ Read `main` first: it names the module of each command. `start` runs it, and end
 `lazy` loads that module, or has `operations` make the command from the declaration of its operation; `commands`, written by
 `make docs`, says where that is. A command gets its common options from `requests`, which also connects to the node and asks
 it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends the command after an error or a signal.
-`help_page` gives `--help` its form.
+`help_page` gives `--help` its form. `local_nodes` lets `--node` choose between the nodes of this machine.
 
 - `traffic`: pub, sub, call, send, receive. `reply`: a function that a command answers.
 - `monitoring`: clients, topics, services, events, metrics, audit.
@@ -13,6 +13,7 @@ it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends
 - `ssh`, with `ssh_config` (its settings, `--config`) and `ssh_keys` (names of host keys).
 - `node`: run, stop, join, forget, unit, init. A process of the runner does the work: this package also works where only the
   client is wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
+  `actors` draws the same answer as a tree.
 - `machine`: up, restart, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.
 - `store`. `transfers`: cp, ls, transfers. `signaling`. `removing`: remove.
 - `proxies` with `proxy_ports`, and `serve` with `serve_target`; both use `passwords`.

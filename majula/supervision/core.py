@@ -280,8 +280,8 @@ class SupervisorCore:
         pid = child.pid
         reason = child.verdict or event.reason
         if child.is_changing and former_state == "stopping":
-            reason = _SETTING_CHANGED if event.normal else f"{_SETTING_CHANGED}; {reason}"
-            child.planned_stops.appendleft((now, reason, child.incarnation))
+            cause = _SETTING_CHANGED if event.normal else f"{_SETTING_CHANGED}; {reason}"
+            child.planned_stops.appendleft((now, cause, child.incarnation))
         is_bystander = event.is_bystander and not child.verdict
         child.set_ended()
         if self._registry.remove(event.role):
