@@ -3,24 +3,22 @@
 It says what to do if Majula is not installed. So it uses nothing of Majula for that, and no syntax that Python 3.6 lacks.
 """
 
-import os
+import re
 import runpy
 import shlex
 import shutil
-import subprocess
 import sys
+import sysconfig
 from importlib.util import find_spec
 from pathlib import Path
 
 OLDEST_PYTHON = (3, 11)
 WRONG_SYSTEM = 71  # as in majula/runner/exits.py
-IS_WINDOWS = os.name == "nt"
 
-# The dependencies in pyproject.toml by the names of their modules; a test compares. The system's time zones replace `tzdata`.
+# The modules of the dependencies that every system needs; a test compares them with pyproject.toml.
 MODULES = (
     *("thespian", "aiohttp", "yaml", "msgpack", "msgspec", "cryptography", "click", "psutil", "ruamel", "blake3", "pybase64"),
     *("crossplane", "sortedcontainers", "jwt", "cronsim", "tblib", "passlib"),
-    *(("winloop",) if IS_WINDOWS else ("uvloop", "setproctitle")),
 )
 
 
@@ -48,26 +46,33 @@ def _advice() -> str:
     if clone == Path.cwd():
         clone = Path()
     venv = clone / ".venv"
-    python = venv / ("Scripts/python.exe" if IS_WINDOWS else "bin/python")
+    programs = venv / Path(sysconfig.get_path("scripts")).name
+    python = programs / "python"
+    present = {name for name in ("python", "pip", "majula") if shutil.which(name, path=str(programs))}
     install = _line(python, "-m", "pip", "install", "-e", clone)
     run = _line(python, *sys.argv)
     is_in_use = venv.resolve() == Path(sys.prefix).resolve()
-    if not is_in_use and python.exists() and shutil.which("majula", path=str(python.parent)):
+    if not is_in_use and present >= {"python", "majula"}:
         return f"Use the installation in {venv}:{run}"
     if sys.version_info < OLDEST_PYTHON:
         newer = next(filter(shutil.which, (f"python3.{minor}" for minor in range(OLDEST_PYTHON[1], 20))), None)
-        anew = ["--clear"] if python.exists() else []  # otherwise it would keep its old Python
-        create = _line(newer or ("py" if IS_WINDOWS else "python3"), "-m", "venv", *anew, venv)
+        anew = ["--clear"] if "python" in present else []  # otherwise it would keep its old Python
+        create = _line(newer or ("py" if shutil.which("py") else "python3"), "-m", "venv", *anew, venv)
         return f"Install {'' if newer else 'a newer Python, then '}Majula, and start again:{create}{install}{run}"
-    has_pip = python.exists() and shutil.which("pip", path=str(python.parent))
-    create = "" if has_pip else _line(sys.executable, "-m", "venv", venv)
+    create = "" if present >= {"python", "pip"} else _line(sys.executable, "-m", "venv", venv)
     return f"Install Majula, and start again:{create}{install}{run}"
 
 
 def _line(*words: object) -> str:
     """A command for the user's shell, on a line of its own."""
-    texts = [str(word) for word in words]
-    return "\n    " + (subprocess.list2cmdline(texts) if IS_WINDOWS else " ".join(map(shlex.quote, texts)))
+    return "\n    " + " ".join(_quoted(str(word)) for word in words)
+
+
+def _quoted(word: str) -> str:
+    """A usual path in the form that all shells take, also those of Windows."""
+    if not re.fullmatch(r"[\w ./\\:-]+", word):
+        return shlex.quote(word)
+    return f'"{word}"' if " " in word else word
 
 
 if __name__ == "__main__":

@@ -62,6 +62,6 @@ def test_old_python_is_told_which_one_is_needed(clone):
 def test_script_asks_for_what_the_project_declares():
     script = runpy.run_path(str(REPOSITORY / "run_node.py"))
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
-    packages = {re.match(r"\w+", line)[0] for line in project["dependencies"]} - {"tzdata", "winloop"}
+    packages = {re.match(r"\w+", line)[0] for line in project["dependencies"] if "sys_platform" not in line} - {"tzdata"}
     assert set(script["MODULES"]) == {{"pyyaml": "yaml", "pyjwt": "jwt"}.get(name, name) for name in packages}
     assert project["requires-python"] == ">={}.{}".format(*script["OLDEST_PYTHON"])
