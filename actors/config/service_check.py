@@ -1,4 +1,7 @@
-"""Try the service of a new tunnel, so that the answer can say if the tunnel leads nowhere."""
+"""Ask whether the service of a new tunnel is exposed, so that the answer can say if the tunnel leads nowhere.
+
+Nobody connects to the service: a debugger or `nc -l` takes only one connection.
+"""
 
 from __future__ import annotations
 
@@ -12,20 +15,20 @@ from majula.messages.proxy import CheckService, Outcome
 from majula.tunnel.operations import EXPOSE
 
 # The port is open already, and its answer must come well before the deadline of the request.
-_CONNECT_S = 2.0
+_PEER_S = 2.0
 _ANSWER_S = 3.0
 
 
 async def service_warning(actor: MajulaActor, rule: TunnelRule) -> str:
-    """Connect to the service once. Returns what the owner of the tunnel should know; empty: the service was reached."""
+    """What the owner of the tunnel should know; empty: the service is exposed."""
 
     def check(number: int) -> CheckService:
-        return CheckService(number, rule.name, rule.node, rule.target, _CONNECT_S, rule.protocol, rule.at)
+        return CheckService(number, rule.name, rule.node, rule.target, _PEER_S, rule.protocol, rule.at, only_asks=True)
 
     try:
         outcome = await actor.ask(roles.TUNNEL, check, Outcome, _ANSWER_S, across_restarts=True)
     except NotNow:
-        return f"the tunnel at {rule.listen} was not tried, because the tunnel actor does not answer"
+        return f"the tunnel at {rule.listen} was not checked, because the tunnel actor does not answer"
     if not outcome.problem:
         return ""
     warning = f"the tunnel at {rule.listen} stays, but does not work yet: {outcome.problem}"

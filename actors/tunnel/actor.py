@@ -24,7 +24,7 @@ from majula.actors.io.streams import LinkedStreams
 from majula.actors.io.waiting import until_set
 from majula.actors.tunnel.remote_listeners import RemoteListening
 from majula.actors.tunnel.stream_side import StreamSide
-from majula.actors.tunnel.tcp import ActiveTunnel, TunnelSocket, describe, exposed_addresses, resolve
+from majula.actors.tunnel.tcp import ActiveTunnel, TunnelSocket, describe, exposed_addresses, resolve, why_unexposed
 from majula.actors.tunnel.udp import UdpTunnels
 from majula.actors.tunnel.visitors import Visitors, VisitorSocket
 from majula.actorsystem.actor import MajulaActor
@@ -178,7 +178,7 @@ class TunnelActor(MajulaActor):
         elif isinstance(message, OpenSockets):
             self.spawn(self._listen_for_proxies(message, sender), name="tunnel.listen")
         elif isinstance(message, CheckService):
-            self.spawn(self._check_for_proxy(message, sender), name="tunnel.check")
+            self.spawn(self._answer_check(message, sender), name="tunnel.check")
         elif isinstance(message, ProxyStops):
             self._visitors.proxy_stops()
         else:
@@ -311,19 +311,25 @@ class TunnelActor(MajulaActor):
             error = f"{silent} did not answer within {_CHECK_S:g} s"
         return TunnelCheckAnswer(error, rule.protocol)
 
-    async def _check_service(self, rule: Rule) -> Failure | None:
-        """Connect to a service once. Returns why that failed; None: it did not."""
+    async def _check_service(self, rule: Rule, *, only_asks: bool = False) -> Failure | None:
+        """Connect to a service once, or only ask whether it is exposed. Returns why that failed; None: it did not."""
+        request = TunnelRequest(rule.target, rule.name, rule.protocol, only_asks=only_asks)
         if rule.node != self.node_id:
             await self._paths_known.wait()  # this actor may have just started, for this rule
             unreachable = self._visitors.why_away(rule)
-            return Failure(unreachable, NODE_AWAY) if unreachable else await self._check_stream(rule)
-        if rule.protocol == "udp":
-            return await self._udp.services.check(rule.at or rule.node, rule.target)
-        return await self._dial(rule.at or rule.node, rule.target, TunnelSocket.close)
+            return Failure(unreachable, NODE_AWAY) if unreachable else await self._check_stream(rule.node, request)
+        return await self._check_here(rule.at or rule.node, request)
 
-    async def _check_stream(self, rule: Rule) -> Failure | None:
-        request = TunnelRequest(rule.target, rule.name, rule.protocol)
-        stream = self._streams.core.open(rule.node, encode_request(request), self._streams.now)
+    async def _check_here(self, node: str, request: TunnelRequest) -> Failure | None:
+        """Check a service behind this node, with the rights of `node`."""
+        if request.only_asks:
+            return await why_unexposed(self.settings, node, request.target, request.protocol)
+        if request.protocol == "udp":
+            return await self._udp.services.check(node, request.target)
+        return await self._dial(node, request.target, TunnelSocket.close)
+
+    async def _check_stream(self, node: str, request: TunnelRequest) -> Failure | None:
+        stream = self._streams.core.open(node, encode_request(request), self._streams.now)
         answer: asyncio.Future[Failure | None] = self.loop.create_future()
         self._checks[stream] = answer
         self._streams.wake()
@@ -381,11 +387,11 @@ class TunnelActor(MajulaActor):
         if peer is not None:  # else it has left already
             self._failed(TunnelRequest(rule.target, rule.name), rule.node, f"{reason}, not user {peer.uid}", None)
 
-    async def _check_for_proxy(self, check: CheckService, sender: Address) -> None:
+    async def _answer_check(self, check: CheckService, sender: Address) -> None:
         rule = Rule(name=check.name[:128], listen="", node=check.node, target=check.target, protocol=check.protocol, at=check.at)
         try:
             async with asyncio.timeout(check.within_s):
-                failure = await self._check_service(rule)
+                failure = await self._check_service(rule, only_asks=check.only_asks)
         except TimeoutError:
             failure = Failure(
                 f"{check.target} behind node {check.node} did not answer within {check.within_s:g} s", DeadlineExceeded.code
@@ -572,8 +578,8 @@ class TunnelActor(MajulaActor):
                 return
             side.accept(sock)
 
-        if side.request.protocol == "udp":  # a check: datagrams need no stream
-            failure = await self._udp.services.check(side.stream.node, side.request.target)
+        if side.request.only_asks or side.request.protocol == "udp":  # a check: datagrams need no stream
+            failure = await self._check_here(side.stream.node, side.request)
             if not failure:
                 side.stream.accept(self._streams.now)
                 self._streams.wake()

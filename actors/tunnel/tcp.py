@@ -39,7 +39,7 @@ from majula.system.sockets import (
     read_now,
     unacknowledged_bytes,
 )
-from majula.tunnel.expose import allowed_addresses
+from majula.tunnel.expose import allowed_addresses, check_admitted
 from majula.tunnel.failures import BROKEN_OFF, SOCKET_FAILED, Failure
 from majula.tunnel.request import split_target
 from majula.tunnel.settings import Protocol as TunnelProtocol
@@ -443,6 +443,33 @@ def exposed_addresses(
         settings, node=node, target=target, port=port, addresses=found, own_addresses=own, protocol=protocol
     )
     return allowed[:_MOST_ADDRESSES]
+
+
+async def find_exposed(settings: TunnelSettings, node: str, target: str, protocol: TunnelProtocol) -> list[str]:
+    """The addresses of a target that a node may reach.
+
+    Raises:
+        MajulaError, OSError: there are none.
+    """
+    check_admitted(settings, node, target)
+    host, port = split_target(target)
+    try:
+        async with asyncio.timeout(settings.connect_s):
+            found = await resolve(asyncio.get_running_loop(), host, port)
+    except TimeoutError:
+        raise OSError(f"{host} could not be resolved within {settings.connect_s:g} s") from None
+    return list(exposed_addresses(settings, node, target, found, protocol))
+
+
+async def why_unexposed(settings: TunnelSettings, node: str, target: str, protocol: TunnelProtocol) -> Failure | None:
+    """Why a node may not reach a target; None: it may. Nothing is sent to the target."""
+    try:
+        await find_exposed(settings, node, target, protocol)
+    except MajulaError as error:
+        return Failure.of(error)
+    except OSError as error:
+        return Failure(describe(error))
+    return None
 
 
 def describe(error: BaseException) -> str:

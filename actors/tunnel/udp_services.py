@@ -11,11 +11,10 @@ from typing import Any
 from msgspec import field
 
 from majula.actors.io.udp import UdpSocket
-from majula.actors.tunnel.tcp import describe, exposed_addresses, resolve
+from majula.actors.tunnel.tcp import describe, exposed_addresses, find_exposed
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import MajulaError, PermissionDenied
 from majula.system.sockets import Ancillary
-from majula.tunnel.expose import check_admitted
 from majula.tunnel.failures import Failure
 from majula.tunnel.request import TunnelRequest, split_target
 from majula.tunnel.settings import TunnelSettings
@@ -140,7 +139,7 @@ class UdpServices:
         all that UDP can tell."""
         failure = None
         try:
-            for address in await self._find(node, target):
+            for address in await find_exposed(self._settings, node, target, "udp"):
                 refused: asyncio.Future[OSError] = self._actor.loop.create_future()
                 sock = self._open(address, target, lambda data, sender, to: None, partial(_resolve, refused))
                 try:
@@ -162,27 +161,12 @@ class UdpServices:
     async def _find_service(self, flow: ServiceFlow) -> None:
         """Find the addresses of the service, and send what waits for them."""
         try:
-            flow.others = await self._find(flow.node, flow.request.target)
+            flow.others = await find_exposed(self._settings, flow.node, flow.request.target, "udp")
         except (MajulaError, OSError) as error:
             self._refuse(flow, describe(error))
         else:
             self._connect(flow, "")
         flow.task = None
-
-    async def _find(self, node: str, target: str) -> list[str]:
-        """The addresses of a target that a node may reach.
-
-        Raises:
-            MajulaError, OSError: there are none.
-        """
-        check_admitted(self._settings, node, target)
-        host, port = split_target(target)
-        try:
-            async with asyncio.timeout(self._settings.connect_s):
-                found = await resolve(self._actor.loop, host, port)
-        except TimeoutError:
-            raise OSError(f"{host} could not be resolved within {self._settings.connect_s:g} s") from None
-        return list(exposed_addresses(self._settings, node, target, found, "udp"))
 
     def _connect(self, flow: ServiceFlow, reason: str) -> None:
         """Use the next address of the service. reason: why the last one cannot be reached."""

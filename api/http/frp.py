@@ -34,6 +34,6 @@ async def frp(context: GatewayContext, http: web.Request, parameters: dict[str, 
         _, body = await asker.ask(Request(0, OPEN.name, JSON), msgspec.json.encode(request))
     opened = msgspec.json.decode(body, type=TunnelOpenAnswer)
     warnings = "; ".join(filter(None, (warning, opened.warning)))
-    message = warnings or f"{opened.listen} reaches {request.target} behind node {request.to}"
+    message = warnings or f"{opened.listen} reaches {request.target} behind node {request.to} while that service runs"
     answer = {"status": "ok", "message": message, "local_addr": opened.listen}
     return json_answer(answer | {"remote_node": request.to, "remote_addr": request.target})

@@ -44,7 +44,7 @@ class OpenSockets(Message, frozen=True, array_like=True, tag="proxy.OpenSockets"
 
 
 class CheckService(Message, frozen=True, array_like=True, tag="proxy.CheckService"):
-    """Connect to a service once. The config actor asks this too, for a new tunnel; `protocol` and `at` are those of its rule."""
+    """Connect to a service once. protocol, at: as in the rule of a tunnel. only_asks: see whether it is exposed, and no more."""
 
     number: int
     name: str
@@ -53,6 +53,7 @@ class CheckService(Message, frozen=True, array_like=True, tag="proxy.CheckServic
     within_s: float
     protocol: Literal["tcp", "udp"] = "tcp"
     at: str = ""
+    only_asks: bool = False
 
 
 class DialFailed(Message, frozen=True, array_like=True, tag="proxy.DialFailed"):

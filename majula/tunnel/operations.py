@@ -74,7 +74,7 @@ class TunnelAddRequest(msgspec.Struct, frozen=True):
     2. protocol: the protocol of the service; `garage:53/udp` says the same. at: another node that listens, for a service behind
     this one; empty: this one.
 
-    check: connect to the service once, and warn if that fails; null: only at the paths of the REST API.
+    check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
     dry_run: show the result without changing anything.
     """
 
@@ -130,7 +130,7 @@ class TunnelOpenRequest(msgspec.Struct, frozen=True):
     starts: false: the port stays closed until `tunnels.start`. protocol: the protocol of the service; a target `53/udp` says the
     same.
 
-    check: connect to the service once, and warn if that fails; null: only at the paths of the REST API.
+    check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
     """
 
     to: FunctionName
@@ -147,7 +147,7 @@ class TunnelOpenRequest(msgspec.Struct, frozen=True):
 class TunnelOpenAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     """The temporary tunnel. listen: where the tunnel listens, `host:port`. name: the name of the tunnel, for `tunnels.remove`.
 
-    warning: why `check` has not reached the service.
+    warning: what `check` has found.
     """
 
     listen: str
@@ -159,7 +159,7 @@ class TunnelStartRequest(msgspec.Struct, frozen=True):
     """A request for the operation `tunnels.start`.
 
     name: the name of a tunnel that was registered by `tunnels.open` with `starts: false`, or the address where it will listen.
-    check: connect to the service once, and warn if that fails; null: only at the paths of the REST API.
+    check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
     """
 
     name: AddressText

@@ -17,12 +17,14 @@ class TunnelRequest(msgspec.Struct, frozen=True, array_like=True):
     target: `host:port`. rule: name of the rule, for events.
     protocol: the service's protocol. With `udp` the stream carries nothing: it opens if datagrams are not refused.
     is_for_visitors: the stream carries the requests of a proxy. After DRAINING, its opener ends it as soon as none is running.
+    only_asks: the stream carries nothing, and opens if the service is exposed. Nodes before 0.4.0 connect to it all the same.
     """
 
     target: Text
     rule: Text = ""
     protocol: Protocol = "tcp"
     is_for_visitors: bool = False
+    only_asks: bool = False
 
 
 # A name or an IP address, as in the configuration. `ipaddress` would also take a zone, `fe80::1%TEXT`, with any text.

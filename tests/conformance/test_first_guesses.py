@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -91,6 +92,18 @@ async def test_frp_keeps_its_tunnel_and_says_how_to_expose_the_service(mesh: Mes
     await ask(mesh, by_http, node="n2")
     assert await page(answer["local_addr"]) == "hello"
     assert "reaches" in (await ask(mesh, request))["message"]
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_frp_does_not_use_up_a_service_that_takes_one_connection(mesh: Mesh, node: str) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as debugger:
+        debugger.setblocking(False)
+        port = debugger.getsockname()[1]
+        await ask(mesh, f"POST /majula/v1/tunnels/expose?target={port}&to=n1", node=node)
+        answer = await ask(mesh, f"GET /majula/frp?local_addr=127.0.0.1:0&remote_node={node}&remote_addr={port}")
+        assert "reaches" in answer["message"]
+        with pytest.raises(BlockingIOError):
+            debugger.accept()
 
 
 async def test_unknown_node_is_named(mesh: Mesh, service: str) -> None:
