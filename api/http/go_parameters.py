@@ -13,7 +13,7 @@ from majula.api.http.paths import Name, PubParameters, RpcParameters, SendParame
 from majula.errors import InvalidRequest
 from majula.wire.mistakes import describe_fields, fields_of, unknown_names
 
-_MESSAGE_NAMES = ("args", "message", "payload", "data", "text", "content", "msg")
+_MESSAGE_NAMES = ("args", "message", "payload", "data", "text", "content", "body", "msg")
 """The names that stand for an absent `msg`, in any letter case. The first one wins."""
 
 
@@ -27,13 +27,12 @@ def check_parameters(parameters: dict[str, Any], struct: type[msgspec.Struct]) -
     lacks_message = struct in (PubParameters, SendParameters) and "msg" not in parameters and not _rename_message(parameters)
     unknown = _ignored(parameters, struct)
     missing = [name for name, field in fields.items() if field.required and name not in parameters]
-    if lacks_message and unknown:  # as after `curl -d hello`: the caller does not mean an empty message
-        missing.append("msg")
     if not missing and not unknown:
         return ""
     known = f"the parameters are: {describe_fields(struct)}"
     if not missing:
-        return f"this path ignores {unknown}; {known}"
+        warning = f"this path ignores {unknown}; {known}"
+        return f"an empty message was sent, as msg is missing; {warning}" if lacks_message else warning
     mistakes = [f"the parameter {name} is missing" for name in missing]
     if choices := [name for name in missing if name != "fun" and fields[name].type is Name]:
         mistakes.append(f"{' and '.join(choices)} may be empty")

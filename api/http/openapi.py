@@ -324,7 +324,7 @@ class _Document:
         for path, kind, what in (
             ("/metrics", "text/plain", "The node's figures in the Prometheus text format."),
             ("/majula/openapi.json", "application/json", "This document."),
-            (DOCUMENTATION_PATH, "text/html", "This API's page; plain text unless HTML is asked for. Needs no token."),
+            (DOCUMENTATION_PATH, "text/html", "This API's page; plain text for curl, or if asked for. Needs no token."),
             ("/majula/console", "text/html", "The web console. Its files need no token."),
             (CLIENT_PATH, "text/javascript", "The JavaScript client, as one ES module. Needs no token."),
         ):

@@ -276,10 +276,10 @@ def _documents(context: GatewayContext) -> list[web.RouteDef]:
 
 
 def _documentation(context: GatewayContext, as_html: Handler) -> Handler:
-    """The API's page. A client that does not ask for HTML would not run its script, and gets plain text."""
+    """The API's page. A terminal would not run its script, and gets plain text."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
-        if "text/html" in request.headers.get("Accept", ""):
+        if not _wants_text(request):
             return await as_html(request)
         host = request.headers.get("Host") or "HOST"  # `rules` has checked it
         subject = request.query.get("subject", "")
@@ -287,6 +287,12 @@ def _documentation(context: GatewayContext, as_html: Handler) -> Handler:
         return web.Response(text=text_page(subject, gateway=f"{request.scheme}://{host}", needs_token=needs_token))
 
     return handle
+
+
+def _wants_text(request: web.Request) -> bool:
+    accepted = request.headers.get("Accept", "")
+    is_terminal = request.headers.get("User-Agent", "").lower().startswith(("curl/", "wget/", "httpie/"))
+    return "text/html" not in accepted and (is_terminal or accepted.startswith("text/plain"))
 
 
 def _document(context: GatewayContext) -> Handler:

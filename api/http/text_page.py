@@ -1,4 +1,4 @@
-"""The API's page as plain text, for curl and other programs that do not ask for HTML.
+"""The API's page as plain text, for curl and for programs that ask for it.
 
     GET /majula/docs                    the lessons and the subjects
     GET /majula/docs?subject=tunnels    the routes of a subject, with their fields and examples

@@ -72,7 +72,7 @@ def test_every_listed_subject_has_operations() -> None:
 
 @pytest.mark.parametrize("auth", ["none", "token"])
 async def test_curl_is_led_from_the_printed_address_to_every_route(auth: str) -> None:
-    async with serve_http(auth=auth) as served, aiohttp.ClientSession(served.url) as web:
+    async with serve_http(auth=auth) as served, aiohttp.ClientSession(served.url, headers={"User-Agent": "curl/8"}) as web:
         first = await (await web.get("/majula")).text()
         assert f"'{served.url}/majula/v1/topics/news/messages'" in first
         assert ("majula token create" in first) == (auth == "token")

@@ -80,10 +80,10 @@ async def test_msg_wins_and_ignored_parameters_are_named(web: Web) -> None:
     assert answer["message"] == "" and "ignores 'text', 'retain'" in answer["warning"]
 
 
-async def test_empty_message_is_published_only_if_nothing_else_was_sent(web: Web) -> None:
+async def test_empty_message_keeps_its_status_and_has_a_warning_if_something_else_was_sent(web: Web) -> None:
     assert (await ask(web, "GET", "/majula/pub?topic=news&_=17", 200))["message"] == ""
     for body in ({"data": {"hello": ""}}, {"json": {"celsius": 21}}):
-        assert "msg is missing" in (await ask(web, "POST", "/majula/pub?topic=news", 400, **body))["error"]
+        assert "msg is missing" in (await ask(web, "POST", "/majula/pub?topic=news", 200, **body))["warning"]
 
 
 async def test_arguments_of_a_call_keep_their_names(web: Web) -> None:

@@ -81,7 +81,7 @@ async def test_each_file_is_served_with_type_and_policy_also_after_an_upgrade_to
     monkeypatch.setattr(Path, "read_bytes", gone)
     async with serve_http() as served, aiohttp.ClientSession(served.url) as web:
         for path, file in PAGE_FILES.items():
-            async with web.get(path, headers={"Accept": file.content_type}) as response:
+            async with web.get(path) as response:
                 assert (response.status, response.content_type, await response.read()) == (200, file.content_type, file.body)
                 assert "default-src 'none'" in response.headers["Content-Security-Policy"]
                 assert "unsafe" not in response.headers["Content-Security-Policy"]
