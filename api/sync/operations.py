@@ -676,6 +676,7 @@ class Operations(Requests):
         dry_run: bool = False,
         protocol: Literal["tcp", "udp"] = "tcp",
         at: str = "",
+        check: bool | None = None,
         node: str = "",
         timeout_s: float = ASK_S,
     ) -> ConfigChangeAnswer:
@@ -690,6 +691,7 @@ class Operations(Requests):
             dry_run: show the result without changing anything.
             protocol: the protocol of the service; `garage:53/udp` says the same.
             at: another node that listens, for a service behind this one; empty: this one.
+            check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
@@ -708,6 +710,7 @@ class Operations(Requests):
                 dry_run=dry_run,
                 protocol=protocol,
                 at=at,
+                check=check,
                 node=node,
                 timeout_s=timeout_s,
             )
@@ -773,6 +776,7 @@ class Operations(Requests):
         proxy_protocol: bool = False,
         starts: bool = True,
         protocol: Literal["tcp", "udp"] = "tcp",
+        check: bool | None = None,
         node: str = "",
         timeout_s: float = ASK_S,
     ) -> TunnelOpenAnswer:
@@ -789,6 +793,7 @@ class Operations(Requests):
             proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
             starts: false: the port stays closed until `tunnels.start`.
             protocol: the protocol of the service; a target `53/udp` says the same.
+            check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
             node: the node of the mesh that answers; empty: this client's.
             timeout_s: seconds to wait for the answer.
         Returns:
@@ -807,6 +812,7 @@ class Operations(Requests):
                 proxy_protocol=proxy_protocol,
                 starts=starts,
                 protocol=protocol,
+                check=check,
                 node=node,
                 timeout_s=timeout_s,
             )

@@ -555,6 +555,9 @@ majula_servers:
 ##   UDP port of this node for direct links. Set it to forward it on a router. Whole number, 0 to 65535. Default:
 ##   made from the node id.
 #  local_port: 0
+##   Whether a relayed link with traffic searches for a port through a symmetric NAT. Both ends must allow it.
+##   `true`, `false`.
+#  port_search: true
 ##   Longest pause between attempts to connect. More than 5 s counts as 5 s. Duration, 0.1 to 3600.
 #  reconnect_interval: 30s
 ##   Time between pings to the server. More than 5 s counts as 5 s. Duration, 0.1 to 3600.

@@ -98,10 +98,10 @@ network:
 
 ## The port for metrics and health.
 #monitoring:
-##   `false`: `/metrics` needs a token. `true`, `false`.
+##   `false`: `/metrics` and the list of nodes need a token. `true`, `false`.
 #  enable_metrics: true
-##   TCP port that serves only `/metrics`, `/majula/health` and `/majula/ready`, on 127.0.0.1. Whole number, 1 to
-##   65535.
+##   TCP port on 127.0.0.1 for `/metrics`, `/majula/health`, `/majula/ready` and `/majula/v1/signaling/nodes`.
+##   Whole number, 1 to 65535.
 #  metrics_port: 9090
 ##   Accepted for files of Majula for Go; it has no effect. Duration, 1 to 3600.
 #  health_check_interval: 30s

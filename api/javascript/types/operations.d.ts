@@ -547,6 +547,8 @@ interface Operations {
       readonly protocol?: "tcp" | "udp";
       /** Another node that listens, for a service behind this one; empty: this one. */
       readonly at?: string;
+      /** Warn if the service is not exposed, or its node is away; null: only at the paths of the REST API. */
+      readonly check?: boolean | null;
     };
     readonly answer: ConfigChangeAnswer;
   };
@@ -629,6 +631,8 @@ interface Operations {
       readonly starts?: boolean;
       /** The protocol of the service; a target `53/udp` says the same. Default: "tcp". */
       readonly protocol?: "tcp" | "udp";
+      /** Warn if the service is not exposed, or its node is away; null: only at the paths of the REST API. */
+      readonly check?: boolean | null;
     };
     readonly answer: TunnelOpenAnswer;
   };
@@ -640,6 +644,8 @@ interface Operations {
        * listen.
        */
       readonly name: string;
+      /** Warn if the service is not exposed, or its node is away; null: only at the paths of the REST API. */
+      readonly check?: boolean | null;
     };
     readonly answer: TunnelOpenAnswer;
   };
@@ -860,7 +866,7 @@ interface Operations {
       /** Query parameters that a request must have. */
       readonly args?: Readonly<Record<string, string>>;
     };
-    readonly answer: MappedPath;
+    readonly answer: MappingAnswer;
   };
   /** End the mapping of a path. Needs the scope `admin:mappings`. */
   readonly "mappings.stop": {
@@ -1538,7 +1544,10 @@ interface ConfigChangeAnswer {
   readonly items: readonly ConfigItem[];
   /** Those that come with the change; `config.show` has all. */
   readonly warnings: readonly string[];
-  /** The listeners after the change: address, who can reach it, and its protection. */
+  /**
+   * The listeners after the change: address, who can reach it, and its protection. A line that is not true yet
+   * begins with `only after a restart`.
+   */
   readonly reachable: readonly string[];
   /** Nothing was changed. */
   readonly dry_run: boolean;
@@ -1561,7 +1570,7 @@ interface ConfigItem {
   readonly new: unknown;
   /**
    * `applied`; `restart` if it needs one; `pending` if it is stored, but a role has not confirmed the change in
-   * time.
+   * time; `unusable` if it is stored, but its certificate cannot be used, as a warning explains.
    */
   readonly effect: string;
 }
@@ -1874,6 +1883,15 @@ interface MappedPath {
   readonly url: string;
   /** Query parameters that a request must have. */
   readonly args: Readonly<Record<string, string>>;
+}
+/** The path as it was mapped. */
+interface MappingAnswer {
+  readonly path: string;
+  readonly to: string;
+  readonly url: string;
+  readonly args: Readonly<Record<string, string>>;
+  /** Why its service cannot be reached now. */
+  readonly warning?: string;
 }
 /** The mappings, ordered by path. */
 interface MappingsAnswer {
@@ -2277,9 +2295,9 @@ interface RegisteredLine {
   readonly loss: number;
   /** The bytes that it has sent over this connection. */
   readonly relayed_bytes: number;
-  /** What it states about itself. */
+  /** The version of Majula that it states. */
   readonly version: string;
-  /** What it states about itself. */
+  /** The capabilities that it states, such as `forward.1`. */
   readonly offers: readonly string[];
 }
 /** The result of a removal. */
@@ -2397,6 +2415,12 @@ interface RoleLine {
   readonly queues: Readonly<Record<string, number>>;
   /** What it reports itself. */
   readonly findings: readonly Finding[];
+  /** How many of `restarts` a changed setting has caused; they are no faults. */
+  readonly planned_restarts: number;
+  /** The last 8 of these, newest first. */
+  readonly planned_stops: readonly Ending[];
+  /** It stops or starts because a setting has changed. */
+  readonly is_changing: boolean;
 }
 /** How frames go to one node. */
 interface RouteLine {
@@ -2783,7 +2807,9 @@ interface TunnelOpenAnswer {
   /** Where the tunnel listens, `host:port`. */
   readonly listen: string;
   /** The name of the tunnel, for `tunnels.remove`. */
-  readonly name: string;
+  readonly name?: string;
+  /** What `check` has found. */
+  readonly warning?: string;
 }
 /** The tunnels in the order of the file, then temporary ones. */
 interface TunnelsAnswer {
