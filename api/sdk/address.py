@@ -88,7 +88,7 @@ def find_address(environment: Mapping[str, str], *, uid: int, temporary: Path = 
         nodes.setdefault(path.parent, []).append(path)
     if (own := run_dir_of_up(roots)) is not None:
         nodes = {own: nodes[own]} if own in nodes else {}
-    else:
+    if len(nodes) > 1:  # for the only node a client waits, as it may be restarting
         nodes = {directory: nodes[directory] for directory in _living(nodes)}
     if len(nodes) == 1:
         first = min(next(iter(nodes.values())), key=_age)
@@ -106,8 +106,6 @@ def _living(nodes: Mapping[Path, list[Path]]) -> list[Path]:
 
     A node that restarts its process does not listen, but keeps its lock.
     """
-    if len(nodes) == 1 and all(map(holder_of, nodes)):
-        return list(nodes)  # the usual case costs the node no connection
     listening = [directory for directory, sockets in nodes.items() if any(map(is_listening, sockets))]
     return preferred(listening or list(filter(holder_of, nodes)))
 

@@ -207,6 +207,16 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "count": "how many within a second",
         },
     ),
+    "link.port_search": EventType(
+        "info",
+        "A search for a port through a symmetric NAT has ended.",
+        {
+            "peer": "the other node",
+            "host": "its public IP address",
+            "datagrams": "how many this node has sent",
+            "found": "whether the link is direct",
+        },
+    ),
     "link.refused": EventType(
         "warning",
         "A link was refused by one of its two nodes.",
@@ -251,16 +261,6 @@ EVENTS: Final[Mapping[str, EventType]] = {
     ),
     "link.up": EventType(
         "info", "A link to a node is open.", {"peer": "the node", "channel": "the channel", "address": "of the node"}
-    ),
-    "link.port_search": EventType(
-        "info",
-        "A search for a port through a symmetric NAT has ended.",
-        {
-            "peer": "the other node",
-            "host": "its public IP address",
-            "datagrams": "how many this node has sent",
-            "found": "whether the link is direct",
-        },
     ),
     "link.way_changed": EventType(
         "info",

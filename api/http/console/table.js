@@ -30,7 +30,7 @@ export function Table({ columns, rows, order = {}, onOrder, isTree, rowActions, 
     const name = row[columns[0]]; // as its key, so that the focus stays with a row that moves
     seen.set(name, (seen.get(name) ?? 0) + 1);
     const isBranch = isTree && row.depth > 0;
-    return html`<tr key="${name} ${seen.get(name)}" class=${isBranch && "branch"} style=${isBranch && { "--depth": row.depth }}>
+    return html`<tr key="${name} ${seen.get(name)}" class=${isBranch && `branch depth-${row.depth}`}>
       ${columns.map((column, at) => html`<td class=${classes[at]}>${shown(column, row[column])}</td>`)}
       ${rowActions && html`<td class="actions">${buttons(rowActions, row, act)}</td>`}
     </tr>`;
