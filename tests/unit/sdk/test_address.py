@@ -121,10 +121,11 @@ def test_directories_of_other_users_are_not_looked_at(tmp_path: Path) -> None:
         find_address({"XDG_RUNTIME_DIR": str(tmp_path)}, uid=os.getuid() + 1, temporary=tmp_path)
 
 
-@pytest.mark.parametrize("names", ["a", "ab"])
-def test_killed_nodes_alone_are_no_node(tmp_path: Path, names: str) -> None:
-    for name in names:
-        with node(tmp_path / "majula", name, 1):
-            pass
+def test_one_killed_node_is_waited_for_but_several_are_no_node(tmp_path: Path) -> None:
+    with node(tmp_path / "majula", "a", 1):
+        pass
+    assert Path(find_address({"MAJULA_RUN_ROOT": str(tmp_path / "majula")}, uid=os.getuid()).path).parent.name == "a"
+    with node(tmp_path / "majula", "b", 1):
+        pass
     with pytest.raises(NotFound, match="no node of this user runs"):
         find_address({"MAJULA_RUN_ROOT": str(tmp_path / "majula")}, uid=os.getuid())
