@@ -377,7 +377,7 @@ RAFT_MEMBERS_MISSING: Final = _declare(
     "raft_members_missing",
     "warning",
     "A member of a Raft group does not reach other voters, or they belong to another group of its name.",
-    "Start those nodes, or replace them by `majula raft members`.",
+    "Start those nodes, see that they have a group of this name, or replace them by `majula raft members`.",
 )
 RAFT_SPLIT: Final = _declare(
     "raft_split",

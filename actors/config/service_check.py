@@ -31,7 +31,7 @@ async def service_warning(actor: MajulaActor, rule: TunnelRule) -> str:
         return f"the tunnel at {rule.listen} was not checked, because the tunnel actor does not answer"
     if not outcome.problem:
         return ""
-    warning = f"the tunnel at {rule.listen} stays, but does not work yet: {outcome.problem}"
+    warning = f"the tunnel at {rule.listen} is made, but does not work yet: {outcome.problem}"
     if outcome.code != PermissionDenied.code:
         return warning
     query = urlencode({"target": rule.target, "to": rule.at or actor.node_id}, safe=":")

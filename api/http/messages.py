@@ -60,6 +60,8 @@ async def send_inner(context: GatewayContext, http: web.Request, parameters: dic
         if client:
             sent = await _send(asker, SendRequest(client, message, node, ttl_s, wait_s))
             answer |= {"message_id": sent.message_id, "state": sent.state}
+            if sent.state in ("no_route", "expired"):
+                answer["warning"] = "no client has confirmed the message; /majula/v1/clients lists the connected ones"
         else:
             told = await _broadcast(asker, BroadcastRequest(message, node, ttl_s, wait_s))
             answer |= {"message_id": told.message_id, "delivered": told.delivered, "written": told.written, "of": told.of}

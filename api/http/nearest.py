@@ -25,6 +25,7 @@ _SYNONYMS = {
     "proxies.set": "nginx reverse",
     "transfers.start": "file copy upload download",
     "messages.send": "private",
+    "status.show": "actor supervisor",
     "raft.put": "kv",
     "raft.get": "kv",
 }

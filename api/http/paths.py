@@ -174,7 +174,7 @@ class GoSendAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     """The response of `/majula/send`.
 
     state: `delivered`, `written`, `expired`, `no_route`, `pending`. For several clients, `delivered` and `written` count those
-    that have the message.
+    that have the message. warning: why the message may not have arrived as it was meant.
     """
 
     status: str
@@ -187,6 +187,7 @@ class GoSendAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     delivered: int | None = None
     written: int | None = None
     of: int | None = None
+    warning: str = ""
 
 
 class FrpParameters(msgspec.Struct, frozen=True):

@@ -68,7 +68,7 @@ def _lesson(lesson: Lesson) -> Iterator[str]:
     for step in lesson.steps:
         yield f"{_wrapped(step.text)}\n    {step.command}"
     if lesson.undo:
-        yield "\n    ".join(["The nodes keep these changes. To undo them:", *lesson.undo])
+        yield "\n    ".join(["The nodes keep these changes in their files. To undo them:", *lesson.undo])
 
 
 def _fields(operation: Operation) -> Iterator[str]:

@@ -272,7 +272,8 @@ def refusal(token: str = "") -> Unauthorized:
     """The error for every invalid or missing token. It depends only on the token's form."""
     if is_signed(token) or token.startswith(_JWT_START):
         return Unauthorized("a valid token is needed, and this JWT is refused: the node's event `auth.failed` has the cause")
-    return Unauthorized("a valid token is needed: `Authorization: Bearer mjl_...`; `majula token create` at the node makes one")
+    creation = "at the node, `majula token create --scope SCOPE` makes one, with a scope such as publish:news"
+    return Unauthorized(f"a valid token is needed: `Authorization: Bearer mjl_...`; {creation}")
 
 
 def _network(address: str) -> str:

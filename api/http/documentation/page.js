@@ -119,7 +119,7 @@ function chapter(id, title, ...children) {
 
 function lesson({ name, title, steps, undo }) {
   const items = steps.map((step) => element("li", {}, paragraph(step.text), command(step.command)));
-  const ending = undo.length ? [paragraph("The nodes keep these changes. To undo them:"), command(undo.join("\n"))] : [];
+  const ending = undo.length ? [paragraph("The nodes keep these changes in their files. To undo them:"), command(undo.join("\n"))] : [];
   return chapter(`lesson-${name}`, title, element("ol", {}, ...items), ...ending);
 }
 

@@ -108,7 +108,8 @@ def restart(options: Options) -> None:
     """Start the node anew as it is, or just start it."""
     node = OwnNode(options)
     if not node.stored:
-        raise NodeExit(USAGE, "this machine has no node yet: `majula up` or `majula join` makes one")
+        by_hand = "To restart a node that you run from a file, end it by `majula node stop --node NAME`, and run it again"
+        raise NodeExit(USAGE, f"this machine has no node yet from `majula up` or `majula join`, which make one. {by_hand}")
     address_change.refuse_edited_address(node)
     node.apply(node.stored, restarts=True)
     _say_link(node)
@@ -244,7 +245,7 @@ def down(options: Options) -> None:
         _disable(service, is_running=pid is not None)  # first: the node may end this login
     stop(service, data_dir)
     if pid is None:
-        print("the node of `majula up` is not running; `majula node stop` stops other nodes")
+        print("the node of `majula up` is not running; `majula node stop --node NAME` stops other nodes")
         return
     boot = f", and so does the next {service.job.OCCASION}" if service.is_installed and service.outlasts_login else ""
     name = str(given.get("node_id", "the node"))

@@ -94,11 +94,12 @@ def _overlap(path: str, other: str) -> bool:
 
 
 def restart_warnings(waiting: tuple[Difference, ...], changes: tuple[Difference, ...]) -> tuple[str, ...]:
-    """The warning for keys of earlier changes that wait for a restart. Those of `changes` have that as their effect."""
+    """The warning with all keys that wait for a restart, unless `changes` has each of them and so shows its effect."""
     changed = {difference.place for difference in changes}
-    earlier = [difference.path for difference in waiting if difference.place not in changed]
-    paths = ", ".join(earlier[:_KEYS_SHOWN])
-    return (f"not in force until the node restarts: {paths}",) if paths else ()
+    if all(difference.place in changed for difference in waiting):
+        return ()
+    paths = ", ".join(difference.path for difference in waiting[:_KEYS_SHOWN])
+    return (f"not in force until the node restarts: {paths}",)
 
 
 def effect_warnings(items: tuple[ConfigItem, ...]) -> tuple[str, ...]:

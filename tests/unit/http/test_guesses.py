@@ -161,3 +161,8 @@ async def test_unknown_method_of_a_package_lists_the_methods(bob: Socket) -> Non
 def test_refusal_of_a_token_names_the_command_unless_the_token_is_signed() -> None:
     assert "majula token create" in refusal().message == refusal("mjl_wrong").message
     assert "majula token create" not in refusal("eyJhbGciOiJIUzI1NiJ9.e30.c2ln").message
+
+
+async def test_message_to_nobody_keeps_its_status_and_has_a_warning(web: Web) -> None:
+    answer = await ask(web, "GET", "/majula/send?target_node=&target_client=nobody&text=hi&ttl_s=0.1&wait_s=30", 200)
+    assert answer["status"] == "sent" and "no client" in answer["warning"]

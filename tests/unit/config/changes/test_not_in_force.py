@@ -96,6 +96,12 @@ def test_each_answer_says_that_tls_waits_for_a_restart(live):
     assert not change(live, majula_servers={"18080": {"tls": None}}).warnings
 
 
+def test_warning_of_waiting_keys_names_the_new_one_too(live):
+    change(live, majula_servers={"18080": {"tls": GOOD}})
+    warning = change(live, majula_servers={"18080": {"auth": "none"}}).warnings[-1]
+    assert "majula_servers[0].tls" in warning and "majula_servers[0].auth" in warning
+
+
 def test_answer_says_that_a_listener_still_lacks_its_certificate(live, tmp_path):
     change(live, majula_servers={"18080": {"tls": GOOD}})
     (tmp_path / "good").unlink()
