@@ -65,8 +65,8 @@ class Package(PayloadAliases):
     sequence: int = 0
     oldest: int = 1
     ttl_ms: int = 60_000
-    target_node: str | None = None
-    """Stands for `node` of a call, as at `/majula/rpc`."""
+    target_node: Any = None
+    """As at `/majula/rpc`, for a call that names its node in no other way. Only text counts."""
 
 
 class _Batch(msgspec.Struct, forbid_unknown_fields=True):

@@ -366,11 +366,13 @@ class Packages:
         # A refused call is answered by RPC_RESULT too, because programs of the Go API wait for it.
         before = self._number
         try:
-            node = package.node or package.target_node or ""
+            node = package.node
             provider = package.provider
             arguments = bytes(package.args) or package.aliased()
             if not (self._batches and (provider or node)):
                 node, provider, arguments = self._split_arguments(arguments)
+            if not node and isinstance(package.target_node, str):
+                node = package.target_node
             if package.timeout_ms <= 0:
                 raise InvalidRequest("timeout_ms is more than 0")
             encoding, arguments = self._payload_of(arguments)

@@ -166,3 +166,11 @@ def test_refusal_of_a_token_names_the_command_unless_the_token_is_signed() -> No
 async def test_message_to_nobody_keeps_its_status_and_has_a_warning(web: Web) -> None:
     answer = await ask(web, "GET", "/majula/send?target_node=&target_client=nobody&text=hi&ttl_s=0.1&wait_s=30", 200)
     assert answer["status"] == "sent" and "no client" in answer["warning"]
+
+
+@pytest.mark.parametrize("target_node", [7, ["far"], "n1"])
+async def test_target_node_does_not_spoil_a_package_that_works_without_it(web: Web, target_node: object) -> None:
+    async with web.ws_connect("/majula/ws/ann", protocols=["majula.v1.json"]) as socket:
+        assert (await exchange(socket, method="PUBLISH", topic="news", id=1, target_node=target_node))["method"] == "ACK"
+        args = {"_provider": "init", "a": 1, "b": 2}
+        assert (await exchange(socket, method="RPC", fun="add", args=args, target_node=target_node))["result"] == {"sum": 3}
