@@ -63,9 +63,9 @@ def _leading_on(kind: type[MajulaError], reason: str, routes: list[_Route], node
 
 def _nearest(method: str, path: str) -> list[_Route]:
     """The routes that the path may mean, the most likely first."""
-    known = _vocabulary()
     words: set[str] = set()
     for word in _words(path[:_PATH_LENGTH])[:_WORDS]:
+        known = _vocabulary(word[:1])
         words.update([word] if word in known else get_close_matches(word, known, n=1, cutoff=0.65))
 
     def distance(route: _Route) -> tuple[int, int, bool, bool]:
@@ -94,8 +94,9 @@ def _route(method: str, path: str, operation: str = "", other_words: str = "") -
 
 
 @cache
-def _vocabulary() -> frozenset[str]:
-    return frozenset(word for route in _routes() for word in route.words)
+def _vocabulary(initial: str) -> frozenset[str]:
+    """The words of routes with this first letter. To compare a word with all would hold the event loop for milliseconds."""
+    return frozenset(word for route in _routes() for word in route.words if word[:1] == initial)
 
 
 def _words(text: str) -> list[str]:

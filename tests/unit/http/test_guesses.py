@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from difflib import get_close_matches
 from typing import Any
+from unittest.mock import patch
 
 import aiohttp
 import pytest
 
+from majula.api.http import nearest
 from majula.api.http.parameters import Parts, typed_request
 from majula.errors import InvalidRequest
 from majula.gateway.accounts import refusal
@@ -174,3 +177,9 @@ async def test_target_node_does_not_spoil_a_package_that_works_without_it(web: W
         assert (await exchange(socket, method="PUBLISH", topic="news", id=1, target_node=target_node))["method"] == "ACK"
         args = {"_provider": "init", "a": 1, "b": 2}
         assert (await exchange(socket, method="RPC", fun="add", args=args, target_node=target_node))["result"] == {"sum": 3}
+
+
+async def test_unknown_word_is_compared_with_few_known_ones(web: Web) -> None:
+    with patch.object(nearest, "get_close_matches", wraps=get_close_matches) as compare:
+        await ask(web, "GET", "/wp-admin/setup-config.php", 404)
+    assert 0 < sum(len(call.args[1]) for call in compare.call_args_list) < 80
