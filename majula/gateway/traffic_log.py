@@ -96,7 +96,8 @@ class TrafficLog:
     def not_found(self, method: str, path: str, now: float) -> None:
         """An HTTP request gets 404. path: without the query, which may have a token or a payload."""
         if self._admits(NOT_FOUND, now):
-            self._write(NOT_FOUND, {"method": method, "path": path})
+            before_values = path.partition("=")[0]  # a query whose `?` was mistyped is part of the path
+            self._write(NOT_FOUND, {"method": method, "path": before_values})
 
     # --- taps
 

@@ -116,3 +116,11 @@ def test_no_function_on_the_paths_of_messages_knows_of_a_log_that_is_off(switche
     product = [code for code in executed if code.co_filename != __file__]
     knows = any(code.co_filename == traffic_log.__file__ or "traffic_log" in code.co_names for code in product)
     assert knows == (caller.switch.traffic_log is not None)
+
+
+@pytest.mark.parametrize("separator", ["&", "%3F"])
+def test_query_that_lacks_its_question_mark_is_not_logged(separator):
+    node = Node()
+    lines = logged(node)
+    node.switches[0].traffic_log.not_found("GET", f"/majula/pub{separator}token=secret&msg=secret", node.now)
+    assert lines == [(NOT_FOUND, {"method": "GET", "path": f"/majula/pub{separator}token"})]
