@@ -106,5 +106,5 @@ class Child:
             findings=self.findings,
             planned_restarts=self.planned_restarts,
             planned_stops=tuple(Death(now - at, reason, number) for at, reason, number in self.planned_stops),
-            is_changing=self.is_changing,
+            is_changing=self.is_changing and not self.verdict,  # a process that waits for a disk may outlast its kill
         )

@@ -6,7 +6,7 @@ from majula.messages.supervision import Children, Report, RoleEntry
 from majula.runner.readiness import Readiness
 from majula.supervision import SupervisorSettings
 from majula.supervision.core import SupervisorCore
-from majula.supervision.events import ChildExited, ChildReady, Event, SettingsReceived, SupervisorStarted
+from majula.supervision.events import ChildExited, ChildReady, Event, SettingsReceived, SupervisorStarted, TimerFired
 from majula.telemetry.health import node_findings
 from majula.telemetry.roles import role_line
 
@@ -44,3 +44,19 @@ def test_node_recovers_only_when_the_start_fails() -> None:
     assert readiness.lacks_only_changing()
     readiness.on_report(Report(ROOT, "child.start_failed", "a", 8, 2))
     assert not readiness.lacks_only_changing()
+
+
+def with_added_link() -> SupervisorCore:
+    core = SupervisorCore(role=ROOT, settings=SupervisorSettings(children=(spec("router"),), varying=("link",)))
+    added = SettingsReceived(ROOT, msgspec.msgpack.encode(Children((spec("link:a"),))))
+    for event in (SupervisorStarted(), ChildReady("router", 1, 7), added):
+        core.handle(event, 0.0)
+    return core
+
+
+def test_role_that_hangs_is_a_finding_even_if_its_process_outlasts_the_kill() -> None:
+    core = with_added_link()
+    while (now := core.next_deadline()) < 60.0:
+        core.handle(TimerFired(), now)
+    line = role_line(core.status(0, 1, now).children[-1], supervisor=ROOT, names={}, is_fresh=True)
+    assert [finding.code for finding in node_findings("serving", [line])] == ["role_down"]
