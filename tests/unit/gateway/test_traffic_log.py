@@ -124,3 +124,11 @@ def test_query_that_lacks_its_question_mark_is_not_logged(separator):
     lines = logged(node)
     node.switches[0].traffic_log.not_found("GET", f"/majula/pub{separator}token=secret&msg=secret", node.now)
     assert lines == [(NOT_FOUND, {"method": "GET", "path": f"/majula/pub{separator}token"})]
+
+
+def test_flood_of_unknown_paths_is_bounded():
+    node = Node()
+    lines = logged(node)
+    for _ in range(LINES_PER_S + 1):
+        node.switches[0].traffic_log.not_found("GET", "/x", node.now)
+    assert len(lines) == LINES_PER_S

@@ -12,6 +12,7 @@ import pytest
 
 from majula.api.http import nearest
 from majula.api.http.parameters import Parts, typed_request
+from majula.api.http.responses import JsonAnswer, add_warning
 from majula.errors import InvalidRequest
 from majula.gateway.accounts import refusal
 from majula.operations import all_operations
@@ -183,3 +184,18 @@ async def test_unknown_word_is_compared_with_few_known_ones(web: Web) -> None:
     with patch.object(nearest, "get_close_matches", wraps=get_close_matches) as compare:
         await ask(web, "GET", "/wp-admin/setup-config.php", 404)
     assert 0 < sum(len(call.args[1]) for call in compare.call_args_list) < 80
+
+
+async def test_long_unknown_name_is_cut(web: Web) -> None:
+    assert len((await ask(web, "POST", "/majula/pub?topic=news", 200, json={"x" * 5_000: 1}))["warning"]) < 500
+
+
+async def test_content_of_a_package_wins_over_its_other_names(bob: Socket) -> None:
+    args = {**dict.fromkeys((*NAMES, "msg"), "other"), "target_client": "bob", "content": "hi"}
+    assert (await exchange(bob, method="SEND", args=args))["args"]["message"] == "hi"
+
+
+def test_ignored_parameter_does_not_hide_another_warning() -> None:
+    answer = JsonAnswer(body=b'{"warning":"failed"}')
+    add_warning(answer, "ignored")
+    assert answer.body == b'{"warning":"failed; ignored"}'

@@ -60,3 +60,22 @@ def test_role_that_hangs_is_a_finding_even_if_its_process_outlasts_the_kill() ->
         core.handle(TimerFired(), now)
     line = role_line(core.status(0, 1, now).children[-1], supervisor=ROOT, names={}, is_fresh=True)
     assert [finding.code for finding in node_findings("serving", [line])] == ["role_down"]
+
+
+def test_added_role_is_changing_until_it_is_ready() -> None:
+    core = with_added_link()
+    link = core.status(0, 1, 0.0).children[-1]
+    assert link.is_changing
+    core.handle(ChildReady(link.role, link.incarnation, 8), 0.0)
+    assert not core.status(0, 1, 0.0).children[-1].is_changing
+
+
+def test_change_excuses_no_role_that_was_up_since_or_whose_tree_has_ended() -> None:
+    readiness = Readiness([])
+    readiness.set_roles(["a"])
+    readiness.on_registry({"a": RoleEntry(address="x", incarnation=1, pid=7)})
+    readiness.on_registry({})
+    assert not readiness.lacks_only_changing()
+    readiness.set_roles(["b"])
+    readiness.tree_ended()
+    assert not readiness.lacks_only_changing()

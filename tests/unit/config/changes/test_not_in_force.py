@@ -1,5 +1,7 @@
 """The answer to a change says which certificates, and which TLS, are not in force."""
 
+import os
+
 import pytest
 import trustme
 
@@ -108,3 +110,9 @@ def test_answer_says_that_a_listener_still_lacks_its_certificate(live, tmp_path)
     restarted = start(tmp_path)
     restarted.closed_roles = ("gateway:18080",)
     assert change(restarted, drain_s=1).warnings[-1].endswith("its listener stays closed")
+
+
+@pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs named pipes")
+def test_change_does_not_wait_for_the_writer_of_a_pipe(live, tmp_path):
+    os.mkfifo(tmp_path / "fifo")
+    assert "is a pipe" in change(live, proxy={"ca_file": "fifo"}).warnings[-1]
