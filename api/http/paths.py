@@ -204,7 +204,7 @@ class FrpParameters(msgspec.Struct, frozen=True):
 class FrpAnswer(msgspec.Struct, frozen=True):
     """The response of `/majula/frp`. status is `ok`. The port stays open until the node stops, or until the tunnel is removed.
 
-    message: whether the service was reached, and if not, what to do.
+    message: whether the service is exposed, and if not, what to do.
     """
 
     status: str
