@@ -14,6 +14,7 @@ import majula
 from majula import findings, roles
 from majula.api.cli import control
 from majula.api.cli.help_page import Command
+from majula.api.cli.local_nodes import find_named
 from majula.api.cli.output import CLEAR_SCREEN, draw, paragraph, print_json, printable, seconds, size, table, terminal_columns
 from majula.api.cli.requests import NodeOptions, ask, mesh_options
 from majula.api.node_status import NodeStatus, read_status
@@ -61,6 +62,9 @@ def show_status(
     source = click.get_current_context().get_parameter_source("address")
     # MAJULA_ADDRESS may name a node of this machine, whose control socket answers also without a gateway.
     is_remote = bool(options.node) or source is click.core.ParameterSource.COMMANDLINE
+    if options.is_node_local and not options.as_json:  # with --node, the JSON has one form wherever the node runs
+        is_remote = False
+        run_dir = Path(find_named(options.node).run_dir)
     if is_remote:
         control.check_address(options.address or "")
     socket = None if is_remote else control.find_control_socket(run_dir)

@@ -43,7 +43,7 @@ def check_parameters(parameters: dict[str, Any], struct: type[msgspec.Struct]) -
 
 def _rename_message(parameters: dict[str, Any]) -> bool:
     """Returns whether there is a message."""
-    spellings = {name.lower(): name for name in parameters}
+    spellings = {name.lower(): name for name in sorted(parameters)}  # lower case comes last, and wins
     for name in _MESSAGE_NAMES:
         if name in spellings:
             parameters["msg"] = parameters.pop(spellings[name])

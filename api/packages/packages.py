@@ -368,7 +368,9 @@ class Packages:
         try:
             node = package.node
             provider = package.provider
-            arguments = bytes(package.args) or package.aliased()
+            arguments = bytes(package.args)
+            if not arguments and is_object(package.aliased()):
+                arguments = package.aliased()
             if not (self._batches and (provider or node)):
                 node, provider, arguments = self._split_arguments(arguments)
             if not node and isinstance(package.target_node, str):

@@ -144,7 +144,7 @@ class TunnelOpenRequest(msgspec.Struct, frozen=True):
     check: bool | None = None
 
 
-class TunnelOpenAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
+class TunnelOpenAnswer(msgspec.Struct, frozen=True):
     """The temporary tunnel. listen: where the tunnel listens, `host:port`. name: the name of the tunnel, for `tunnels.remove`.
 
     warning: what `check` has found.

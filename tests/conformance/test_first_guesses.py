@@ -117,7 +117,7 @@ async def test_rest_api_warns_of_a_service_that_is_not_exposed_unless_it_may_not
     assert "majula expose" in added["warnings"][-1]
     body = {"to": "n2", "target": service}
     assert "majula expose" in (await ask(mesh, "POST /majula/v1/tunnels/open", body))["warning"]
-    assert "warning" not in await ask(mesh, "POST /majula/v1/tunnels/open", {**body, "check": False})
+    assert not (await ask(mesh, "POST /majula/v1/tunnels/open", {**body, "check": False}))["warning"]
 
 
 async def test_packages_warn_of_a_service_that_is_not_exposed(mesh: Mesh, service: str) -> None:

@@ -2807,9 +2807,9 @@ interface TunnelOpenAnswer {
   /** Where the tunnel listens, `host:port`. */
   readonly listen: string;
   /** The name of the tunnel, for `tunnels.remove`. */
-  readonly name?: string;
+  readonly name: string;
   /** What `check` has found. */
-  readonly warning?: string;
+  readonly warning: string;
 }
 /** The tunnels in the order of the file, then temporary ones. */
 interface TunnelsAnswer {

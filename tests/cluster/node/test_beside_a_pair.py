@@ -81,6 +81,10 @@ async def test_invites_and_nodes_of_other_machines_need_an_address(machine, word
     assert await machine.choices(words) == [shlex.join(("--address", node.address())) for node in machine.nodes.values()]
 
 
+async def test_status_of_a_chosen_node_comes_from_its_control_socket(machine):
+    assert re.search(r"node a: .*pid \d+", await machine.run("status --node a"))
+
+
 async def test_name_never_overrules_an_address(machine):
     at_a = ("--address", machine.nodes["a"].address())
     assert "names the node already" in await machine.run(("pub", "x", "1", "--node", "b", *at_a), 2)

@@ -77,11 +77,16 @@ async def test_call_package_takes_the_names_of_the_http_path(web: Web) -> None:
     async with web.ws_connect("/majula/ws/ann", protocols=["majula.v1.json"]) as socket:
         assert (await exchange(socket, **call))["result"] == {"sum": 3}
         assert (await exchange(socket, **call, target_node="far"))["error"]["code"] == "no_such_node"
+        assert "id" in (await exchange(socket, method="RPC", fun="whoami", provider="init", text="a note"))["result"]
 
 
 async def test_msg_wins_and_ignored_parameters_are_named(web: Web) -> None:
     answer = await ask(web, "GET", "/majula/pub?topic=news&msg=&text=hi&retain=true", 200)
     assert answer["message"] == "" and "ignores 'text', 'retain'" in answer["warning"]
+
+
+async def test_args_wins_against_another_spelling(web: Web) -> None:
+    assert (await ask(web, "GET", "/majula/pub?topic=news&args=right&ARGS=wrong", 200))["message"] == "right"
 
 
 async def test_empty_message_keeps_its_status_and_has_a_warning_if_something_else_was_sent(web: Web) -> None:
