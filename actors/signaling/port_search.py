@@ -146,7 +146,7 @@ class PortSearches:
             if is_found:
                 self._pauses.succeeded(search.plan)
             host, _ = search.plan.target
-            self._actor.event("link.port_search", peer=path.peer, host=host, datagrams=search.datagrams, found=is_found)
+            self._actor.event("link.port_search", peer=path.peer, host=host, datagrams=search.datagrams, found=int(is_found))
         self._on_end(path)
 
     async def _agree_and_search(self, search: _Search) -> None:

@@ -214,7 +214,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "peer": "the other node",
             "host": "its public IP address",
             "datagrams": "how many this node has sent",
-            "found": "whether the link is direct",
+            "found": "1 if the link is direct, else 0",
         },
     ),
     "link.refused": EventType(

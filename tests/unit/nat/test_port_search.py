@@ -108,6 +108,7 @@ class Node:
         self.tasks.append(asyncio.create_task(coroutine))
 
     def event(self, name, **fields):
+        assert {type(value) for value in fields.values()} <= {int, float, str}  # telemetry refuses a bool
         self.events.append((fields["datagrams"], fields["found"]))
 
     async def confirm_host(self, *question):
