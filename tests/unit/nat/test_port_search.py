@@ -10,12 +10,15 @@ import psutil
 import pytest
 
 from majula.actors.signaling import port_search
+from majula.actors.signaling.client import SignalingClient
 from majula.actors.signaling.path import PeerPath
 from majula.nat.netcheck import Reachability
 from majula.nat.port_search import Pauses, Plan, Traffic
 from majula.nat.ways import KEY_BYTES, Ways
+from majula.signaling.protocol import SIGHTINGS, Sighting
 from majula.system.sockets import with_ttl
 from majula.wire.mesh import PortSearch, decode_link_header
+from tests.patience import PATIENCE_S
 
 OWN, THEIRS = ("192.0.2.1", 1), ("192.0.2.2", 2)
 PLAN = Plan(OWN[0], THEIRS, is_prober=True)
@@ -95,6 +98,7 @@ class Node:
         self.loop = asyncio.get_running_loop()
         self.now, self.refusal = 10.0, ""
         self.tasks, self.questions, self.frames, self.probes, self.events = [], [], [], [], []
+        self.has_probed = asyncio.Event()
         self.searches = port_search.PortSearches(
             self,
             self,
@@ -117,6 +121,7 @@ class Node:
 
     def send(self, target, datagrams, ancillary):
         self.probes.append((target, ancillary))
+        self.has_probed.set()
 
     def receive(self, path, datagrams, found):
         path.ways.receive(datagrams[0], found.target, self.now)
@@ -187,6 +192,27 @@ async def test_either_end_switches_the_search_off(node, allowed):
     assert node.tasks == []
 
 
+async def test_second_search_passes_nats_in_a_row(node):
+    for node.now in (10, 50):
+        await node.hears(prober(), READY)
+    assert [ttl for _, ttl in node.probes[::1_280]] == [with_ttl(THEIRS[0], 2), with_ttl(THEIRS[0], 64)]
+
+
+@pytest.mark.parametrize("cause", ["switched off", "moved", "link ended"])
+async def test_search_that_has_lost_its_purpose_ends_early(node, cause):
+    node.searches.receive_frame(path := prober(), READY)
+    await node.has_probed.wait()
+    if cause == "switched off":
+        path.ways.allow_port_search(False, node.now)
+    elif cause == "moved":
+        path.ways.own_changed(Reachability((), ("192.0.2.9", 1), "stable"), node.now)
+    else:
+        node.searches.link_ended(path)
+    node.searches.follow(path)
+    await node.hears(path)
+    assert len(node.probes) < 1_280
+
+
 async def test_one_search_runs_at_a_time(node):
     node.searches.receive_frame(prober(), READY)
     await node.hears(prober("c", theirs=("192.0.2.3", 3)), READY)
@@ -210,11 +236,16 @@ async def test_binder_keeps_the_socket_that_the_peer_has_answered_until_the_link
     (_, first), (probe, second) = await arrived.get(), await arrived.get()
     node.loop.remove_reader(home)
     home.sendto(bytes(len(probe)), first)
-    home.sendto(theirs.receive(probe, second, 10), second)
-    await searching
+    answer = theirs.receive(probe, second, 10)
+    with socket.socket(type=socket.SOCK_DGRAM) as stranger:
+        stranger.sendto(answer, second)
+    home.sendto(answer, second)
+    await asyncio.wait_for(searching, PATIENCE_S)
     assert (own.confirmed, udp_sockets()) == (home.getsockname(), before + 1)
     node.searches.link_ended(path)
     assert udp_sockets() == before
+    next_link = path_of(ends(("changing", "stable"), home.getsockname())[0])
+    assert node.searches.describe(next_link) == "; steady traffic begins a port search"
 
 
 async def test_binder_without_descriptors_says_so(node, home, monkeypatch):
@@ -225,3 +256,25 @@ async def test_binder_without_descriptors_says_so(node, home, monkeypatch):
     path = path_of(ends(("changing", "stable"), home.getsockname())[0])
     await node.hears(path, READY, PROBED)
     assert "no socket could be opened" in node.searches.describe(path)
+
+
+@pytest.mark.parametrize(
+    ("capabilities", "answer", "problem"),
+    [
+        ((SIGHTINGS,), Sighting("b", b"key", THEIRS[0], is_confirmed=True), ""),
+        ((SIGHTINGS,), Sighting("b", b"key", THEIRS[0]), "does not confirm"),
+        ((SIGHTINGS,), Sighting("c", b"key", "192.0.2.3", is_confirmed=True), "does not confirm"),
+        ((), None, "older than 0.4.0"),
+    ],
+)
+async def test_host_is_confirmed_only_by_a_yes_to_the_same_question(capabilities, answer, problem):
+    def send(question):
+        assert capabilities, "an older server ends the connection at this question"
+        client._sighting = answer
+        client._has_sighting.set()
+
+    sock = SimpleNamespace(peer=SimpleNamespace(capabilities=capabilities), send=send)
+    client = SimpleNamespace(_sock=sock, _has_sighting=asyncio.Event())
+    said = await SignalingClient.confirm_host(client, "b", b"key", THEIRS[0])
+    assert problem in said
+    assert bool(said) == bool(problem)
