@@ -36,6 +36,8 @@ class PeerPath:
         self.traffic = Traffic()
         self.propose_at = -inf
         """From when on this end may propose a port search."""
+        self.confirm_at = -inf
+        """From when on the server may be asked again about the peer's host, after it has not confirmed it."""
         self.search_problem = ""
         """Why the last port search has not begun; empty: it has."""
         self.found: FoundPort | None = None

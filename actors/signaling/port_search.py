@@ -30,6 +30,7 @@ _SOCKETS_PER_STEP: Final = 8
 _PROBING_S: Final = _STEP_S * PROBES / _PROBES_PER_STEP
 _BINDING_S: Final = _STEP_S * SOCKETS / _SOCKETS_PER_STEP
 _ANSWER_S: Final = 5.0  # for each answer of the peer
+_CONFIRM_AGAIN_S: Final = 5.0
 _PROPOSE_AGAIN_S: Final = (2.0, 8.0)  # at random, so that nodes which wait for each other fall out of step
 
 _random = SystemRandom()
@@ -129,7 +130,10 @@ class PortSearches:
 
     def _start_if_allowed(self, path: PeerPath) -> None:
         plan = path.ways.port_plan()
-        if self._search is None and plan is not None and _is_allowed(path) and self._pauses.allows(plan, self._clock()):
+        if self._search is not None or plan is None or not _is_allowed(path):
+            return
+        now = self._clock()
+        if now >= path.confirm_at and self._pauses.allows(plan, now):
             self._search = _Search(path, plan)
             self._actor.spawn(self._run(self._search), name="link.port_search")
 
@@ -166,10 +170,16 @@ class PortSearches:
         path = search.path
         host, _ = search.plan.target
         if problem := await self._client.confirm_host(path.peer, path.key, host):
+            path.confirm_at = self._clock() + _CONFIRM_AGAIN_S
             return problem
+        if not search.is_peer_ready.is_set():
+            self._send_frame(path, PortSearch("ready"))
+            await until_set(search.is_peer_ready, _ANSWER_S)
+        if not search.is_peer_ready.is_set():
+            return f"{path.peer} was busy with another one, or pauses"
+        # Also after a proposal: a busy peer may have dropped that, and its `ready` is then a proposal of its own.
         self._send_frame(path, PortSearch("ready"))
-        await until_set(search.is_peer_ready, _ANSWER_S)
-        return "" if search.is_peer_ready.is_set() else f"{path.peer} has not been ready for one"
+        return ""
 
     async def _probe_ports(self, search: _Search, ttl: int) -> None:
         host, _ = search.plan.target

@@ -29,8 +29,8 @@ SOCKETS: Final = 256
 # The TTLs of the prober in successive searches. 64 is for NATs in a row; 3 and 4 are for those against a Linux router.
 _TTLS: Final = (2, 64, 2, 3, 4)
 # From one beginning to the next. A search sends for 7 s, and Linux keeps its entries for 30 s.
-_FIRST_PAUSE_S: Final = 40.0
-_LONGEST_PAUSE_S: Final = 3_600.0
+_FIRST_PAUSE_S: Final = 40
+_LONGEST_PAUSE_S: Final = 3_600
 # For all peers together, whether the searches succeed or not.
 _BURST: Final = 2
 _INTERVAL_S: Final = 30.0
@@ -66,35 +66,44 @@ class Traffic:
         return len(self._seconds) == _STEADY_SECONDS and now - self._seconds[0] <= _STEADY_PERIOD_S
 
 
-class _Failures(NamedTuple):
-    searches: int = 0
-    pause_s: float = 0.0
-    next_at: float = -inf
+class _History(NamedTuple):
+    """The searches between two hosts. failures: in a row. ttl_index: for the next search."""
+
+    began_at: float = -inf
+    failures: int = 0
+    ttl_index: int = 0
+
+    @property
+    def next_at(self) -> float:
+        """When the pause ends. A success has one too: if a probe meets its leftovers, a Linux router changes the stable port."""
+        pause_s = _FIRST_PAUSE_S << max(0, self.failures - 1)
+        return self.began_at + min(pause_s, _LONGEST_PAUSE_S)
 
 
 class Pauses:
-    """When this node may search. Failures count for a pair of hosts: a new link does not end a pause, but a new network does."""
+    """When this node may search. A pause holds for a pair of hosts: a new link does not end it, but a new network does."""
 
     def __init__(self) -> None:
         self._budget = Bucket(1 / _INTERVAL_S, _BURST)
-        self._failures: OrderedDict[tuple[str, str], _Failures] = OrderedDict()
+        self._history: OrderedDict[tuple[str, str], _History] = OrderedDict()
 
     def allows(self, plan: Plan, now: float) -> bool:
-        failures = self._failures.get(plan.hosts, _Failures())
-        return now >= max(failures.next_at, self._budget.ready_at)
+        history = self._history.get(plan.hosts, _History())
+        return now >= max(history.next_at, self._budget.ready_at)
 
     def has_failed(self, plan: Plan) -> bool:
-        return plan.hosts in self._failures
+        return self._history.get(plan.hosts, _History()).failures > 0
 
     def begin(self, plan: Plan, now: float) -> int:
         """Count a search, as failed until `succeeded` is called. Returns the TTL for the prober."""
         self._budget.take(1, now)
-        before = self._failures.pop(plan.hosts, _Failures())
-        pause_s = min(max(2 * before.pause_s, _FIRST_PAUSE_S), _LONGEST_PAUSE_S)
-        self._failures[plan.hosts] = _Failures(before.searches + 1, pause_s, now + pause_s)
-        if len(self._failures) > _REMEMBERED:
-            self._failures.popitem(last=False)
-        return _TTLS[before.searches % len(_TTLS)]
+        before = self._history.pop(plan.hosts, _History())
+        self._history[plan.hosts] = _History(now, before.failures + 1, before.ttl_index + 1)
+        if len(self._history) > _REMEMBERED:
+            self._history.popitem(last=False)
+        return _TTLS[before.ttl_index % len(_TTLS)]
 
     def succeeded(self, plan: Plan) -> None:
-        self._failures.pop(plan.hosts, None)
+        """The search that has begun last has found a way. The next one takes the same TTL."""
+        history = self._history[plan.hosts]
+        self._history[plan.hosts] = history._replace(failures=0, ttl_index=history.ttl_index - 1)

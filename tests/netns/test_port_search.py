@@ -44,7 +44,8 @@ async def test_relayed_traffic_finds_a_port_loses_nothing_and_keeps_one_socket_w
         await rig.clients["a"].change_config({"signaling_server": {"port_search": False}})
         await rig.until(lambda line: "under way" not in line.reason)
         assert udp_sockets(laptop) == before
-        assert (HOME, True) in [(event["host"], event["found"]) for event in laptop.said("link.port_search")]
+        searches = [event.fields for event in await rig.clients["a"].events("link.port_search")]
+        assert (HOME, 1) in [(search["host"], search["found"]) for search in searches]
 
 
 async def test_traffic_through_the_public_node_finds_a_port_and_then_needs_that_node_no_more(tmp_path):

@@ -83,6 +83,14 @@ def test_pauses_grow_to_an_hour_and_end_with_a_success_or_in_another_network():
     assert pauses.allows(PLAN, 13_000)
 
 
+def test_success_has_the_first_pause_and_keeps_its_ttl():
+    pauses = Pauses()
+    pauses.begin(PLAN, 0)
+    ttl = pauses.begin(PLAN, 100)
+    pauses.succeeded(PLAN)
+    assert (pauses.allows(PLAN, 139), pauses.allows(PLAN, 140), pauses.begin(PLAN, 140)) == (False, True, ttl)
+
+
 def test_all_peers_share_two_searches_a_minute():
     pauses = Pauses()
     plans = {now: PLAN._replace(target=(f"203.0.113.{now}", 1)) for now in range(100)}
@@ -173,7 +181,9 @@ async def test_prober_sends_its_budget_to_the_confirmed_host_and_then_pauses_als
 async def test_a50_host_that_the_server_does_not_confirm_gets_nothing(node):
     node.refusal = "the server says no"
     await node.hears(path := prober(), READY)
+    await node.hears(path, READY)
     assert node.probes == node.frames == []
+    assert len(node.questions) == 1
     assert node.searches.describe(path) == "; no port search, as the server says no"
 
 
@@ -184,6 +194,16 @@ async def test_steady_traffic_proposes_a_search_which_waits_for_the_peer(node):
         await node.hears(path)
         proposals.append(len(node.frames))
     assert (proposals, node.probes) == ([0, 0, 1, 1, 2], [])
+
+
+async def test_end_whose_proposal_was_dropped_answers_that_of_the_peer(node):
+    path = prober()
+    for node.now in (10, 11, 12):
+        node.searches.sent_to(path)
+    while not node.frames:
+        await asyncio.sleep(0)
+    await node.hears(path, READY)
+    assert [frame for _, frame in node.frames] == [READY, READY, PROBED]
 
 
 @pytest.mark.parametrize("allowed", [(False, True), (True, False)])
