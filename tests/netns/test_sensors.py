@@ -39,15 +39,17 @@ def numbers(pattern: str, lines: list[str]) -> list[int]:
     return [int(found[1]) for line in lines if (found := re.match(pattern, line))]
 
 
-def check_readings(site: Site, device: str) -> None:
-    """The server's program prints only first deliveries."""
+def check_readings(site: Site, device: str, *, server_kills: int = 0) -> None:
+    """The server's program prints each reading once. One that its store has leased just before a kill comes after that lease."""
     program, server = site.programs[device], site.programs["vps"]
     program.mark()
     confirmed = numbers(r"reading (\d+) is stored", program.lines)
-    server.until(f"{device} reading {confirmed[-1]}: …")
+    for number in confirmed:
+        server.until(f"{device} reading {number}: …")
     arrived = numbers(rf"{device} reading (\d+):", server.lines)
-    assert set(confirmed) <= set(arrived)
-    assert arrived == sorted(set(arrived))
+    late = [number for at, number in enumerate(arrived) if number < max(arrived[:at], default=0)]
+    assert len(arrived) == len(set(arrived))
+    assert len(late) <= server_kills
 
 
 @pytest.mark.parametrize("is_noticed", [False, pytest.param(True, marks=pytest.mark.long)], ids=["short_cut", "long_cut"])
@@ -87,7 +89,7 @@ def test_every_confirmed_reading_arrives_in_order_through_an_outage_and_a_kill_o
         until_more_are_stored(site, *DEVICES)
         for name in DEVICES:
             site.programs[name].until("interval 0.2 s")
-            check_readings(site, name)
+            check_readings(site, name, server_kills=1)
             site.set_interval(name, 3)
             site.programs[name].until("interval 3 s")
             site.follow("Commands", name)
