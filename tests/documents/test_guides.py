@@ -89,7 +89,7 @@ async def test_the_python_client_of_the_readme_works_after_majula_up(node_of_up:
 
 
 async def test_the_first_lesson_of_the_api_page_works_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path) -> None:
-    async with aiohttp.ClientSession() as http, http.get(f"http://127.0.0.1:{node_of_up.port}/majula") as page:
+    async with aiohttp.request("GET", f"http://127.0.0.1:{node_of_up.port}/majula", headers={"Accept": "text/plain"}) as page:
         commands = [line.strip() for line in (await page.text()).splitlines() if line.startswith("    ")]
     token, subscribe, publish, call = commands[:4]
     blocks = [
