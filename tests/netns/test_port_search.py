@@ -28,7 +28,7 @@ def udp_sockets(node):
 
 
 async def test_relayed_traffic_finds_a_port_loses_nothing_and_keeps_one_socket_while_that_works(tmp_path):
-    async with open_hotspot(tmp_path, "mesh: {dead_after_s: 3}") as rig:
+    async with open_hotspot(tmp_path, "processes: single\nmesh: {dead_after_s: 3}") as rig:
         laptop = rig.nodes["a"]
         before = udp_sockets(laptop)
         await rig.clients["b"].change_config({"signaling_server": {"port_search": False}})
