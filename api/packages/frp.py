@@ -17,7 +17,7 @@ from majula.wire.headers import JSON, Request
 OPEN = "tunnels.open"
 START = "tunnels.start"
 
-_FIELDS = {
+FIELDS = {
     "REGISTER_FRP": ("code", "local_addr", "remote_node", "remote_addr"),
     "REGISTER_FRP_WITH_ADDR": ("local_addr", "remote_node", "remote_addr"),
     "START_FRP_LISTENER_WITH_REGISTRATION": ("code",),
@@ -55,7 +55,7 @@ def request_of(package: Package, number: int) -> tuple[bytes, str]:
         msgspec.DecodeError: args of wrong types.
     """
     args = _decode_args(bytes(package.args) or b"{}")
-    given = {name: getattr(args, name) for name in _FIELDS[package.method]}
+    given = {name: getattr(args, name) for name in FIELDS[package.method]}
     if missing := [name for name, value in given.items() if not value]:
         raise InvalidRequest("; ".join(f"args.{name} is missing" for name in missing))
     check = package.id is not ABSENT  # without an id there is no answer that could warn
@@ -68,3 +68,11 @@ def request_of(package: Package, number: int) -> tuple[bytes, str]:
     parameters["starts"] = package.method.startswith("START")
     parameters["check"] = check
     return encode_frame(Request(number, OPEN, JSON), _encode(parameters)), warning
+
+
+def result_of(answer: bytes) -> bytes:
+    """The result of a package, from the answer to its REQUEST. As elsewhere in the Go API, an empty warning is left out."""
+    fields = msgspec.json.decode(answer, type=dict[str, object])
+    if not fields.get("warning"):
+        fields.pop("warning", None)
+    return _encode(fields)

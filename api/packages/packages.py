@@ -653,6 +653,8 @@ class Packages:
             return [signaling.response(asked.invokeid, text)]
         if asked.method in transfer.DIRECTIONS:
             text = _encode(transfer.answer_of(text))
+        elif asked.method in frp.FIELDS:
+            text = frp.result_of(text)
         if asked.method != "REQUEST":  # the Go API, whose programs expect an answer only if they ask for it
             return [private.package_of_verdict(asked.id, text)] if asked.id else []
         id = b'"id":%b,' % asked.id if asked.id else b""
