@@ -53,8 +53,8 @@ async def main() -> None:
         return [message for message in recent if message.to is None]
 
     async with majula.connect() as client:
-        await client.register("chat.say", say, sync=True)
-        await client.register("chat.history", history, sync=True)
+        await client.register("chat.say", say)
+        await client.register("chat.history", history)
         print("ready", flush=True)
         await client.run_until_stopped()
 

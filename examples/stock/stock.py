@@ -29,8 +29,8 @@ class Stock:
     async def offer(self, client: majula.Client) -> None:
         """Offer the functions and return when they can be called."""
         self._client = client
-        await client.register("stock.order", self.order, sync=True)
-        await client.register("stock.count", self.count, idempotent=True, sync=True)
+        await client.register("stock.order", self.order)
+        await client.register("stock.count", self.count, idempotent=True)
 
     async def order(self, order: Order) -> Receipt:
         """Take pieces out of the stock."""
