@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.config.schema.tunnel import TunnelRule
-from majula.errors import NotNow, PermissionDenied
+from majula.errors import DeadlineExceeded, NotNow, PermissionDenied
 from majula.messages.proxy import CheckService, Outcome
 from majula.tunnel.operations import EXPOSE
 
@@ -31,6 +31,8 @@ async def service_warning(actor: MajulaActor, rule: TunnelRule) -> str:
         return f"the tunnel at {rule.listen} was not checked, because the tunnel actor does not answer"
     if not outcome.problem:
         return ""
+    if outcome.code == DeadlineExceeded.code:  # a slow line says nothing about the service
+        return f"the tunnel at {rule.listen} was not checked, because node {rule.node} did not answer within {_PEER_S:g} s"
     warning = f"the tunnel at {rule.listen} is made, but does not work yet: {outcome.problem}"
     if outcome.code != PermissionDenied.code:
         return warning
