@@ -15,6 +15,7 @@ RELEASES = {
     "0.2.0": "04baf4e1",
     "0.3.0": "be5c357e",
     "0.3.0-2": "3f7f57fb",  # the second release that calls itself 0.3.0
+    "0.4.0": "e283a4cf",
 }
 """The commit of each version, oldest first."""
 

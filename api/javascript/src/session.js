@@ -21,7 +21,7 @@ import { Change, Wait, guarded, within } from "./waiting.js";
 /** @import { Address } from "./address.js" */
 /** @import { Header, Receiver } from "./frames.js" */
 
-const AGENT = "majula-js/0.4.0";
+const AGENT = "majula-js/0.5.0";
 
 const CONNECT_MS = 5000;
 const ATTEMPT_MS = 10_000; // for the handshake and WELCOME. A healthy gateway answers in milliseconds
