@@ -18,6 +18,7 @@ from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import can_ask, payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
+from majula.api.cli.store_creation import create_patiently
 from majula.api.cli.traffic import HEADER, RAW, SKIP_BLANK
 from majula.api.cli.values import Duration, Size, naming_line, read_messages, read_pairs
 from majula.config import operations as config
@@ -89,7 +90,10 @@ def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> N
 
     async def run() -> config.ConfigChangeAnswer:
         async with connect(options) as client:
-            return await configure(client, name, settings, node=options.node, timeout_s=options.timeout_s, dry_run=dry_run)
+            change = partial(configure, client, name, settings, node=options.node, timeout_s=options.timeout_s)
+            if dry_run:
+                return await change(dry_run=True)
+            return await create_patiently(name, change, partial(client.status, node=options.node, timeout_s=options.timeout_s))
 
     print_answer(options, asyncio.run(run()), partial(show_changes, with_listeners=False))
 
