@@ -5,12 +5,12 @@ down the tree, and reports its own subtree upwards. The rules are in `majula.sup
 for them, and carries out their effects.
 
 A supervisor imports the modules of its children, and then forks them. So it must not use threads, servers, TLS or DNS itself.
+The one exception is the thread of `ActorLoader`, which imports a role that is added later. No child starts while that runs.
 """
 
 from __future__ import annotations
 
 import asyncio
-import importlib
 import logging
 import os
 from collections import deque
@@ -20,12 +20,15 @@ from typing import assert_never
 import msgspec
 
 from majula import roles
+from majula.actorsystem.activity import activity_of
 from majula.actorsystem.actor import MajulaActor
+from majula.actorsystem.loading import load_actor, loader_of
 from majula.actorsystem.process import STOPPED, EndedBadly, describe, freeze
 from majula.messages.auth import Audit, Audited, Noted, Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Settings, SettingsApplied
 from majula.messages.supervision import (
+    ChildSpec,
     Drain,
     Drained,
     Escalate,
@@ -50,6 +53,7 @@ from majula.supervision.events import (
     ChildEscalated,
     ChildExited,
     ChildReady,
+    CodeLoaded,
     Create,
     DrainChild,
     DrainRequested,
@@ -77,21 +81,6 @@ _log = logging.getLogger(__name__)
 _KILL_TIMEOUT_S = 1.5
 
 
-def load_actor(path: str) -> type[MajulaActor]:
-    """Import the actor class at a dotted path.
-
-    Raises:
-        ImportError, AttributeError: there is no such class.
-        TypeError: the class is not a MajulaActor.
-    """
-    module_name, _, class_name = path.rpartition(".")
-    module = importlib.import_module(module_name)
-    actor_class = getattr(module, class_name)
-    if not (isinstance(actor_class, type) and issubclass(actor_class, MajulaActor)):
-        raise TypeError(f"{path} is not a MajulaActor")
-    return actor_class
-
-
 class _Child(msgspec.Struct, frozen=True):
     """One start of a supervised role."""
 
@@ -116,7 +105,9 @@ class SupervisorActor(MajulaActor):
         else:
             self._parent = self.parent
             root_entry = None
-        self._core = SupervisorCore(role=self.role, settings=config, entry=root_entry)
+        self._core = SupervisorCore(role=self.role, settings=config, entry=root_entry, may_create=self._may_create)
+        self._loader = loader_of(self.loop)
+        self._awaits_loader = False
 
         # The children that have not ended yet, and the address of the newest one of each role.
         self._children: dict[Address, _Child] = {}
@@ -154,7 +145,8 @@ class SupervisorActor(MajulaActor):
         # The loop may fire a clock tick early, but the core must see its deadline as reached.
         now = max(deadline, self.loop.time())
         if self._is_core_started:
-            self._step(TimerFired(), now)
+            activities = {pid: activity_of(pid) for pid in self._core.awaited_pids()}
+            self._step(TimerFired(activities), now)
         else:
             self._is_core_started = True
             self._step(SupervisorStarted(), now)
@@ -322,11 +314,25 @@ class SupervisorActor(MajulaActor):
                 assert_never(effect)
         return None
 
+    def _may_create(self, spec: ChildSpec) -> bool:
+        """Whether the child's code is loaded, and a fork is safe. If not, the core gets `CodeLoaded` later."""
+        if self._loader.prepare(spec.actor):
+            return True
+        if not self._awaits_loader:
+            self._awaits_loader = True
+            self.spawn(self._await_loader(), name="import")
+        return False
+
+    async def _await_loader(self) -> None:
+        await self._loader.idle()
+        self._awaits_loader = False
+        self._step(CodeLoaded())
+
     def _create(self, effect: Create) -> ChildCreated | ChildExited:
         """Create a child. A failure is reported like the end of a child, so that the core tries again later."""
         spec = effect.spec
         try:
-            actor_class = load_actor(spec.actor)
+            actor_class = self._loader.take(spec.actor)
             config: bytes = spec.config
             if issubclass(actor_class, SupervisorActor):
                 config = self._add_supervisor_state(config, effect.incarnations)

@@ -31,8 +31,10 @@ _TESTS = str(Path(__file__).parent)
 ARGUED = {
     "system/process/linux.py:resident_bytes": "a file of /proc is answered from the kernel's memory",
     "system/process/linux.py:container_bytes": "the same",
-    "runner/forked_tree.py:_children": "the same",
+    "system/scheduler.py:_read": "the same",
+    "actorsystem/forked/forking.py:children_of": "the same",
     "runner/forked_tree.py:_is_stopped": "the same",
+    "actorsystem/loading.py:": "a thread begins, or an idle one ends, once for each kind of role",
     "testing/": "a node as a fixture belongs to a test, whose loop serves nobody else",
     "actorsystem/forked/connection.py:listen": "a socket's name in the run directory, once a process",
     "actorsystem/forked/endpoint.py:close": "the same",

@@ -58,7 +58,7 @@ _MOVED_S = 0.1
 """A deadline that is later by so much moves the timer. An idle process pays more for waking than for that."""
 
 _SLEPT_S: Final = 2.5
-"""A gap between two pings that counts as a sleep of the machine. A supervisor that alone is silent for so long is killed."""
+"""A gap between two pings that counts as a sleep of the machine. A supervisor that is held up for so long looks the same."""
 
 
 class State(IntEnum):

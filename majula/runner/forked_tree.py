@@ -14,11 +14,14 @@ from typing import Final
 from thespian.actors import ActorSystemException
 
 from majula.actors.supervisor import SupervisorActor
+from majula.actorsystem.activity import activity_of
 from majula.actorsystem.forked.client import ActorClient
+from majula.actorsystem.forked.forking import children_of
 from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import remove_actor_sockets
-from majula.actorsystem.thespian.base import System
+from majula.actorsystem.thespian.base import System, starting_activity
 from majula.errors import DeadlineExceeded, Unavailable
+from majula.hangs import Activity, Patience
 from majula.messages.base import Address, Message
 from majula.messages.supervision import (
     Ping,
@@ -55,7 +58,7 @@ class ForkedTree(Tree):
         self._client = ActorClient(run_dir, self._take)
         super().__init__(start, callbacks, self._client)
         self._pings = PingSettings()
-        self._missed = 0
+        self._has_answered = True
         self._root_pidfd = -1
 
     @property
@@ -94,7 +97,7 @@ class ForkedTree(Tree):
         while time.monotonic() < until:
             try:
                 if os.waitpid(-1, os.WNOHANG)[0] == 0:
-                    if {os.getpgid(pid) for pid in _children(os.getpid())} == {os.getpgrp()}:
+                    if {os.getpgid(pid) for pid in children_of(os.getpid())} == {os.getpgrp()}:
                         return  # only the writer of the log is left
                     time.sleep(0.002)
             except ChildProcessError:
@@ -109,20 +112,32 @@ class ForkedTree(Tree):
 
         Thespian's admin answers no pings. If it is stopped (SIGSTOP) for as many intervals as a child may miss, the tree ends.
         """
+        patience = self._pings.patience()
         stopped_intervals = 0
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(self._pings.next_at(loop.time()) - loop.time())
             if self._root_pid:
-                if self._missed >= self._pings.misses:
-                    self._ended(f"the root supervisor (pid {self._root_pid}) hung: {self._missed} pings unanswered")
-                self._missed += 1
-                self._outside.send(self._root, Ping(0))
+                self._ping_root(patience)
             else:
                 await self._check_root_start()
             stopped_intervals = stopped_intervals + 1 if _is_stopped(self.admin_pid) else 0
             if stopped_intervals >= self._pings.misses:
                 self._ended(f"the actor system's admin (pid {self.admin_pid}) hung: it is stopped")
+
+    def _ping_root(self, patience: Patience) -> None:
+        if self._has_answered:
+            patience.reset()
+        else:
+            patience.miss(activity_of(self._root_pid))
+        if patience.is_spent:
+            verdict = patience.verdict(f"{self._pings.misses} pings unanswered")
+            self._ended(f"the root supervisor (pid {self._root_pid}) {verdict}")
+        self._has_answered = False
+        self._outside.send(self._root, Ping(0))
+
+    def _starting_activity(self) -> Activity:
+        return starting_activity(self._system.admin)
 
     async def _check_root_start(self) -> None:
         """Check that the root supervisor has not died at its start.
@@ -135,7 +150,7 @@ class ForkedTree(Tree):
             if not self._root_pid:
                 self._ended("the root supervisor died during its start")
         except DeadlineExceeded:
-            return  # busy or stopped: `_not_started` decides
+            return  # busy or stopped: `_limit_start` decides
 
     def _watch_ended(self, watch: asyncio.Task[None]) -> None:
         if not watch.cancelled() and (error := watch.exception()) is not None:
@@ -143,7 +158,7 @@ class ForkedTree(Tree):
 
     def _take(self, message: Message, sender: Address) -> None:
         if isinstance(message, Pong):
-            self._missed = 0
+            self._has_answered = True
         super()._take(message, sender)
 
     def _root_started(self, pid: int) -> None:
@@ -177,14 +192,6 @@ def _is_served(path: Path) -> bool:
     except OSError:
         return False
     return True
-
-
-# These two do without psutil: its import takes 0.9 MB, and its `children` reads every process of the machine.
-def _children(pid: int) -> list[int]:
-    try:
-        return [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    except OSError:
-        return []  # it has ended; its descriptor reports that
 
 
 def _is_stopped(pid: int) -> bool:

@@ -29,8 +29,10 @@ with paused_collector():
     import majula
     from majula.actors.supervisor import SupervisorActor
     from majula.actorsystem import sockets
+    from majula.actorsystem.activity import count_imports
     from majula.actorsystem.address import outside_name
     from majula.actorsystem.asker import Asker
+    from majula.actorsystem.loading import loader_of
     from majula.actorsystem.local_endpoint import LocalEndpoint
     from majula.actorsystem.process import describe, error_of_callback, set_title
     from majula.actorsystem.single import SingleSystem
@@ -115,6 +117,7 @@ class SingleTree(Tree):
         self._outside.attach(endpoint)
         self.system = SingleSystem(endpoint, on_fatal_crash=self._on_fatal_crash, quarantine_reason=quarantine_reason)
         self._is_ending = False
+        loader_of(endpoint.loop).uses_thread = False
 
     async def serve(self, settings: SupervisorSettings) -> None:
         self._end = self._endpoint.loop.create_future()
@@ -189,6 +192,7 @@ class SingleNode(Node):
         sockets.lenders[str(self._run_dir)] = lambda obstacles: sockets.answer_to(obstacles, own, self._on_sockets_asked)
         await super()._open(opened)
         self._beat()
+        count_imports().listen(lambda: self._watchdog.say(b"alive"))  # an import blocks the loop, and with it `_beat`
 
     def _run_tree(self) -> None:
         if self._restart_state.ends:

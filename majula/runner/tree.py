@@ -13,6 +13,7 @@ import msgspec
 from majula import roles
 from majula.actorsystem.asker import Asker
 from majula.errors import MajulaError, Unavailable
+from majula.hangs import Activity, Patience
 from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Prepare, Settings
@@ -33,6 +34,7 @@ from majula.messages.telemetry import SetLevel
 from majula.supervision import SupervisorSettings
 
 _ROOT_STARTS_S: Final = 10.0
+_START_CHECK_S: Final = 0.5
 # `status` does not wait longer for a supervisor, because it must answer while one hangs.
 _STATUS_S: Final = 0.5
 
@@ -151,7 +153,7 @@ class Tree(ABC):
     async def _run_root(self, settings: SupervisorSettings) -> None:
         complete = msgspec.structs.replace(settings, watcher=self._outside.address)
         self._outside.send(self._root, msgspec.structs.replace(self._start, config=msgspec.msgpack.encode(complete)))
-        late = asyncio.get_running_loop().call_later(_ROOT_STARTS_S, self._not_started)
+        late = asyncio.create_task(self._limit_start())
         try:
             await self._end
         finally:
@@ -186,9 +188,19 @@ class Tree(ABC):
     def _root_started(self, pid: int) -> None:
         self._root_pid = pid
 
-    def _not_started(self) -> None:
-        if not self._root_pid:
-            self._ended(f"the root supervisor was not ready within {_ROOT_STARTS_S:g} s")
+    async def _limit_start(self) -> None:
+        """End the tree if the root supervisor does not get ready."""
+        patience = Patience(_ROOT_STARTS_S, _START_CHECK_S)
+        while not patience.is_spent:
+            await asyncio.sleep(_START_CHECK_S)
+            if self._root_pid:
+                return
+            patience.miss(self._starting_activity())
+        self._ended(f"the root supervisor was not ready within {_ROOT_STARTS_S:g} s")
+
+    def _starting_activity(self) -> Activity | None:
+        """The activity of the root supervisor before it has sent its pid; None: it has no process of its own."""
+        return None
 
     def _ended(self, cause: str, *, is_final: bool = False, culprit: Role = "") -> None:
         if not self._end.done():

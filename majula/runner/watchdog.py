@@ -5,8 +5,8 @@ The two talk in lines over the child's standard input and output:
 
     to the child    first `PID RESTART_STATE REASON`: this pid, the last `keep`, and why the child before it ended. Then `stop`,
                     `hangup`, and the reason for which it will be killed at the next tick: it may note where it hangs
-    from the child  `alive`, each second; `keep RESTART_STATE`, for the next child; `notify STATE`, for systemd; `print TEXT`;
-                    `exit CODE`: whenever this child ends, the node ends with that code
+    from the child  `alive`, each second and with each module that it imports; `keep RESTART_STATE`, for the next child;
+                    `notify STATE`, for systemd; `print TEXT`; `exit CODE`: whenever this child ends, the node ends with that code
 
 The child ends when its input does. Time is counted in ticks, not read from a clock: a machine that has slept has missed none.
 """
@@ -22,8 +22,10 @@ from queue import Empty, Full, Queue, SimpleQueue
 from threading import Thread
 from typing import IO, Any
 
+from majula.hangs import Activity, Patience
 from majula.runner import log_writer, plain_lines
 from majula.system import systemd, terminal
+from majula.system.scheduler import scheduling_of
 
 TICK_S = 1.0
 
@@ -87,26 +89,30 @@ class Watchdog:
         self._to_child.put(b"%d %s %s" % (os.getpid(), self._state, former_reason.encode()))
         _begin(_write_lines, self._to_child, child.stdin)
         _begin(_read_lines, child.stdout, self._events)
-        patience = _STARTING_TICKS
-        missed = 0  # ticks since the child's last sign of life
+        limit_s = _STARTING_TICKS * TICK_S
+        patience = Patience(limit_s, TICK_S)
+        is_killed = False
         reason = ""
         while (line := self._next_event()) != b"":
             if os.getpid() == 1:
                 _reap_orphans(child.pid)
             if line == b"alive":
-                patience = self._order["hung_ticks"]
-                missed = 0
+                limit_s = self._order["hung_ticks"] * TICK_S
+                patience = Patience(limit_s, TICK_S)
                 continue
             if line is not None:
                 self._take(line)
                 continue
-            missed += 1
-            if missed == patience:
-                reason = f"hung: no answer for {missed * TICK_S:g} s"
-                self._to_child.put(reason.encode())
-            elif missed == patience + 1:
+            if not patience.is_spent:
+                # A healthy child often misses one tick, since it speaks only once a tick.
+                patience.miss(Activity(scheduling_of(child.pid)) if patience.missed else None)
+                if patience.is_spent:
+                    reason = patience.verdict(f"no answer for {limit_s:g} s")
+                    self._to_child.put(reason.encode())
+            elif not is_killed:
                 child.kill()
-            elif missed > patience and self._code is not None:
+                is_killed = True
+            elif self._code is not None:
                 return reason  # a thread of it waits for a stalled disk. It runs no more code
         self._to_child.put(b"")
         status = child.wait()

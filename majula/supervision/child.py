@@ -6,9 +6,11 @@ from collections import deque
 from math import inf
 
 from majula.findings import Finding
+from majula.hangs import Activity, Patience
 from majula.messages.base import Address
 from majula.messages.supervision import ChildSpec, ChildStatus, Death, Figure, RoleState
 from majula.supervision.budget import RestartBudget
+from majula.supervision.spec import PingSettings
 
 # Much slower than what spends a restart budget, so that a child which fails each time it returns from quarantine counts too.
 _REPEATED_FAILURES = 3
@@ -18,7 +20,7 @@ _REPEATED_WITHIN_S = 600.0
 class Child:
     """One child."""
 
-    def __init__(self, spec: ChildSpec, position: int, budget: RestartBudget) -> None:
+    def __init__(self, spec: ChildSpec, position: int, budget: RestartBudget, pings: PingSettings) -> None:
         self.spec = spec
         self.position = position
         self.budget = budget
@@ -37,7 +39,8 @@ class Child:
         self.settled = False  # it was ready once, or is in quarantine: the next children may start
         self.ready_at = 0.0
         self.heard_at = 0.0
-        self.missed = 0
+        self.ping_patience = pings.patience()
+        self.start_patience = Patience(spec.start_s, pings.interval_s)
         self.asked = False  # a ping is unanswered
         self.verdict = ""  # reason for killing it; its exit would only show "killed by SIGKILL"
         self.is_leaving = False  # to be removed when it has ended
@@ -48,6 +51,11 @@ class Child:
     @property
     def is_alive(self) -> bool:
         return self.state in ("starting", "running", "stopping")
+
+    @property
+    def is_pinged(self) -> bool:
+        # Also during its start: `start_s` is for a child that answers pings and never gets ready.
+        return self.state in ("starting", "running") and bool(self.address)
 
     def keeps_failing(self, now: float) -> bool:
         return len(self.failed_at) == _REPEATED_FAILURES and now - self.failed_at[0] < _REPEATED_WITHIN_S
@@ -62,8 +70,15 @@ class Child:
         self.state = "starting"
         self.timer_at = now + self.spec.start_s
         self.verdict = ""
-        self.missed = 0
+        self.start_patience.reset()
+        self.ping_patience.reset()
         self.asked = False
+
+    def extend_start(self, activity: Activity | None) -> None:
+        """Count one interval of the start, and move its deadline by the time that is excused."""
+        before_s = self.start_patience.excused_s
+        self.start_patience.miss(activity)
+        self.timer_at += self.start_patience.excused_s - before_s
 
     def set_ready(self, pid: int, now: float) -> None:
         """Record that the child's `on_start` has returned."""
@@ -73,7 +88,7 @@ class Child:
         self.is_changing = False
         self.pid = pid or self.pid
         self.ready_at = self.heard_at = now
-        self.missed = 0
+        self.ping_patience.reset()
         self.asked = False
 
     def set_ended(self) -> None:

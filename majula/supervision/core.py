@@ -21,12 +21,14 @@ budgets are spent.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from math import inf
 from typing import Literal, assert_never
 
 import msgspec
 
 from majula import roles
+from majula.hangs import Activity
 from majula.messages.base import Role
 from majula.messages.supervision import Children, ChildSpec, Escalate, Happening, Report, RoleEntry, Roles, RoleSubtree, Status
 from majula.supervision.budget import RestartBudget
@@ -41,6 +43,7 @@ from majula.supervision.events import (
     ChildEscalated,
     ChildExited,
     ChildReady,
+    CodeLoaded,
     Create,
     DrainRequested,
     Effect,
@@ -77,20 +80,30 @@ class SupervisorCore:
     Args:
         role: the supervisor's role.
         entry: the root supervisor's own entry, for the registry; None for others.
+        may_create: whether a child that is due can be created now. If not, it keeps waiting, and CodeLoaded must follow.
     Raises:
         SpecError: invalid settings.
     """
 
-    def __init__(self, *, role: Role, settings: SupervisorSettings, entry: RoleEntry | None = None) -> None:
+    def __init__(
+        self,
+        *,
+        role: Role,
+        settings: SupervisorSettings,
+        entry: RoleEntry | None = None,
+        may_create: Callable[[ChildSpec], bool] = lambda spec: True,
+    ) -> None:
         validate(settings)
         self._role = role
         self._settings = settings
+        self._may_create = may_create
         self._registry = RoleRegistry(settings.incarnations)
         if entry is not None:
             self._registry.add(role, entry)
         self._roles = Roles(version=0, entries={})
         self._children = {
-            spec.role: Child(spec, position, RestartBudget(settings.budget)) for position, spec in enumerate(settings.children)
+            spec.role: Child(spec, position, RestartBudget(settings.budget), settings.pings)
+            for position, spec in enumerate(settings.children)
         }
         self._taking_down: list[Child] = []  # in start order; the last one stops first
         self._tick_at = inf
@@ -107,6 +120,10 @@ class SupervisorCore:
         drain_at = inf if self._drain is None else self._drain.next_deadline()
         return min(self._tick_at, drain_at, min((c.timer_at for c in self._children.values()), default=inf))
 
+    def awaited_pids(self) -> set[int]:
+        """The processes whose activity the next TimerFired needs: those of the children that start or owe an answer."""
+        return {child.pid for child in self._children.values() if child.is_pinged and (child.asked or child.state == "starting")}
+
     def handle(self, event: Event, now: float) -> list[Effect]:
         """The effects of an event. Events of earlier incarnations and of unknown roles have none."""
         self._excuse_standstill(now)
@@ -116,6 +133,8 @@ class SupervisorCore:
                 self._tick_at = self._settings.pings.next_at(now)
                 # Publish the entry of the root, or replace the subtree of this supervisor's previous incarnation in its parent.
                 self._registry_changed = True
+            case CodeLoaded():
+                pass  # `_advance` starts the children.
             case ChildCreated():
                 self._on_created(event)
             case ChildReady():
@@ -141,7 +160,7 @@ class SupervisorCore:
             case StopRequested():
                 self._on_stop(now)
             case TimerFired():
-                self._on_timer(now)
+                self._on_timer(event, now)
             case _:
                 assert_never(event)
         self._advance(now)
@@ -217,7 +236,7 @@ class SupervisorCore:
             else:
                 self._replace_spec(child, spec, now)
         for spec in wanted.values():
-            added = Child(spec, self._next_position(), RestartBudget(self._settings.budget))
+            added = Child(spec, self._next_position(), RestartBudget(self._settings.budget), self._settings.pings)
             added.is_changing = True
             self._children[spec.role] = added
         validate(msgspec.structs.replace(self._settings, children=tuple(child.spec for child in self._children.values())))
@@ -265,7 +284,7 @@ class SupervisorCore:
     def _on_answered(self, event: ChildAnswered, now: float) -> None:
         child = self._children.get(event.role)
         if child is not None and child.state in ("starting", "running"):
-            child.missed = 0
+            child.ping_patience.reset()
             child.asked = False
             child.heard_at = now
             child.statistics = event.statistics
@@ -351,20 +370,19 @@ class SupervisorCore:
                 child.state, child.timer_at = "stopped", inf
         self._take_down([child for child in self._children.values() if child.state in ("starting", "running")])
 
-    def _on_timer(self, now: float) -> None:
+    def _on_timer(self, event: TimerFired, now: float) -> None:
         if now >= self._tick_at:
             self._tick_at = self._settings.pings.next_at(now)
             self._sequence += 1
             for child in self._children.values():
-                # Also during its start: `start_s` is for a child that answers pings and never gets ready.
-                if child.state in ("starting", "running") and child.address:
-                    self._watch(child)
+                if child.is_pinged:
+                    self._watch(child, event.activities.get(child.pid))
         for child in self._children.values():
             if now < child.timer_at:
                 continue
             if child.state == "starting":
                 child.timer_at = inf
-                self._hung(child, f"hung: not ready within {child.spec.start_s:g} s")
+                self._hung(child, child.start_patience.verdict(f"not ready within {child.spec.start_s:g} s"))
             elif child.state == "stopping":
                 child.timer_at = inf
                 child.verdict = f"killed: did not stop within {child.spec.shutdown_s:g} s"
@@ -388,11 +406,14 @@ class SupervisorCore:
             if child.state in ("starting", "stopping") and child.timer_at < inf:
                 child.timer_at = now + (child.spec.start_s if child.state == "starting" else child.spec.shutdown_s)
 
-    def _watch(self, child: Child) -> None:
-        child.missed = child.missed + 1 if child.asked else 0
-        if child.missed >= self._settings.pings.misses:
+    def _watch(self, child: Child, activity: Activity | None) -> None:
+        if child.state == "starting":
+            child.extend_start(activity)
+        if child.asked:
+            child.ping_patience.miss(activity)
+        if child.ping_patience.is_spent:
             if not child.verdict:
-                self._hung(child, f"hung: {child.missed} pings unanswered")
+                self._hung(child, child.ping_patience.verdict(f"{self._settings.pings.misses} pings unanswered"))
             return
         child.asked = True
         self._effects.append(PingChild(role=child.spec.role, sequence=self._sequence))
@@ -487,7 +508,7 @@ class SupervisorCore:
     def _start_those_due(self, now: float) -> None:
         earlier_are_ready = True
         for child in self._children.values():
-            if child.state in ("waiting", "quarantined") and child.is_due and earlier_are_ready:
+            if child.state in ("waiting", "quarantined") and child.is_due and earlier_are_ready and self._may_create(child.spec):
                 self._create(child, now)
             if self._settings.strategy == "one_for_one":
                 earlier_are_ready = earlier_are_ready and child.settled

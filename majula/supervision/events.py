@@ -5,12 +5,17 @@ from __future__ import annotations
 from msgspec import Struct
 
 from majula.findings import Finding
+from majula.hangs import Activity
 from majula.messages.base import Address, Role
 from majula.messages.supervision import ChildSpec, Escalate, Figure, Report, Roles, RoleSubtree
 
 
 class SupervisorStarted(Struct, frozen=True):
     """Event: the supervisor has started, and starts its children."""
+
+
+class CodeLoaded(Struct, frozen=True):
+    """Event: an import has ended, so the children that `may_create` has held back may start."""
 
 
 class ChildCreated(Struct, frozen=True):
@@ -98,9 +103,13 @@ class StopRequested(Struct, frozen=True):
 class TimerFired(Struct, frozen=True):
     """Event: the deadline is reached. An early or repeated one has no effect."""
 
+    activities: dict[int, Activity] = {}
+    """The activity of each process of `SupervisorCore.awaited_pids`."""
+
 
 Event = (
     SupervisorStarted
+    | CodeLoaded
     | ChildCreated
     | ChildReady
     | ChildExited

@@ -9,6 +9,7 @@ from typing import get_args
 import msgspec
 
 from majula import roles
+from majula.hangs import Patience
 from majula.messages.base import Address, Role
 from majula.messages.supervision import Children, ChildSpec, Restart, Strategy
 from majula.rates import next_tick
@@ -35,9 +36,13 @@ class PingSettings(msgspec.Struct, frozen=True):
     interval_s: float = 0.5
     """Seconds between two pings."""
     misses: int = 4
-    """A child with this number of unanswered pings in a row hangs."""
+    """A child with this number of unanswered pings in a row hangs, unless `majula.hangs` excuses it."""
     is_aligned: bool = False
     """Ping at multiples of the interval; see `next_tick`."""
+
+    def patience(self) -> Patience:
+        """A new count of unanswered pings."""
+        return Patience(self.misses * self.interval_s, self.interval_s)
 
     def next_at(self, now: float) -> float:
         """The time of the next ping. From now, not from the last time: after a pause of the whole machine, no pings are sent for

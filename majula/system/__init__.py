@@ -12,7 +12,7 @@ or `windows`. `posix` has what the first two share.
 - `databases`: the SQLite files that this process has open, whose POSIX locks any `close` would end.
 - `programs`: other processes: start, watch and end them. `services`: start a node at boot or at login.
 - `terminal`: a command's standard streams, Ctrl-C, and the user's shell. `extras`: the command that installs an extra.
-- `clock`: a clock that goes on while the machine sleeps.
+- `clock`: a clock that goes on while the machine sleeps. `scheduler`: how long a process waits for a processor.
 - `systemd`: what a service tells it. `linux`: calls for the parts that run only there.
 """
 

@@ -8,11 +8,13 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from majula.actorsystem.activity import activity_of
 from majula.actorsystem.address import NameSource
 from majula.actorsystem.forked.connection import listen
 from majula.actorsystem.forked.endpoint import Endpoint
 from majula.actorsystem.forked.forking import ChildProcess, fork_child
 from majula.actorsystem.rundir import remove_sockets_of, socket_path
+from majula.hangs import Patience
 from majula.messages.base import Address
 from majula.messages.supervision import EndHosted, HostActor, HostedEnded, Start, Started
 
@@ -21,7 +23,8 @@ if TYPE_CHECKING:
     from majula.actorsystem.mailbox import ActorMailbox
 
 _HOST_ANSWERS_S: Final = 1.0
-"""A host that has not ended an actor within this time hangs, and is killed."""
+"""A host that has not ended an actor within this time hangs, and is killed, unless `majula.hangs` excuses it."""
+_HOST_CHECK_S: Final = 0.25
 _KILLED_S: Final = 1.0
 """A killed process that is not gone after this time waits for a stalled disk."""
 
@@ -140,11 +143,18 @@ class ForkedChildren:
         if host is not None:
             local_id = int(address.partition("#")[2])
             self._endpoint.send_message(host, self._mailbox.local_id, EndHosted(local_id=local_id))
-            self._endpoint.loop.call_later(_HOST_ANSWERS_S, self._kill_silent_host, address, host, number)
+            patience = Patience(_HOST_ANSWERS_S, _HOST_CHECK_S)
+            self._endpoint.loop.call_later(_HOST_CHECK_S, self._kill_silent_host, address, number, patience)
 
-    def _kill_silent_host(self, address: Address, host: Address, number: int) -> None:
-        if address in self._hosted and host in self._processes:
-            self._processes[host].send_signal(number)
+    def _kill_silent_host(self, address: Address, number: int, patience: Patience) -> None:
+        if address not in self._hosted:
+            return  # The host has ended the actor, or has ended itself.
+        host = self._processes[self._hosted[address]]
+        patience.miss(activity_of(host.pid))
+        if patience.is_spent:
+            host.send_signal(number)
+        else:
+            self._endpoint.loop.call_later(_HOST_CHECK_S, self._kill_silent_host, address, number, patience)
 
     def abandon(self, reason: str) -> None:
         """Kill all children, after the end of a hosted actor. If a process ends, the kernel does this."""

@@ -15,8 +15,10 @@ import sys
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NoReturn
 
+from majula.actorsystem.activity import count_imports
 from majula.actorsystem.process import STOPPED, EndedBadly, describe
 from majula.system import linux
 
@@ -117,6 +119,7 @@ def fork_child(main: Callable[[], None], *, keep: Iterable[int] = (), dies_with_
     Raises:
         OSError: no more processes.
     """
+    count_imports()  # before the fork, so that both processes share the counters
     parent_pid = os.getpid()
     read_fd, write_fd = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
     # Block signals until the child has removed the parent's handlers, which would act on the parent's loop.
@@ -134,6 +137,14 @@ def fork_child(main: Callable[[], None], *, keep: Iterable[int] = (), dies_with_
     os.close(write_fd)
     signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
     return ChildProcess(pid, read_fd)
+
+
+def children_of(pid: int) -> list[int]:
+    """The children of a process, oldest first. psutil would take 0.9 MB, and read every process of the machine."""
+    try:
+        return [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+    except OSError:
+        return []  # it has ended; its descriptor reports that
 
 
 def found_tree(main_pid: int) -> None:

@@ -7,12 +7,11 @@ pings, and the host is killed.
 
 from __future__ import annotations
 
-import importlib
 import logging
-from typing import Any
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.forked.children import ForkedChildren
+from majula.actorsystem.loading import load_actor
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.actorsystem.process import STOPPED, Dropped, EndedBadly, describe
 from majula.messages.base import Address
@@ -33,12 +32,8 @@ class Host(MajulaActor):
         mailboxes = self._mailbox.endpoint.mailboxes
         if order.local_id in mailboxes:
             raise ValueError(f"{self.address}: local id {order.local_id} is in use")
-        module_name, _, class_name = order.actor.rpartition(".")
         try:
-            cls: Any = getattr(importlib.import_module(module_name), class_name)
-            if not (isinstance(cls, type) and issubclass(cls, MajulaActor)):
-                raise TypeError(f"{order.actor} is not a MajulaActor")
-            actor = cls()
+            actor = load_actor(order.actor)()
             mailboxes[order.local_id] = actor._mailbox = ActorMailbox(actor, self._mailbox.endpoint, order.local_id, self)
         except Exception as error:
             _log.exception("%s: cannot create %s", self.role, order.actor)

@@ -26,16 +26,19 @@ from thespian.system.systemBase import systemBase
 from thespian.system.transport import ExternalInterfaceTransportInit, ReceiveEnvelope, TransmitIntent
 from thespian.system.utilis import thesplog_control
 
+from majula.actorsystem.activity import activity_of
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.forked.forking import ChildProcess, fork_child
+from majula.actorsystem.forked.forking import ChildProcess, children_of, fork_child
 from majula.actorsystem.rundir import prepare, remove_actor_sockets, socket_path
 from majula.actorsystem.thespian.managers import run_admin
 from majula.actorsystem.thespian.transport import EPOCH, RUN_DIRECTORY, UnixTransport
+from majula.hangs import Activity, Patience
 from majula.messages.base import Address
 
 BASE_NAME: Final = "majulaBase"
 _STARTS_WITHIN: Final = timedelta(seconds=3)
 """Time limit for the start of the admin, and again for the root actor. Both take some 30 ms. Meanwhile the caller is blocked."""
+_START_CHECK_S: Final = 0.5
 _ADMIN_ENDS_S: Final = 2.0
 
 _epochs: dict[str, int] = {}
@@ -96,14 +99,26 @@ class ActorSystemBase(systemBase):  # type: ignore[misc]  # Thespian has no type
             self.admin_process.reap()
 
 
+def starting_activity(admin: ChildProcess) -> Activity:
+    """The activity of the process that a start waits for: the root actor, or the admin until it has forked that."""
+    children = children_of(admin.pid)
+    return activity_of(children[-1] if children else admin.pid)
+
+
 def _first_message(transport: UnixTransport, admin: ChildProcess) -> object:
     """The first message; None: timeout, or the admin has ended."""
+    patience = Patience(_STARTS_WITHIN.total_seconds(), _START_CHECK_S)
     transport.loop.add_reader(admin.fileno(), transport.abort_run)
     try:
-        found = transport.run(None, _STARTS_WITHIN)
+        while True:
+            found = transport.run(None, timedelta(seconds=_START_CHECK_S))
+            if isinstance(found, ReceiveEnvelope):
+                return found.message
+            patience.miss(starting_activity(admin))
+            if patience.is_spent or not admin.is_alive():
+                return None
     finally:
         transport.loop.remove_reader(admin.fileno())
-    return found.message if isinstance(found, ReceiveEnvelope) else None
 
 
 def _next_epoch(run_dir: str) -> int:

@@ -11,15 +11,18 @@ from contextlib import suppress
 from pathlib import Path
 
 from majula.actorsystem.mailbox import ActorMailbox
+from tests.starving import import_slowly, starve
 
 MODULE = "tests.cluster.rigs.faulty_node"
 REASON = "RuntimeError: told to fail"
+_HELD_S = 4.0
 
 
 def order_fault(run_dir: Path, role: str, fault: str) -> Path:
     """The role fails at its next ping or timer. Returns the file of the order.
 
     fault: `raise`, `kill`, `hang`; `callback`: a callback on its loop raises. After `always `: until the file is removed.
+    `import` and `starve` only hold it up for some seconds.
     """
     (run_dir / "order").write_text(fault)
     return (run_dir / "order").rename(run_dir / f"fault-{role}")
@@ -50,6 +53,10 @@ def _obey(mailbox: ActorMailbox) -> None:
         os.kill(os.getpid(), signal.SIGKILL)
     elif fault == "hang":
         threading.Event().wait()
+    elif fault == "import":
+        import_slowly(order.parent, _HELD_S)
+    elif fault == "starve":
+        starve(_HELD_S)
 
 
 def _then_obey(name: str) -> None:

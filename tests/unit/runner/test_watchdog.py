@@ -13,6 +13,7 @@ from majula.config import load_node_config
 from majula.config.actor import config_settings
 from majula.runner.plan import make_plan
 from majula.runner.single import RestartState
+from tests import starving
 
 WATCHDOG = "from majula.runner import watchdog; watchdog.TICK_S = 0.05; watchdog._STARTING_TICKS = 2000; watchdog.main()"
 CHILD = """
@@ -66,6 +67,13 @@ log(reason.partition(") ")[2]); say("exit 7")
 )
 def test_next_child_gets_the_last_whole_state_and_the_reason(end, reason):
     assert run(second_after(end) + "log(state)") == (7, "", f"{reason}\nsecond\n")
+
+
+@pytest.mark.slow
+def test_child_that_waits_for_a_processor_is_not_killed():
+    root = os.path.dirname(starving.__file__)
+    program = f"sys.path.append({root!r}); from starving import starve; say('alive'); starve(1.5); say('exit 7')"
+    assert run(program, hung_ticks=16) == (7, "", "")
 
 
 def test_ctrl_c_does_not_interrupt_a_child_that_starts():

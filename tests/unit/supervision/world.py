@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from majula.hangs import Activity
 from majula.messages.base import Role
 from majula.messages.supervision import ChildSpec, Escalate, Report, Roles, RoleSubtree, Strategy
 from majula.supervision import SupervisorCore, SupervisorSettings
@@ -61,7 +62,9 @@ class World:
             drain_stages=drain_stages,
             optional_host="host:optional",
         )
-        self.core = SupervisorCore(role="supervisor:root", settings=settings)
+        self.core = SupervisorCore(role="supervisor:root", settings=settings, may_create=lambda _: not self.is_importing)
+        self.is_importing = False
+        self.activity: Callable[[], Activity] = Activity
         self.living: dict[Role, int] = {}
         self.frozen: set[Role] = set()
         self.broken: set[Role] = set()
@@ -102,7 +105,7 @@ class World:
         while (deadline := self.core.next_deadline()) <= end and not until():
             assert deadline >= self.now, f"deadline {deadline} lies before now {self.now}"
             self.now = deadline
-            self.feed(TimerFired())
+            self.feed(TimerFired({pid: self.activity() for pid in self.core.awaited_pids()}))
             assert self.core.next_deadline() > self.now, "the timer spins"
         if not until():
             self.now = end
