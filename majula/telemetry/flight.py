@@ -7,7 +7,7 @@ passed on, so they hold numbers, roles and reasons, and of clients nothing but t
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -46,6 +46,7 @@ class EventRing:
         self._each, self._limit_bytes = each, limit_bytes
         self._by_name: dict[str, deque[tuple[EventLine, int]]] = {}
         self._bytes = 0
+        self._bytes_by_name: Counter[str] = Counter()
         self.counts: dict[str, int] = {}
         """Events by name since telemetry has started."""
         self.refused = 0
@@ -68,12 +69,18 @@ class EventRing:
         size = len(_pack(line))
         ring.append((line, size))
         self._bytes += size
+        self._bytes_by_name[event.name] += size
         if len(ring) > self._each:
-            self._bytes -= ring.popleft()[1]
+            self._drop_oldest(event.name)
         while self._bytes > self._limit_bytes:
-            longest = max(self._by_name.values(), key=lambda other: sum(size for _, size in other))
-            self._bytes -= longest.popleft()[1]
+            ((largest_name, _),) = self._bytes_by_name.most_common(1)
+            self._drop_oldest(largest_name)
         return line
+
+    def _drop_oldest(self, name: str) -> None:
+        _, size = self._by_name[name].popleft()
+        self._bytes -= size
+        self._bytes_by_name[name] -= size
 
     def lines(self) -> list[EventLine]:
         """All kept events, oldest first."""
