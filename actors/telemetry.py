@@ -1,9 +1,9 @@
 """The telemetry actor: collects events and statistics of all roles and serves them to operators. Its failure affects no client.
 
 Once a second, and for each reader, it asks the supervisors for the statistics and findings of all roles. It keeps the changes for
-the flight recorder. Gateways and links report their clients and peers by themselves. Requests about a single role (stacks, tasks,
-queues, tap) are passed on to it. It tells the gateways when the node is ready. The rules are in
-`majula.telemetry`.
+the flight recorder. Links report their peers by themselves. Requests about a single role (stacks, tasks, queues, tap) are passed
+on to it. It tells the gateways when the node is ready; `telemetry_gateways` publishes events through them and fetches their
+clients. The rules are in `majula.telemetry`.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import TypeVar
 import msgspec
 
 from majula import roles
+from majula.actors.telemetry_gateways import ClientCollector, EventPublisher
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.errors import DeadlineExceeded, NotFound, Unavailable
@@ -28,7 +29,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.link import Measured
 from majula.messages.operations import Caller
 from majula.messages.supervision import Status, StatusRequest
-from majula.messages.telemetry import ClientFigures, Event, Look, Looked, NodeFacts, PublishEvent, SetLevel, WaitsFor, What
+from majula.messages.telemetry import Event, EventsLost, Look, Looked, NodeFacts, SetLevel, WaitsFor, What
 from majula.operations import Operation
 from majula.rates import next_tick
 from majula.routing.link_state import TEXT
@@ -36,13 +37,12 @@ from majula.routing.operations import CLIENTS, ClientsAnswer, ClientsRequest
 from majula.system.process import cpu_seconds, resident_bytes
 from majula.telemetry import operations
 from majula.telemetry.clients import ClientStatistics
-from majula.telemetry.events import EVENTS, TOPICS
+from majula.telemetry.events import EVENTS
 from majula.telemetry.flight import EventRing, StatisticsHistory, recording, write_recording
 from majula.telemetry.health import OpenFindings, lacking, node_findings
 from majula.telemetry.levels import EVERYBODY, LogLevels
 from majula.telemetry.links import LinkStatistics
 from majula.telemetry.operations import (
-    EventLine,
     EventsAnswer,
     EventsRequest,
     FlightAnswer,
@@ -53,6 +53,7 @@ from majula.telemetry.operations import (
     QueuesAnswer,
     RoleLine,
     RoleRequest,
+    SlowClient,
     StacksAnswer,
     StatusAnswer,
     TapAnswer,
@@ -72,8 +73,6 @@ AFTER_PINGS_S = 0.01  # their answers bring the statistics
 SOON_S = 0.1
 # A status report is outdated after three missed ones.
 FRESH_S = 3.0
-# Limit of published events, so that clients that come and go do not occupy a gateway.
-PUBLISHED_PER_S = 500
 # The recording of a crash waits for a moment to include the consequences, and a series of crashes shares one.
 DUMP_AFTER_S = 1.0
 DUMP_EVERY_S = 10.0
@@ -103,6 +102,8 @@ class TelemetryActor(MajulaActor):
         self._runner: Address | None = None
         self._role_states = RoleStates(fresh_s=FRESH_S)
         self._clients = ClientStatistics(self.node_id)
+        self._client_collector = ClientCollector(self, self._clients)
+        self._publisher = EventPublisher(self)
         self._load = LoadMeter(os.cpu_count() or 1)
         self._links = LinkStatistics()
         # Above all numbers from before a restart, and exact in JSON.
@@ -116,8 +117,6 @@ class TelemetryActor(MajulaActor):
         self._dump_at = inf
         self._dumped_at = -inf
         self._dump_reason = ""
-        self._published = 0
-        self._unpublished = 0
         self._received = 0
         self._recordings = self._recordings_failed = 0
         self._has_report = asyncio.Event()
@@ -126,6 +125,7 @@ class TelemetryActor(MajulaActor):
         self._open_findings = OpenFindings()
         self._is_ready = False
         self._ready_gateways: set[Address] = set()
+        self.spawn(self._publisher.run(), name="telemetry.publish")
         self._arm()
 
     def on_settings(self, config: TelemetrySettings) -> None:
@@ -138,8 +138,9 @@ class TelemetryActor(MajulaActor):
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._names = {at: name for name, at in self.roles().items()}
+        self._publisher.role_changed(role, is_running=address is not None)
         if role.startswith(roles.GATEWAYS):
-            self._clients.gateway_gone(role)  # after a restart it reports everything anew
+            self._clients.forget(role)  # after a restart it reports everything anew
         if role.startswith(roles.LINKS):
             self._links.role_gone(role)
         if role.startswith(roles.SUPERVISORS):
@@ -154,10 +155,8 @@ class TelemetryActor(MajulaActor):
         match message:
             case Event():
                 self._add_event(message)
-            case ClientFigures():
-                role = self._names.get(sender)
-                if role is not None:
-                    self._clients.update(role, message, self.loop.time())
+            case EventsLost(counts=counts):
+                self._publisher.count_lost(counts)
             case Measured():
                 role = self._names.get(sender)
                 if role is not None and role.startswith(roles.LINKS):
@@ -182,7 +181,6 @@ class TelemetryActor(MajulaActor):
         now = max(deadline, self.loop.time())
         if now >= self._tick_at:
             self._tick_at = next_tick(now, TICK_S) + AFTER_PINGS_S
-            self._published = 0
             self._tick(now)
         if self._levels.next_deadline() <= now and self._levels.expire(now):
             self._send_levels([*self.roles(), roles.RUNNER])
@@ -195,7 +193,7 @@ class TelemetryActor(MajulaActor):
         return {
             "events_total": self._received,
             "events_refused_total": self._events.refused,
-            "events_unpublished_total": self._unpublished,
+            "events_unpublished_total": self._publisher.lost,
             "links_refused_total": self._links.refused,
             "clients": len(self._clients),
             "flights_total": self._recordings,
@@ -211,6 +209,9 @@ class TelemetryActor(MajulaActor):
         self._history.add(lines, time.time())
         self._report_load(lines, self._findings(lines), now)
         self._ask_supervisors()
+        # The gateways of a node without clients are not woken.
+        if len(self._clients) > 0 or _total(lines, roles.GATEWAYS, "clients") > 0:
+            self._client_collector.sample()
 
     def _ask_supervisors(self) -> int:
         """Request the status of all supervisors. Returns the number of the request."""
@@ -240,7 +241,7 @@ class TelemetryActor(MajulaActor):
         """Tell the router the load and health of this node, which it announces to the others."""
         by_pid = {pid: cpu_seconds(pid) for pid in {line.pid for line in lines} if pid}
         cpu_s = {line.role: used_s for line in lines if (used_s := by_pid.get(line.pid)) is not None}
-        busy = self._load.measure(lines, cpu_s, clients=len(self._clients), now=now)
+        busy = self._load.measure(lines, cpu_s, clients=_total(lines, roles.ROUTER, "clients"), now=now)
         if busy is not None:
             self.send_role(roles.ROUTER, msgspec.structs.replace(busy, problem=announcement(found, TEXT)))
 
@@ -273,23 +274,13 @@ class TelemetryActor(MajulaActor):
         line = self._events.add(event)
         if line is None:
             return
-        self._publish(line)
+        payload = _encode_json({**msgspec.structs.asdict(line), "node": self.node_id})
+        self._publisher.publish(line.name, payload)
         event_type = EVENTS.get(event.name)
         if event_type is not None and event_type.dumps and self._dump_at == inf and self._settings.data_dir:
             now = self.loop.time()
             self._dump_reason = f"{event.name} {event.fields.get('offender', '')}".strip()
             self._dump_at = max(now + DUMP_AFTER_S, self._dumped_at + DUMP_EVERY_S)
-
-    def _publish(self, line: EventLine) -> None:
-        """Publish an event on `$SYS.<name>` through any running gateway."""
-        self._published += 1
-        gateway = next((role for role in self.roles() if role.startswith(roles.GATEWAYS)), None)
-        if self._published > PUBLISHED_PER_S or gateway is None:
-            self._unpublished += 1
-            return
-        payload = _encode_json({**msgspec.structs.asdict(line), "node": self.node_id})
-        if not self.send_role(gateway, PublishEvent(TOPICS + line.name, payload)):
-            self._unpublished += 1
 
     # --- operations
 
@@ -370,6 +361,7 @@ class TelemetryActor(MajulaActor):
     async def show_status(self, request: ShowStatus, caller: Caller) -> StatusAnswer:
         lines = await self._fresh_lines()
         found = self._findings(lines)
+        slow_clients = await self._slow_clients(lines)
         return StatusAnswer(
             node=self.node_id,
             version=self._facts.version,
@@ -377,13 +369,23 @@ class TelemetryActor(MajulaActor):
             uptime_s=round(time.monotonic() - self._facts.began_at, 3),
             roles=lines,
             insecure=self._facts.insecure + insecure_paths(lines),
-            slow_clients=self._clients.slow(),
+            slow_clients=slow_clients,
             peers=self._links.peers(self.loop.time()),
             slow_peers=self._links.slow(self.loop.time()),
             problem=joined(sentences(found, "problem")),
             warnings=sentences(found, "warning"),
             findings=found,
         )
+
+    async def _slow_clients(self, lines: tuple[RoleLine, ...]) -> tuple[SlowClient, ...]:
+        """Return the slow clients. The clients are fetched only if a gateway counts a slow one."""
+        if _total(lines, roles.GATEWAYS, "slow_clients") == 0:
+            return ()
+        # The status must not wait for a gateway that hangs.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ROUND_S):
+                await self._client_collector.refresh()
+        return self._clients.slow()
 
     def _lines(self) -> tuple[RoleLine, ...]:
         self.notice_wake()
@@ -395,8 +397,12 @@ class TelemetryActor(MajulaActor):
         return self._events.answer(request)
 
     @serves(CLIENTS)
-    def list_clients(self, request: ClientsRequest, caller: Caller) -> ClientsAnswer:
-        return self._clients.answer(request, self.loop.time())
+    async def list_clients(self, request: ClientsRequest, caller: Caller) -> ClientsAnswer:
+        # A request can overtake the first registry. An empty list would be untrue then.
+        if not any(role.startswith(roles.GATEWAYS) for role in self.roles()):
+            raise Unavailable("telemetry does not know the gateways yet", retry_after_s=0.5)
+        await self._client_collector.refresh()
+        return self._clients.answer(request)
 
     @serves(operations.METRICS, bound=READERS)
     async def show_metrics(self, request: MetricsRequest, caller: Caller) -> MetricsAnswer:
@@ -450,6 +456,11 @@ class TelemetryActor(MajulaActor):
         self._recordings += 1
         self.event("flight.dumped", file=str(path), reason=reason)
         return str(path)
+
+
+def _total(lines: Iterable[RoleLine], role_prefix: str, figure: str) -> int:
+    """Return the sum of one figure over the roles that begin with this prefix."""
+    return sum(int(line.statistics.get(figure, 0)) for line in lines if line.role.startswith(role_prefix))
 
 
 def _process_use(pid: int) -> ProcessUse | None:

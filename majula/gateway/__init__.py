@@ -13,6 +13,7 @@ Read in this order:
 - `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `load`: when the gateway
   accepts no more clients. `renewal`: a new token for an open session.
 - `client_reports`: figures of the clients for telemetry. `mapped_paths`: HTTP requests that go on to a service.
+- `event_gaps`: the notice to subscribers that events of the node were lost.
 - `traffic_log`: calls and publications in the log, at the level `debug`.
 - `transport`: the interface between a gateway and its transports (HTTP, native port). `exchange`: request and answer over a
   session.

@@ -1,10 +1,10 @@
 """Messages to and from the actor `telemetry`. No other actor waits for it, so it may be away at any time.
 
-    any role -> telemetry      Event; a supervisor answers its StatusRequest with Status
-    gateway -> telemetry       ClientFigures (of clients whose figures have changed)
+    any role -> telemetry      Event, EventsLost; a supervisor answers its StatusRequest with Status
     runner -> telemetry        NodeFacts
     telemetry -> any role      Look (stacks, tasks, queues or a tap, for debugging; answered by Looked), SetLevel
-    telemetry -> a gateway     PublishEvent (an event for its topic `$SYS.<name>`), WaitsFor
+    telemetry -> a gateway     AwaitRoutes and PublishEvents (answered by ReadyForEvents), ReportClients (answered by
+                               ClientFigures), WaitsFor
 
 All these messages are `droppable`: what telemetry cannot take is lost. None of them contains tokens or payloads of clients.
 """
@@ -42,6 +42,14 @@ class Event(Message, frozen=True, array_like=True, tag="telemetry.Event"):
     fields: dict[str, Figure] = msgspec.field(default_factory=dict)
 
 
+class EventsLost(Message, frozen=True, array_like=True, tag="telemetry.EventsLost"):
+    """The sender's outbox has refused events. `counts` has their number for each name."""
+
+    droppable: ClassVar[bool] = True
+
+    counts: dict[str, int]
+
+
 class ClientFigure(msgspec.Struct, frozen=True, array_like=True):
     """One session of a gateway.
 
@@ -50,6 +58,7 @@ class ClientFigure(msgspec.Struct, frozen=True, array_like=True):
         token: on whose behalf: a token's id, `uid:1000`, or empty.
         since: seconds since 1970.
         received_messages, sent_messages: how many the gateway has received from it, and sent to it, since it came.
+        received_per_s, sent_per_s: their rates between the last two checks.
     """
 
     number: int
@@ -62,27 +71,43 @@ class ClientFigure(msgspec.Struct, frozen=True, array_like=True):
     functions: int = 0
     received_messages: int = 0
     sent_messages: int = 0
+    received_per_s: float = 0.0
+    sent_per_s: float = 0.0
     waiting_bytes: int = 0
     dropped_messages: int = 0
     is_slow: bool = False
 
 
-class ClientFigures(Message, frozen=True, array_like=True, tag="telemetry.ClientFigures"):
-    """A gateway's clients: those whose figures have changed since they were told the last time, in portions.
+class ReportClients(Message, frozen=True, array_like=True, tag="telemetry.ReportClients"):
+    """Report the next few clients that have arrived, left or changed.
 
     Args:
-        incarnation: the incarnation of the gateway.
-        is_first: forget what was known of this gateway.
-        changed: new, or not as they were.
-        gone: numbers of sessions that have ended.
+        is_first: telemetry knows no client of this gateway.
+        checked_before: a loop time, which is the same in all processes. Clients that were last checked before it are due.
     """
 
     droppable: ClassVar[bool] = True
 
-    incarnation: int
+    number: int
     is_first: bool
+    checked_before: float
+
+
+class ClientFigures(Message, frozen=True, array_like=True, tag="telemetry.ClientFigures"):
+    """The answer to ReportClients.
+
+    Args:
+        changed: clients that are new, or whose figures have changed since their last report.
+        gone: numbers of sessions that have ended.
+        has_more: further clients are due, or have left.
+    """
+
+    droppable: ClassVar[bool] = True
+
+    number: int
     changed: tuple[ClientFigure, ...]
     gone: tuple[int, ...] = ()
+    has_more: bool = False
 
 
 class TreeEnd(msgspec.Struct, frozen=True, array_like=True):
@@ -161,10 +186,38 @@ class Looked(Message, frozen=True, array_like=True, tag="telemetry.Looked"):
     answer: bytes
 
 
-class PublishEvent(Message, frozen=True, array_like=True, tag="telemetry.PublishEvent"):
-    """Publish this on `topic`, which begins with `$SYS.`, to all subscribers of the node. `payload`: JSON."""
+class EventBatch(msgspec.Struct, frozen=True, array_like=True):
+    """Events for their topics, which begin with `$SYS.`.
+
+    Args:
+        gaps: for each topic, the number of events that were lost before these.
+        events: the topic and the JSON of each event, oldest first.
+    """
+
+    gaps: dict[str, int]
+    events: tuple[tuple[str, bytes], ...]
+
+
+class AwaitRoutes(Message, frozen=True, array_like=True, tag="telemetry.AwaitRoutes"):
+    """Answer as soon as you know the subscribers at other gateways and nodes."""
 
     droppable: ClassVar[bool] = True
 
-    topic: str
-    payload: bytes
+    number: int
+
+
+class PublishEvents(Message, frozen=True, array_like=True, tag="telemetry.PublishEvents"):
+    """Tell the subscribers in the mesh of the batch's gaps, publish its events, and answer."""
+
+    droppable: ClassVar[bool] = True
+
+    number: int
+    batch: EventBatch
+
+
+class ReadyForEvents(Message, frozen=True, array_like=True, tag="telemetry.ReadyForEvents"):
+    """The answer to AwaitRoutes and PublishEvents: the gateway can take the next batch."""
+
+    droppable: ClassVar[bool] = True
+
+    number: int

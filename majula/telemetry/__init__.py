@@ -3,7 +3,7 @@
 Read in this order:
 
 - `operations`: what clients can ask.
-- `events`: the declaration of every event.
+- `events`: the declaration of every event. `event_queue`: the events that wait to be published.
 - `lines`: the lines of the log, and the limits of repeated lines and events.
 - `levels`: the log level of each role.
 - `roles`: the state of every role, and the load of the node.

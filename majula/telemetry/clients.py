@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from bisect import bisect_left, bisect_right, insort
 from datetime import UTC, datetime
-from operator import attrgetter
+from heapq import nlargest
+from operator import attrgetter, itemgetter
 from typing import Final
-
-from msgspec import Struct
 
 from majula.messages.base import Role
 from majula.messages.telemetry import ClientFigure, ClientFigures
@@ -18,18 +17,8 @@ _LISTED: Final = 1_024
 _SLOW_LISTED: Final = 64
 # More than a gateway accepts, so the limit is reached only through a fault.
 _CLIENTS_A_GATEWAY: Final = 100_000
-_PASS_S: Final = 1.0
-_PORTION: Final = 1_024
-"""A gateway reports so many clients a second at most. With 10,000 clients each is reported every ten seconds."""
 
-
-class _Known(Struct):
-    """One client: its newest figures, and its rates between the last two reports."""
-
-    figure: ClientFigure
-    reported_at: float
-    received_per_s: float = 0.0
-    sent_per_s: float = 0.0
+_client_id = itemgetter(0)
 
 
 class ClientStatistics:
@@ -41,71 +30,68 @@ class ClientStatistics:
 
     def __init__(self, node: str) -> None:
         self._node = node
-        self._gateways: dict[Role, dict[int, _Known]] = {}
+        self._gateways: dict[Role, dict[int, ClientFigure]] = {}
+        # The client id, gateway and number of each session. The list is kept sorted, so that a page costs only its own lines.
+        self._index: list[tuple[str, Role, int]] = []
+        self._slow: dict[tuple[Role, int], SlowClient] = {}
 
-    def update(self, gateway: Role, message: ClientFigures, now: float) -> None:
-        """A gateway has reported the clients whose figures have changed."""
-        if message.is_first:
-            self._gateways[gateway] = {}
+    def knows(self, gateway: Role) -> bool:
+        """Return whether a gateway has reported since it was last forgotten."""
+        return gateway in self._gateways
+
+    def update(self, gateway: Role, report: ClientFigures) -> None:
+        """Apply a report of a gateway."""
         known = self._gateways.setdefault(gateway, {})
-        for number in message.gone:
-            known.pop(number, None)
-        for figure in message.changed:
-            before = known.get(figure.number)
-            if before is None:
-                if len(known) < _CLIENTS_A_GATEWAY:
-                    known[figure.number] = _Known(figure, now)
-                continue
-            spent_s = max(now - before.reported_at, 0.001)
-            received = figure.received_messages - before.figure.received_messages
-            sent = figure.sent_messages - before.figure.sent_messages
-            known[figure.number] = _Known(figure, now, round(received / spent_s, 1), round(sent / spent_s, 1))
+        for number in report.gone:
+            figure = known.pop(number, None)
+            if figure is not None:
+                del self._index[bisect_left(self._index, (figure.client_id, gateway, number))]
+                self._slow.pop((gateway, number), None)
+        for figure in report.changed:
+            if figure.number not in known:
+                if len(known) >= _CLIENTS_A_GATEWAY:
+                    continue
+                insort(self._index, (figure.client_id, gateway, figure.number))
+            known[figure.number] = figure
+            self._note_slowness(gateway, figure)
 
-    def gateway_gone(self, gateway: Role) -> None:
-        """Forget the clients of a gateway that has ended; they will connect again."""
+    def _note_slowness(self, gateway: Role, figure: ClientFigure) -> None:
+        if not figure.is_slow:
+            self._slow.pop((gateway, figure.number), None)
+            return
+        self._slow[gateway, figure.number] = SlowClient(
+            client=figure.client_id, gateway=gateway, waiting_bytes=figure.waiting_bytes, dropped_messages=figure.dropped_messages
+        )
+
+    def forget(self, gateway: Role) -> None:
+        """Forget the clients of a gateway, because it has ended or a report is lost."""
         self._gateways.pop(gateway, None)
+        self._index = [(client_id, role, number) for client_id, role, number in self._index if role != gateway]
+        self._slow = {key: client for key, client in self._slow.items() if client.gateway != gateway}
 
     def __len__(self) -> int:
-        return sum(map(len, self._gateways.values()))
+        return len(self._index)
 
-    def answer(self, request: ClientsRequest, now: float) -> ClientsAnswer:
+    def answer(self, request: ClientsRequest) -> ClientsAnswer:
         """One page of the list, ordered by client id."""
         if request.node not in ("", self._node):
             return ClientsAnswer((), 0)
-        found = [
-            (gateway, client)
-            for gateway, client in self._all()
-            if not request.client or client.figure.client_id == request.client
-        ]
-        found.sort(key=lambda item: (item[1].figure.client_id, item[0], item[1].figure.number))
-        offset, limit = max(request.offset, 0), min(max(request.limit, 0), _LISTED)
-        return ClientsAnswer(tuple(self._line(*item, now) for item in found[offset : offset + limit]), len(found))
+        start = 0
+        end = len(self._index)
+        if request.client:
+            start = bisect_left(self._index, request.client, key=_client_id)
+            end = bisect_right(self._index, request.client, key=_client_id)
+        page_start = bisect_right(self._index, request.after, start, end, key=_client_id) + max(request.offset, 0)
+        limit = min(max(request.limit, 0), _LISTED)
+        page = self._index[page_start : min(page_start + limit, end)]
+        return ClientsAnswer(tuple(self._line(gateway, number) for _, gateway, number in page), end - start)
 
     def slow(self) -> tuple[SlowClient, ...]:
         """The clients that do not read fast enough, the worst first."""
-        found = [
-            SlowClient(
-                client=client.figure.client_id,
-                gateway=gateway,
-                waiting_bytes=client.figure.waiting_bytes,
-                dropped_messages=client.figure.dropped_messages,
-            )
-            for gateway, client in self._all()
-            if client.figure.is_slow
-        ]
-        found.sort(key=attrgetter("dropped_messages"), reverse=True)
-        return tuple(found[:_SLOW_LISTED])
+        return tuple(nlargest(_SLOW_LISTED, self._slow.values(), key=attrgetter("dropped_messages")))
 
-    def _all(self) -> Iterator[tuple[Role, _Known]]:
-        for gateway, clients in self._gateways.items():
-            for client in clients.values():
-                yield gateway, client
-
-    def _line(self, gateway: Role, client: _Known, now: float) -> ClientLine:
-        figure = client.figure
-        # Unchanged figures are not reported again, so a rate without a report for two passes of its gateway is 0 now.
-        passes = 1 + len(self._gateways[gateway]) // _PORTION
-        is_old = now - client.reported_at > 2.5 * _PASS_S * passes
+    def _line(self, gateway: Role, number: int) -> ClientLine:
+        figure = self._gateways[gateway][number]
         return ClientLine(
             client=figure.client_id,
             node=self._node,
@@ -118,8 +104,8 @@ class ClientStatistics:
             functions=figure.functions,
             received_messages=figure.received_messages,
             sent_messages=figure.sent_messages,
-            received_per_s=0.0 if is_old else client.received_per_s,
-            sent_per_s=0.0 if is_old else client.sent_per_s,
+            received_per_s=round(figure.received_per_s, 1),
+            sent_per_s=round(figure.sent_per_s, 1),
             waiting_bytes=figure.waiting_bytes,
             dropped_messages=figure.dropped_messages,
             is_slow=figure.is_slow,

@@ -370,7 +370,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "events_total": _count("Events received."),
         "events_refused_total": _count("Events that were not kept because there were too many names."),
         "events_unpublished_total": _count(
-            "Events that were not published on $SYS: too many at once, or no gateway was running."
+            "Events that were not published on $SYS: a queue was full, or their gateway ended before it confirmed them."
         ),
         "clients": Metric("Clients with known statistics."),
         "links_refused_total": _count("Measurements of links that were not kept because there were too many links."),

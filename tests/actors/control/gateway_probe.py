@@ -6,7 +6,8 @@ from typing import ClassVar
 
 from majula.auth.book import TOKENS
 from majula.election.rows import CANDIDATES
-from majula.messages.base import Role
+from majula.messages.base import Address, Message, Role
+from majula.messages.telemetry import AwaitRoutes, ClientFigure, ClientFigures, PublishEvents, ReadyForEvents, ReportClients
 from majula.routing.presence import PRESENCE
 from majula.routing.readers import READERS, READING
 from majula.routing.replicas import REPLICATED
@@ -34,6 +35,25 @@ class GatewayProbe(Probe):
         TOKENS: "config",
     }
     copies: ClassVar[dict[str, Role]] = {RETAINED: "topic_manager", PRESENCE: "router", CANDIDATES: "election_group"}
+
+
+class ReportingGatewayProbe(GatewayProbe):
+    """Also answers telemetry. It has the clients of the last ClientFigures that the test has sent it."""
+
+    _clients: tuple[ClientFigure, ...] = ()
+
+    def on_message(self, message: Message, sender: Address) -> None:
+        match message:
+            case ClientFigures(changed=changed):
+                self._clients = changed
+            case ReportClients(number=number):
+                self.send(sender, ClientFigures(number, self._clients))
+            case AwaitRoutes(number=number) | PublishEvents(number=number):
+                self.send(sender, ReadyForEvents(number))
+        super().on_message(message, sender)
+
+    def statistics(self) -> dict[str, int]:
+        return {"slow_clients": sum(client.is_slow for client in self._clients)}
 
 
 class RouterProbe(Probe):

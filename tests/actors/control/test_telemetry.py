@@ -17,7 +17,7 @@ from majula.errors import MajulaError, NotFound, Overloaded
 from majula.messages.link import Measured
 from majula.messages.operations import Caller, OperationRequest
 from majula.messages.supervision import ChildSpec
-from majula.messages.telemetry import ClientFigure, ClientFigures, Event, Look, Looked, NodeFacts, PublishEvent
+from majula.messages.telemetry import ClientFigure, ClientFigures, Event, EventsLost, Look, Looked, NodeFacts, PublishEvents
 from majula.routing.operations import CLIENTS, ClientsRequest
 from majula.telemetry.operations import (
     EVENTS,
@@ -40,13 +40,14 @@ from majula.telemetry.operations import (
     TapRequest,
 )
 from majula.telemetry.settings import TelemetrySettings
-from tests.patience import PATIENCE_S, POLL_S
+from tests.patience import PATIENCE_S, POLL_S, until
 
 from .rig import GATEWAYS, ONE, PROBE, TWO, ControlRig
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 ROLE, LINK = "telemetry", "link:east"
+GATEWAY = f"{__package__}.gateway_probe.ReportingGatewayProbe"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -55,7 +56,7 @@ async def rig(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Control
     (folder / "flight").write_text("")  # where the directory of its recordings should be made: none can be written
     config = msgspec.msgpack.encode(TelemetrySettings(version="1.2", data_dir=str(folder)))
     actor = ChildSpec(role=ROLE, actor="majula.actors.telemetry.TelemetryActor", config=config)
-    async with ControlRig(folder / "r", actor, ChildSpec(role=LINK, actor=PROBE), heard=(LINK,)) as rig:
+    async with ControlRig(folder / "r", actor, ChildSpec(role=LINK, actor=PROBE), heard=(LINK,), gateway=GATEWAY) as rig:
         await rig.ready()
         yield rig
 
@@ -70,10 +71,17 @@ async def events(rig: ControlRig, name: str = "") -> tuple[EventLine, ...]:
 
 async def test_an_event_is_listed_and_published_through_a_gateway(rig: ControlRig) -> None:
     rig.say(ONE, ROLE, event("client.disconnected", client_id="ann"))
-    published = await rig.hears(ONE, PublishEvent, lambda told: told.topic == "$SYS.client.disconnected")
-    payload = msgspec.json.decode(published.payload)
+    published = await rig.hears(ONE, PublishEvents)
+    ((topic, encoded),) = published.batch.events
+    assert topic == "$SYS.client.disconnected"
+    payload = msgspec.json.decode(encoded)
     (listed,) = await events(rig, "client.disconnected")
     assert (payload["fields"], payload["node"], payload["number"]) == ({"client_id": "ann"}, "n1", listed.number)
+
+
+async def test_events_that_a_role_could_not_send_are_a_gap(rig: ControlRig) -> None:
+    rig.say(LINK, ROLE, EventsLost({"link.down": 3}))
+    assert (await rig.hears(ONE, PublishEvents)).batch.gaps == {"$SYS.link.down": 3}
 
 
 async def test_what_roles_and_the_runner_tell_stands_in_status_metrics_and_lists(rig: ControlRig) -> None:
@@ -82,7 +90,7 @@ async def test_what_roles_and_the_runner_tell_stands_in_status_metrics_and_lists
     )
     rig.act(ROLE, facts)
     figure = ClientFigure(number=1, client_id="ann", surface="native", is_slow=True, dropped_messages=3)
-    rig.say(ONE, ROLE, ClientFigures(incarnation=1, is_first=True, changed=(figure,)))
+    rig.act(ONE, ClientFigures(0, (figure,)))
     rig.say(LINK, ROLE, Measured("b", 1, 2.5, 0.0, 0.0, 4_096, 7, 1, 2, 3, 4, 5, is_congested=True))
     while not ((status := await rig.perform(ROLE, STATUS, StatusRequest())).slow_peers and status.slow_clients):
         await asyncio.sleep(POLL_S)
@@ -100,26 +108,29 @@ async def test_what_roles_and_the_runner_tell_stands_in_status_metrics_and_lists
 
 async def test_when_gateways_have_died_their_clients_are_gone_and_events_are_published_by_who_lives(rig: ControlRig) -> None:
     figure = ClientFigure(number=1, client_id="ann", surface="native")
-    rig.say(ONE, ROLE, ClientFigures(incarnation=1, is_first=True, changed=(figure,)))
+    rig.act(ONE, ClientFigures(0, (figure,)))
+    await until(lambda: rig.perform(ROLE, CLIENTS, ClientsRequest()), lambda page: page.of == 1)
     for gateway in GATEWAYS:
         await rig.recovered(gateway, rig.kill(gateway))
     while (await rig.perform(ROLE, CLIENTS, ClientsRequest())).of:
         await asyncio.sleep(POLL_S)
-    heard = [asyncio.create_task(rig.hears(gateway, PublishEvent, lambda told: b"after" in told.payload)) for gateway in GATEWAYS]
-    while not any(task.done() for task in heard):  # told again until then: who dies takes what was on its way along
-        rig.say(TWO, ROLE, event(client_id="after"))
-        await events(rig, "node.ready")
-    for task in heard:
-        task.cancel()
+    rig.say(TWO, ROLE, event(client_id="after"))
+    await rig.hears(ONE, PublishEvents, lambda told: any(b"after" in payload for _, payload in told.batch.events))
 
 
-async def test_flood_of_events_is_kept_within_bounds_and_published_at_a_bounded_rate(rig: ControlRig) -> None:
+async def test_flood_of_events_is_kept_within_bounds_and_published_in_order(rig: ControlRig) -> None:
     for number in range(2_000):
         rig.say(ONE, ROLE, event(client_id=str(number)))
     rig.say(ONE, ROLE, event("node.ready"))
     while not await events(rig, "node.ready"):
         await asyncio.sleep(POLL_S)
     assert len(await events(rig, "client.connected")) == 512
+    published: list[str] = []
+    while len(published) < 2_000:
+        batch = (await rig.hears(ONE, PublishEvents)).batch
+        payloads = [msgspec.json.decode(payload) for topic, payload in batch.events if topic == "$SYS.client.connected"]
+        published += [payload["fields"]["client_id"] for payload in payloads]
+    assert published == [str(number) for number in range(2_000)]
 
 
 async def test_a_changed_level_is_told_with_who_did_it_and_taken_back_by_the_telemetry_that_follows(rig: ControlRig) -> None:

@@ -18,15 +18,3 @@ def test_used_tokens_are_reported_every_thirty_seconds():
         assert actor.send_role.call_count == reports
     actor.send_role.assert_called_with(roles.CONFIG, Used(switch.accounts.take_used()))
     actor.crash.assert_not_called()
-
-
-def test_all_clients_are_reported_again_only_after_a_report_has_failed(monkeypatch):
-    reports = MagicMock()
-    monkeypatch.setattr(periodic, "ClientReports", lambda *_: reports)
-    actor = MagicMock()
-    reporter = periodic.ClientReporter(actor, MagicMock())
-    for is_sent, restarts in ((True, 0), (False, 1)):
-        actor.send_role.return_value = is_sent
-        reporter.sessions_changed()
-        reporter.flush()
-        assert reports.restart.call_count == restarts

@@ -165,10 +165,10 @@ async def test_level_of_a_role_is_changed_at_run_time_and_comes_back(clients: Cl
 async def test_stacks_tasks_queues_and_messages_of_a_role_are_shown_and_never_payloads(clients: Clients) -> None:
     operator, near, far = [await clients.connect(gateway) for gateway in (0, 0, 1)]
     gateway = f"gateway:{clients.node.ports[0]}"
-    stacks, tasks = await operator.debug_stacks(gateway), await operator.debug_tasks(gateway)
+    stacks, tasks = await operator.debug_stacks(gateway), await operator.debug_tasks("telemetry")
     queues = await operator.debug_queues(gateway)
     assert stacks.pid == await clients.node.pid(gateway) and "run_forever" in stacks.threads[0]
-    assert any(task.name == "gateway.tell" and "asyncio" in task.where for task in tasks.tasks)
+    assert any(task.name == "telemetry.publish" and "asyncio" in task.where for task in tasks.tasks)
     assert any(queue.name == "router (control)" and queue.limit_bytes == 16 << 20 for queue in queues.queues)
     await far.subscribe("canary.topic", sync=True)
     tapping = asyncio.create_task(operator.debug_tap(gateway, for_s=3.0))  # a supervisor that sends no ping for so long hangs

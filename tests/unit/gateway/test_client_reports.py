@@ -1,80 +1,84 @@
-"""What a gateway tells telemetry of its clients: what has changed, in portions."""
+"""The reports of a gateway about its clients."""
 
 from __future__ import annotations
 
-import itertools
+import pytest
 
-from majula.gateway.client_reports import ClientReports
-from majula.messages.telemetry import ClientFigures
+from majula.gateway.client_reports import MAX_CHECKED
+from majula.gateway.session import Session
+from majula.messages.telemetry import ClientFigures, ReportClients
 
 from .world import Node
 
 
-def ids(told: ClientFigures | None) -> list[str]:
-    return [] if told is None else sorted(figure.client_id for figure in told.changed)
+def report(node: Node, *, is_first: bool = False) -> ClientFigures:
+    """Ask for the clients whose figures are older than a second."""
+    return node.switches[0].client_reports.report(ReportClients(1, is_first, node.now - 1.0), node.now)
 
 
-def test_client_is_told_of_when_it_comes_and_when_its_figures_change() -> None:
+def ids(figures: ClientFigures) -> list[str]:
+    return sorted(figure.client_id for figure in figures.changed)
+
+
+def test_client_is_reported_when_it_arrives_changes_and_falls_silent() -> None:
     node = Node()
     client = node.client("c1")
-    telling = ClientReports(1, node.switches[0].sessions)
-    assert ids(telling.next(5.0)) == ["c1"]
-    assert telling.next(6.0) is None
+    node.client("label", is_claimed=False)
+    (arrived,) = report(node).changed
     client.publish("a", b"x")
-    (figure,) = (telling.next(7.0) or ClientFigures(1, False, ())).changed
-    assert (figure.received_messages, figure.since) == (1, 5.0)
+    for rate in (0.5, 0.0):
+        node.advance(2.0)
+        (figure,) = report(node).changed
+        assert (figure.received_messages, figure.received_per_s, figure.since) == (1, rate, arrived.since)
+    node.advance(2.0)
+    assert ids(report(node)) == []
 
 
-def test_client_that_has_gone_is_told_of_once() -> None:
+def test_departure_is_reported_once_and_only_for_a_reported_client() -> None:
     node = Node()
     client = node.client("c1")
-    telling = ClientReports(1, node.switches[0].sessions)
-    telling.next(5.0)
-    number = client.session.number
-    node.switches[0].end(client.session, 6.0)
-    told = telling.next(6.0)
-    assert told is not None and told.gone == (number,)
-    assert telling.next(7.0) is None
+    report(node)
+    client.leave()
+    node.client("c2").leave()
+    assert report(node) == ClientFigures(1, (), gone=(client.session.number,))
+    assert report(node).gone == ()
 
 
-def test_everything_is_told_anew_to_a_telemetry_that_knows_nothing() -> None:
+def test_first_report_has_the_present_clients_and_no_departures() -> None:
     node = Node()
     node.client("c1")
-    telling = ClientReports(1, node.switches[0].sessions)
-    telling.next(5.0)
-    telling.restart()
-    told = telling.next(6.0)
-    assert told is not None and told.is_first and ids(told) == ["c1"]
+    leaving = node.client("c2")
+    report(node)
+    leaving.leave()
+    figures = report(node, is_first=True)
+    assert (ids(figures), figures.gone) == (["c1"], ())
 
 
-def test_many_clients_are_told_of_in_portions_each_in_its_turn() -> None:
+def test_crowd_is_reported_in_portions_when_it_arrives_after_a_restart_and_when_it_leaves() -> None:
     node = Node()
-    for number in range(5):
+    clients = [node.client(f"c{number:03}") for number in range(MAX_CHECKED + 1)]
+    portions = [(MAX_CHECKED, True), (1, False)]
+    for is_first in (False, True):
+        reports = [report(node, is_first=is_first), report(node)]
+        assert [(len(figures.changed), figures.has_more) for figures in reports] == portions
+        assert sorted(ids(reports[0]) + ids(reports[1])) == [client.session.client_id for client in clients]
+    for client in clients:
+        client.leave()
+    assert [(len(figures.gone), figures.has_more) for figures in (report(node), report(node))] == portions
+
+
+def test_arrival_checks_no_other_client_and_idle_clients_are_checked_in_portions(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node()
+    for number in range(MAX_CHECKED):
         node.client(f"c{number}")
-    telling = ClientReports(1, node.switches[0].sessions, portion=2)
-    found = [ids(telling.next(float(turn))) for turn in range(3)]
-    assert [len(some) for some in found] == [2, 2, 1] and sorted(itertools.chain(*found)) == [f"c{n}" for n in range(5)]
+    report(node)
+    checked: set[str] = set()
+    statistics = Session.statistics
+    monkeypatch.setattr(Session, "statistics", lambda session: checked.add(session.client_id) or statistics(session))
+    node.client("new")
+    assert (ids(report(node)), checked) == (["new"], {"new"})
 
-
-def test_newcomer_is_told_of_at_once_and_the_others_are_left_for_their_turn() -> None:
-    node = Node()
-    first = node.client("c1")
-    telling = ClientReports(1, node.switches[0].sessions)
-    telling.next(5.0)
-    first.publish("a", b"x")
-    node.client("c2")
-    assert ids(telling.next_arrivals(5.1)) == ["c2"]
-    assert telling.next_arrivals(5.2) is None
-    assert ids(telling.next(6.0)) == ["c1"]
-
-
-def test_client_that_leaves_is_told_of_at_once() -> None:
-    node = Node()
-    client = node.client("c1")
-    telling = ClientReports(1, node.switches[0].sessions)
-    telling.next(5.0)
-    number = client.session.number
-    node.switches[0].end(client.session, 6.0)
-    told = telling.next_arrivals(6.0)
-    assert told is not None and told.gone == (number,)
-    assert telling.next(7.0) is None
+    checked.clear()
+    node.advance(2.0)
+    assert report(node) == ClientFigures(1, (), has_more=True)
+    assert len(checked) == MAX_CHECKED
