@@ -22,7 +22,7 @@ from typing import assert_never
 
 from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
-from majula.actors.gateway.periodic import ClientReporter, Housekeeping
+from majula.actors.gateway.periodic import Housekeeping
 from majula.actors.io.loopback import SharedAddresses
 from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
@@ -62,6 +62,8 @@ _log = logging.getLogger(__name__)
 
 # Seconds for which a starting gateway waits for the tables. Without them it would miss subscribers of other gateways.
 _TABLES_TIMEOUT_S = 1.0
+# Seconds for which events wait for those tables. After that, at least the subscribers of this gateway get them.
+_EVENT_ROUTES_TIMEOUT_S = 5.0
 # Bytes of frames in one batch for another gateway or a link.
 _BATCH_BYTES = 1 << 20
 
@@ -90,7 +92,6 @@ class GatewayActor(MajulaActor):
         for path in config.transports:
             self._transports.append(_create_transport(path))
         self._startup_task = self.spawn(self._start_transports(), name="gateway.serve")
-        self.spawn(self._client_reporter.run(), name="gateway.tell")
         self._housekeeping.start()
         self._arm_timer()
 
@@ -141,7 +142,6 @@ class GatewayActor(MajulaActor):
 
         self._actor_requests = ActorRequests(self.switch, config.limits, now)
         self._housekeeping = Housekeeping(self, self.switch, wake=self.wake, now=now)
-        self._client_reporter = ClientReporter(self, self.switch)
 
         # The running actors of this node. Only gateways and links may send frames.
         self._running_roles: set[Role] = set()
@@ -257,9 +257,7 @@ class GatewayActor(MajulaActor):
             self._running_roles.add(role)
             self._resume_requests(role, now)
 
-        if role == roles.TELEMETRY:
-            self._client_reporter.restart()
-        elif role == roles.TOPIC_MANAGER:
+        if role == roles.TOPIC_MANAGER:
             self.switch.session_changes.retaining.restart()
         elif role.startswith(roles.LINKS):
             self._update_link(role, address, now)
@@ -311,8 +309,13 @@ class GatewayActor(MajulaActor):
             case operations.NodeRequest():
                 reply = partial(self.send, sender)
                 self._actor_requests.forward(message, now, reply)
-            case telemetry.PublishEvent(topic=topic, payload=payload):
-                self.switch.publish_own(topic, payload, now)
+            case telemetry.AwaitRoutes(number=number):
+                self.spawn(self._await_routes(number, sender), name="gateway.await_routes")
+            case telemetry.PublishEvents(number=number, batch=batch):
+                self._publish_events(batch, now)
+                self.send(sender, telemetry.ReadyForEvents(number))
+            case telemetry.ReportClients():
+                self.send(sender, self.switch.client_reports.report(message, now))
             case telemetry.WaitsFor(lacking=lacking):
                 self._update_readiness(lacking)
             case link.Congested(peer=peer, is_congested=is_congested, lane=lane):
@@ -321,6 +324,16 @@ class GatewayActor(MajulaActor):
                     self.switch.mesh.congested(role, peer, is_congested, lane)
             case _:
                 _log.warning("gateway.unknown_message", extra={"kind": type(message).__name__, "sender": sender})
+
+    async def _await_routes(self, number: int, sender: Address) -> None:
+        await until_set(self._has_required_tables, _EVENT_ROUTES_TIMEOUT_S)
+        self.send(sender, telemetry.ReadyForEvents(number))
+
+    def _publish_events(self, batch: telemetry.EventBatch, now: float) -> None:
+        for topic, count in batch.gaps.items():
+            self.switch.event_gaps.announce(topic, count, now)
+        for topic, payload in batch.events:
+            self.switch.publish_own(topic, payload, now)
 
     def _update_readiness(self, lacking: tuple[str, ...]) -> None:
         # A node that was ready once stays ready. Otherwise, one failure would take all replicas out of service.
@@ -477,8 +490,6 @@ class GatewayActor(MajulaActor):
             publisher.remove(key, now)
         else:
             publisher.put(key, value, now)
-        if table == SESSIONS:
-            self._client_reporter.sessions_changed()
         self.arm_at(publisher.next_deadline())
 
     def confirm(self, table: str, token: int) -> None:
@@ -659,9 +670,6 @@ class GatewayActor(MajulaActor):
         for entry in switch.local_requests.take_audit():
             self.audit(entry.who, entry.what, entry.detail, id=entry.id)
         for role, request in switch.local_requests.take():
-            if role == roles.TELEMETRY:
-                # A list of clients must include those that connected before it was requested.
-                self._client_reporter.flush()
             if not self.send_role(role, request):
                 switch.local_requests.hold(request, now)
         self.arm_at(switch.next_deadline())

@@ -1,23 +1,19 @@
 """The work that a gateway does at intervals, whether or not there is traffic.
 
-`Housekeeping` measures the load and ends sessions whose tokens have expired. `ClientReporter` keeps the list of clients at the
-telemetry actor current. The rules are in `majula.gateway.load` and `majula.gateway.client_reports`.
+`Housekeeping` measures the load and ends sessions whose tokens have expired. The rules are in `majula.gateway.load`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 from collections.abc import Callable
 
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
-from majula.gateway.client_reports import ClientReports
 from majula.gateway.load import SAMPLE_S
 from majula.gateway.switch import Switch
 from majula.messages import auth
-from majula.messages.telemetry import ClientFigures
 from majula.rates import next_tick
 from majula.system.process import container_bytes, resident_bytes
 
@@ -25,10 +21,6 @@ from majula.system.process import container_bytes, resident_bytes
 _TOKEN_REPORT_S = 30.0
 # A process that uses less of a core than this cannot be overloaded, so its load is measured only once a second.
 _IDLE_SHARE = 0.05
-# Seconds between two reports of the clients' figures.
-_CLIENT_REPORT_S = 1.0
-# Seconds to pause after a report of arrivals, so that clients that connect together share the next one.
-_ARRIVALS_PAUSE_S = 0.05
 
 
 class Housekeeping:
@@ -132,48 +124,3 @@ class Housekeeping:
         used = self._switch.accounts.take_used()
         if used:
             self._actor.send_role(roles.CONFIG, auth.Used(used))
-
-
-class ClientReporter:
-    """Reports the clients of a gateway to telemetry. Arrivals and departures go at once, and figures once a second."""
-
-    def __init__(self, actor: MajulaActor, switch: Switch) -> None:
-        self._actor = actor
-        self._reports = ClientReports(actor.incarnation, switch.sessions)
-        # This event is set while an arrival or a departure waits to be reported.
-        self._has_changes = asyncio.Event()
-
-    async def run(self) -> None:
-        """Send reports until the task is cancelled."""
-        while True:
-            figures_due_at = next_tick(self._actor.loop.time(), _CLIENT_REPORT_S)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(figures_due_at):
-                    while True:
-                        await self._has_changes.wait()
-                        self._report_changes()
-                        await asyncio.sleep(_ARRIVALS_PAUSE_S)
-            self._send(self._reports.next(time.time()))
-
-    def sessions_changed(self) -> None:
-        """Note that a client has arrived or left."""
-        self._has_changes.set()
-
-    def flush(self) -> None:
-        """Report pending arrivals and departures at once."""
-        if self._has_changes.is_set():
-            self._report_changes()
-
-    def restart(self) -> None:
-        """Report all clients again, because telemetry has restarted or has missed a report."""
-        self._reports.restart()
-
-    def _report_changes(self) -> None:
-        self._has_changes.clear()
-        self._send(self._reports.next_arrivals(time.time()))
-
-    def _send(self, figures: ClientFigures | None) -> None:
-        if figures is None:
-            return
-        if not self._actor.send_role(roles.TELEMETRY, figures):
-            self.restart()

@@ -11,7 +11,7 @@ import asyncio
 import logging
 import os
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Container, Coroutine
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -31,7 +31,7 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.config import Settings, SettingsApplied
 from majula.messages.operations import OperationRequest
 from majula.messages.supervision import Drain, Drained, Figure, Ping, Pong, RoleEntry, Roles, Start, Started, StartFailed, Stop
-from majula.messages.telemetry import Event, Look, SetLevel
+from majula.messages.telemetry import Event, EventsLost, Look, SetLevel
 from majula.system import clock
 from majula.telemetry.events import level_of
 
@@ -150,6 +150,7 @@ class ActorMailbox:
         self._awake_at = clock.now()
         self._received = 0
         self._undelivered = 0
+        self._lost_events: Counter[str] = Counter()  # by name, until telemetry is told
 
     # --- deliveries
 
@@ -317,6 +318,8 @@ class ActorMailbox:
     def _pong(self, ping: Ping, sender: Address) -> None:
         self.notice_wake()
         self.report(sender, ping.sequence)
+        if self._lost_events and self.actor.send_role(roles.TELEMETRY, EventsLost(dict(self._lost_events))):
+            self._lost_events.clear()
 
     def notice_wake(self) -> None:
         """Call `on_wake` if the machine has slept since the last call."""
@@ -390,7 +393,8 @@ class ActorMailbox:
         telemetry = self.role_addresses.get(roles.TELEMETRY)
         if telemetry is not None:
             event = Event(name=name, role=self.actor.role, pid=self.pid, at=time.time(), fields=fields)
-            self.endpoint.send_message(telemetry, self.local_id, event)
+            if not self.endpoint.send_message(telemetry, self.local_id, event):
+                self._lost_events[name] += 1
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
         if len(self._tasks) >= _TASKS_LIMIT:

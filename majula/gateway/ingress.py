@@ -355,6 +355,7 @@ class PeerIngress:
         self._calls = switch.calls
         self._messages = switch.messages
         self._notify_subscribers = switch.notify_subscribers
+        self._event_gaps = switch.event_gaps
 
     def receive(self, role: Role, chunk: bytes, spans: Iterable[Span], now: float) -> None:
         """Frames of another gateway, in order.
@@ -395,6 +396,8 @@ class PeerIngress:
                     self._messages.send_from_peer(header, chunk[start:end], now)
                 case Receipt():
                     self._messages.receipt_from_peer(header, chunk[start:end], now)
+                case Slow() if body < end:
+                    self._event_gaps.notify(chunk[body:end].decode(), header.dropped_messages)
                 case Slow():
                     self._notify_subscribers(chunk[start:end], now)
                 case _:

@@ -16,17 +16,19 @@ ProbeWait = Annotated[float, msgspec.Meta(gt=0, le=8)]
 Health = Literal["healthy", "degraded", "silent", "unknown", "unreachable"]
 
 
-class ClientsRequest(msgspec.Struct, frozen=True):
+class ClientsRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """A request for the operation `clients.list`. client: only this one; empty: all. node: the node whose clients are listed;
     empty: those of the node that is asked.
 
     offset: lines to leave out first. limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
+    after: begin after this client id, the last one of the previous page. Unlike `offset`, it skips no client when others leave.
     """
 
     client: ClientName = ""
     node: ClientName = ""
     offset: ListOffset = 0
     limit: ListLimit = 1_024
+    after: ClientName = ""
 
 
 class ClientLine(msgspec.Struct, frozen=True):

@@ -201,6 +201,7 @@ class MeshIngress:
         self._outgoing_requests = switch.outgoing_requests
         self._incoming_requests = switch.incoming_requests
         self._announce_gap = switch.announce_gap
+        self._event_gaps = switch.event_gaps
         self._returned = ReturnedForwards(switch)
         self._senders: dict[Role, _Sender] = {}
         self._known: dict[bytes, _KnownHeader] = {}
@@ -564,12 +565,25 @@ class MeshIngress:
                     return
                 self._publishing.deliver(self._routes.find_for_peer(chunk[start + PREFIX_BYTES : body]), chunk, span, now)
             case Slow():
-                if not rights.grants.denies_all("publish"):  # else no subscriber would have got them
-                    self._report_missing(max(header.dropped_messages, 1), header.dropped_bytes, now)
+                self._receive_slow(known.sender, header, chunk[body:end], now)
             case Reply() | Ack() | Error():
                 self._outgoing_requests.answered(peer.node, header, chunk[body:end], now)
             case _:
                 raise ProtocolError(f"{type(header).__name__} does not travel between nodes")
+
+    def _receive_slow(self, sender: _Sender, header: Slow, body: bytes, now: float) -> None:
+        """Tell subscribers of a loss, unless the policy would have kept the messages from them. A body names their topic."""
+        rights = sender.rights
+        count = max(header.dropped_messages, 1)
+        if not body:
+            if not rights.grants.denies_all("publish"):
+                self._report_missing(count, header.dropped_bytes, now)
+            return
+        topic = body.decode(errors="replace")
+        if len(body) > TOPIC_BYTES or not topic.startswith(SYSTEM_PREFIX):
+            raise ProtocolError("the body of this SLOW is not a topic of events")
+        if rights.publish is None or _may_publish(sender, rights.publish, topic, b""):
+            self._event_gaps.notify(topic, count)
 
     def serve_call(self, peer: RemoteGateway, rights: Rights, header: Call, body: bytes, now: float) -> None:
         """Check a decoded CALL of another node, and start or refuse it."""
