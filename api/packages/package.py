@@ -50,6 +50,7 @@ class Package(PayloadAliases):
     retained: bool = False
     sync: bool = False
     removals: bool = False
+    held: list[str] | None = None
     retain: bool = False
     ack: bool = False
     headers: dict[str, str] | None = None

@@ -320,8 +320,16 @@ class Packages:
         taken.frames.append(encode_frame(head, encode_run([args])))
 
     def _subscribe(self, package: Package, taken: Taken) -> None:
+        held = None if package.held is None else headers.held_within_bounds(package.held)
         head = headers.Subscribe(
-            self._ask(package), package.topic, package.pattern, package.queue, package.retained, package.sync, package.removals
+            self._ask(package),
+            package.topic,
+            package.pattern,
+            package.queue,
+            package.retained,
+            package.sync,
+            package.removals,
+            held,
         )
         taken.frames.append(encode_frame(head))
 

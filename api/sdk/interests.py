@@ -22,6 +22,9 @@ _log = logging.getLogger("majula.sdk")
 
 _MAX_ROUTES = 4_096
 
+HeldBySubscription = dict[tuple[str, bool, str], set[str]]
+"""Topics, by the `topic`, `pattern` and `queue` of a subscription."""
+
 
 class Wanted(Protocol):
     """The parts of a subscription that matter here."""
@@ -159,6 +162,13 @@ class Interests(Generic[W]):
         """The subscriptions that the gateway treats as one."""
         found = self._literal.get(topic, []) if not pattern else [one for _, one in self._patterns if one.topic == topic]
         return [one for one in found if one.queue == queue]
+
+    def held_topics(self) -> HeldBySubscription:
+        """The topics of the retained values that the subscriptions hold. Those that are one to the gateway share an entry."""
+        held: HeldBySubscription = {}
+        for wanted, last_values in self._last_values.items():
+            held.setdefault((wanted.topic, wanted.pattern, wanted.queue), set()).update(last_values.held_topics())
+        return held
 
     def route(self, head: bytes, header: Publish) -> Route[W]:
         """Find and cache the route of frames whose header is `head`."""

@@ -64,6 +64,10 @@ class LastValues:
             if topic in table:
                 table[topic] = table[topic]._replace(digest=None)
 
+    def held_topics(self) -> list[str]:
+        """The topics whose removal would be news: those with a value, and those whose removal the subscription has lost."""
+        return [*self._values, *(topic for topic, last in self._removals.items() if last.digest is None)]
+
     def note_plain(self, topic: str) -> None:
         """A message came without RETAIN. It may be a value all the same: in JSON, gateways without versions omit that flag."""
         last = self._values.get(topic)

@@ -205,6 +205,22 @@ class JsonPackages:
                 f"as JSON this has {longest} bytes, more than the {self.limit_bytes} of a package", limit_bytes=self.limit_bytes
             )
 
+    def _subscription(self, header: headers.Subscribe) -> bytes:
+        fields: dict[str, object] = {
+            "method": "SUBSCRIBE",
+            "id": header.request,
+            "topic": header.topic,
+            "pattern": header.pattern,
+            "queue": header.queue,
+            "retained": header.retained,
+            "removals": header.removals,
+            "sync": header.sync,
+        }
+        # A gateway with this limit is older than `held`, and would refuse the subscription for its size.
+        if header.held is not None and not self.limit_bytes:
+            fields["held"] = header.held
+        return _encode(fields)
+
     def _render(self, header: Header, body: bytes) -> list[bytes]:
         match header:
             case headers.Publish():
@@ -214,20 +230,7 @@ class JsonPackages:
             case headers.Result():
                 return [self._result(header, body, self._text)]
             case headers.Subscribe():
-                return [
-                    _encode(
-                        {
-                            "method": "SUBSCRIBE",
-                            "id": header.request,
-                            "topic": header.topic,
-                            "pattern": header.pattern,
-                            "queue": header.queue,
-                            "retained": header.retained,
-                            "removals": header.removals,
-                            "sync": header.sync,
-                        }
-                    )
-                ]
+                return [self._subscription(header)]
             case headers.Unsubscribe():
                 fields = {"method": "UNSUBSCRIBE", "topic": header.topic, "pattern": header.pattern, "queue": header.queue}
                 return [_encode(_with_id(fields, header.request))]

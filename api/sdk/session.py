@@ -38,7 +38,7 @@ from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolE
 from majula.raft.operations import WRITES
 from majula.system import clock
 from majula.wire import headers as wire
-from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, split_run, unpack_length
+from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, encode_subscribe, split_run, unpack_length
 from majula.wire.signed_tokens import is_signed
 
 _log = logging.getLogger("majula.sdk")
@@ -86,14 +86,16 @@ class Session:
         self._timeout_s = timeout_s
         self._random = random or Random()  # noqa: S311  # jitter and numbers of flows are no secrets
         agent = agent or f"majula-python/{__version__}"
-        self._core = SessionCore(client_id=client_id, token=self._token, agent=agent, random=self._random)
+        self._interests: Interests[Subscription] = Interests()
+        self._core = SessionCore(
+            client_id=client_id, token=self._token, agent=agent, random=self._random, held_topics=self._interests.held_topics
+        )
         self._encode = encoder(codec)
         self._outbox = Outbox(limit_bytes=buffer_bytes, encode=self._encode)
         # For a client that is dropped without having been connected. The outbox does not refer to the client before `_connect`.
         self._unconnected = weakref.finalize(self, report_lost, self._outbox, was_connected=False)
         self._caller = Caller(outbox=self._outbox, send=self._send, set_timer=self._set_timer, encode=self._encode)
         self._expectations = Expectations()
-        self._interests: Interests[Subscription] = Interests()
         self._stopped_iterators: list[Subscription] = []  # of queue groups that a drain has left; they end with the client
         self._answers = Answers(write=self._write_result, on_idle=self._end_if_drained)
         self._provider = Provider(
@@ -297,7 +299,8 @@ class Session:
                         self._pinged = (header.number, time.perf_counter())  # uvloop updates its time once a turn
                     # A write waits for the end of the turn: the first of many would take a sync of its own.
                     is_lone = type(header) is wire.Request and self._core.open_requests == 1 and header.operation not in WRITES
-                    self._send(encode_frame(header, body), at_once=is_lone)
+                    frame = encode_subscribe(header) if type(header) is wire.Subscribe else encode_frame(header, body)
+                    self._send(frame, at_once=is_lone)
                 case events.Settle(ticket):
                     self._settle(ticket, effect)
                 case events.Dial(attempt):

@@ -13,6 +13,7 @@ becomes a `Disconnect`. A *ticket* is any hashable object that identifies a wait
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum
 from math import inf
 from random import Random
@@ -52,6 +53,7 @@ from majula.api.sdk.events import (
     Withdrawn,
     Woke,
 )
+from majula.api.sdk.interests import HeldBySubscription
 from majula.api.sdk.state import State
 from majula.api.sdk.tokens import FETCH_S, LoggedOut
 from majula.api.sdk.transport import Unreachable
@@ -149,9 +151,19 @@ class SessionCore:
         token: bearer token, empty: none.
         agent: name and version of this client.
         random: the source for the jitter of reconnection and numbering.
+        held_topics: returns the topics of the retained values that the subscriptions hold.
     """
 
-    def __init__(self, *, client_id: str, token: Secret, agent: str, random: Random, heartbeat: bool = True) -> None:
+    def __init__(
+        self,
+        *,
+        client_id: str,
+        token: Secret,
+        agent: str,
+        random: Random,
+        heartbeat: bool = True,
+        held_topics: Callable[[], HeldBySubscription] = dict,
+    ) -> None:
         self.phase = Phase.IDLE
         self.welcome: headers.Welcome | None = None
         self._client_id, self._token, self._agent = client_id, token, agent
@@ -160,6 +172,7 @@ class SessionCore:
         self._secret = ""
         self._random = random
         self._heartbeat = heartbeat
+        self._held_topics = held_topics
         self._attempt = 0
         self._was_open = False
         self._refused_at = inf  # when the token was first refused since the last session
@@ -263,19 +276,24 @@ class SessionCore:
         self._client_id, self._secret = welcome.client_id, welcome.secret
         self.phase = Phase.RESTORING
         self._phase_until = now + RESTORING_S
-        effects: list[Effect] = [self._send_desired(key, desired) for key, desired in self._desired.items()]
+        held_topics = self._held_topics()
+        effects: list[Effect] = []
+        for key, desired in self._desired.items():
+            header = self._request_desired(key, desired)
+            if isinstance(header, Subscribe) and header.retained:
+                topics = held_topics.get((header.topic, header.pattern, header.queue), ())
+                if desired.held or topics:  # with `sync`, values come before the acknowledgement
+                    header = msgspec.structs.replace(header, removals=True, held=headers.held_within_bounds(topics))
+            effects.append(Send(header))
         return effects or self._restored(now)
 
-    def _send_desired(self, key: DesiredKey, desired: _Desired) -> Send:
+    def _request_desired(self, key: DesiredKey, desired: _Desired) -> Subscribe | Register:
         desired.sent = True
         desired.request = self._next_request()
         self._desired_requests[desired.request] = key
         # `sync` matters to a waiting caller only. After a reconnection, being active at this gateway is enough.
         sync = desired.template.sync and bool(desired.tickets)
-        header = msgspec.structs.replace(desired.template, request=desired.request, sync=sync)
-        if isinstance(header, Subscribe) and header.retained and desired.held and self.phase is Phase.RESTORING:
-            header = msgspec.structs.replace(header, removals=True)
-        return Send(header)
+        return msgspec.structs.replace(desired.template, request=desired.request, sync=sync)
 
     def _restored(self, now: float) -> list[Effect]:
         assert self.welcome is not None
@@ -479,7 +497,7 @@ class SessionCore:
         desired.tickets[event.ticket] = event.deadline
         self._watch(event.deadline)
         if self.phase in (Phase.OPEN, Phase.RESTORING, Phase.LEAVING):
-            return [self._send_desired(key, desired)]
+            return [Send(self._request_desired(key, desired))]
         return []
 
     def _remove_desired(self, event: RemoveDesired, now: float) -> list[Effect]:

@@ -11,29 +11,39 @@ Live values of an older node have no version. When their topic is quiet, the pay
 
 A gateway remembers only the topics that had live values just now. Clients know what each of their subscriptions has got, also
 on earlier connections, and drop the rest of a replay.
+
+A removal goes to the followers that may have the value. If the gateway had no value, these are the reconnected clients that
+hold the topic (`held_topics`), or have not said what they hold.
+
+Work that grows with the followers is done by *jobs*: generators that yield the steps which they have taken. `look_up` runs them
+for a bounded number of steps in each turn of the loop. So followers come and go while a job waits. Each SUBSCRIBE has a number,
+by which the job knows who was there at the time of its event.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import OrderedDict
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice
 from math import inf
+from typing import NamedTuple
 
-from msgspec.structs import replace
-
-from majula.errors import TooLarge
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
+from majula.gateway.held_topics import HeldTopics
+from majula.gateway.retained_frames import LiveFrame, StoredFrames
 from majula.gateway.session import Session, SubscriptionKey
 from majula.topics.matcher import Matcher
+from majula.topics.names import TOPIC_BYTES, levels_match
 from majula.topics.retained import REMOVAL, RetainedCopy, place_of
 from majula.topics.versions import VersionClock, version_of
-from majula.wire.frames import encode_frame, encode_run, last_of_run, split_frame
-from majula.wire.headers import OUTDATED, RETAINED, UNKNOWN_VERSION, Publish, Subscribe
+from majula.wire.headers import MAX_HELD_TOPICS, UNKNOWN_VERSION, Subscribe
 
 QUIET_S = 0.5
 """How long changes of the table wait after a live value. With a `tick` in each second they are at most 1.5 s late."""
+
+MAX_HELD_BY_CLIENT = 4 * MAX_HELD_TOPICS
+"""The topics of one client in `HeldTopics`. Its further subscriptions get all removals."""
 
 # A live value that is not in the table after this time was refused, or its node has gone.
 _UNSTORED_S = 60.0
@@ -43,59 +53,131 @@ _MEMBER_S = 5.0
 _RECENT_TOPICS = 65_536
 # Retained values that wait for one client. Further ones are reported by SLOW. Each is a reference to a topic that exists anyway.
 _BACKLOG = 1 << 18
-# Topics looked up in one turn of the loop; they take 1 ms.
-_LOOKUP_STEPS = 2_048
-# Lists of changes that wait for one subscription. Beyond it all its topics are looked up again.
-_LOOKUPS = 1_024
+# The steps of each kind of job in one turn of the loop; they take about 1 ms. A step is to look up one topic for one follower.
+_TURN_STEPS = 2_048
+# The topics that a job looks up before it yields, and what such a portion costs beside them.
+_PORTION_TOPICS = 120
+_PORTION_STEPS = 8
+# Operations on whole sets handle so many sessions in the time of a step.
+_SESSIONS_IN_STEP = 8
+
+_Job = Iterator[int]
+
+
+class _Jobs:
+    """Jobs that take turns, at most one for each owner."""
+
+    def __init__(self, chores: Chores) -> None:
+        self._chores = chores
+        self.waiting: OrderedDict[Hashable, _Job] = OrderedDict()
+
+    def start(self, owner: Hashable, job: _Job) -> None:
+        """Start a job, unless its owner has one."""
+        self.waiting.setdefault(owner, job)
+        self._chores.are_due = True
+
+    def run(self) -> None:
+        """Take the steps of one turn. A job that needs more goes behind the others."""
+        left = _TURN_STEPS
+        while self.waiting and left > 0:
+            owner, job = next(iter(self.waiting.items()))
+            left -= 1
+            for steps in job:
+                left -= steps
+                if left <= 0:
+                    self.waiting.move_to_end(owner)
+                    return
+            del self.waiting[owner]
 
 
 class _Follower:
     """A subscription with `retained`."""
 
-    __slots__ = ("client", "key", "lookups", "number", "queue", "until", "wants_removals")
+    __slots__ = ("due", "first_number", "has_ended", "has_named", "key", "number", "queue", "session", "until", "wants_removals")
 
-    def __init__(self, client: _Client, key: SubscriptionKey) -> None:
-        self.client = client
+    def __init__(self, session: Session, key: SubscriptionKey, number: int, due: set[str]) -> None:
+        self.session = session
         self.key = key
         self.queue = key[2]
-        self.number = 0  # of its last SUBSCRIBE among all at this gateway
+        self.first_number = number  # of its first SUBSCRIBE among all at this gateway
+        self.number = number  # of its last one
+        self.due = due  # the topics in the outbox's backlog
         self.until = inf
-        self.wants_removals = False
-        self.lookups: deque[Iterator[str | None]] = deque()
+        self.wants_removals = False  # all of them
+        self.has_named = False  # the topics whose removals it wants
+        self.has_ended = False
 
 
 class _Client:
     """A session that has followers."""
 
-    __slots__ = ("busy", "due", "followers", "session")
+    __slots__ = ("due", "followers", "held_count", "replays")
 
-    def __init__(self, session: Session) -> None:
-        self.session = session
+    def __init__(self) -> None:
         self.followers: dict[SubscriptionKey, _Follower] = {}
-        self.busy: dict[_Follower, None] = {}  # those with lookups
-        self.due: set[tuple[str, str]] = set()  # topic and queue group of the values in the outbox's backlog
+        self.replays: dict[_Follower, _Job] = {}
+        self.due: set[str] = set()  # its followers outside queue groups share it, as one frame serves them all
+        self.held_count = 0
+
+
+class _Audience(NamedTuple):
+    """The followers that get a change, by the numbers of their SUBSCRIBE."""
+
+    after: int
+    """Followers up to this number wait until the topic is quiet."""
+    until: int
+    """Later followers find the change in their replay."""
+    is_for_holders: bool = False
+    """The change removes a value that this gateway did not have."""
+
+    def includes(self, follower: _Follower) -> bool:
+        return follower.first_number <= self.until and (follower.number > self.after or bool(follower.queue))
+
+    def merged(self, later: _Audience) -> _Audience:
+        """The audience of two changes of one topic."""
+        return _Audience(later.after, max(self.until, later.until), self.is_for_holders and later.is_for_holders)
+
+
+class _Subject:
+    """The followers of one topic or pattern, and the changes that wait for them."""
+
+    __slots__ = ("changed_at", "changes", "followers", "members", "untracked_number")
+
+    def __init__(self) -> None:
+        self.followers: dict[int, _Follower] = {}  # by the number of the session
+        self.members: dict[_Follower, None] = {}  # of queue groups
+        self.changes: dict[str, _Audience] = {}
+        self.changed_at = 0.0  # the time of the oldest of `changes`
+        self.untracked_number = 0  # followers up to it may have got a value of which the gateway has no record
 
 
 class _Live:
     """The last live value of a topic that went to its followers."""
 
-    __slots__ = ("at", "behind", "digest", "number", "sent_version", "stored_version", "version")
+    __slots__ = (
+        "at",
+        "digest",
+        "frame_number",
+        "missed_by",
+        "number",
+        "outdated_number",
+        "receivers",
+        "sent_version",
+        "stored_version",
+        "version",
+    )
 
-    def __init__(self, version: str, number: int, now: float) -> None:
+    def __init__(self, version: str, now: float) -> None:
         self.version = version
         self.digest: int | None = None  # of its payload, if it has no version; `version` is then that of an earlier value
-        self.number = number  # followers with a higher one came later
+        self.frame_number = 0
+        self.number = 0  # followers with a higher one came later, and follow the table
+        self.outdated_number = 0  # followers up to it got an outdated value afterwards
         self.at = now
         self.stored_version = version
         self.sent_version = version  # the latest that any follower may have got from the table
-        self.behind: set[int] = set()  # numbers of the sessions that lost it, or got an outdated value after it
-
-    def has_reached(self, follower: _Follower) -> bool:
-        return follower.number <= self.number and not follower.queue
-
-
-_Changes = dict[tuple[_Follower, ...], list[str]]
-"""Changed topics, by the followers that get them."""
+        self.receivers: list[int] = []  # the numbers of the sessions that got it
+        self.missed_by: list[_Follower] | None = []  # None: to be found from `receivers` when the topic is quiet
 
 
 class Followers:
@@ -104,31 +186,55 @@ class Followers:
     def __init__(self, *, egress: Egress, chores: Chores, clock: VersionClock) -> None:
         self.values = RetainedCopy()
         self._removals = RetainedCopy()
+        self._stored = StoredFrames(self.values, self._removals)
+        self._held = HeldTopics()
         self._egress = egress
-        self._chores = chores
         self._clock = clock
-        self._matcher: Matcher[_Follower] = Matcher()
+        self._matcher: Matcher[_Subject] = Matcher()
+        self._subjects: dict[tuple[str, bool], _Subject] = {}
         self._clients: dict[Session, _Client] = {}
-        self._busy: dict[_Client, None] = {}
         self._live: dict[str, _Live] = {}
         self._vanished: dict[str, float] = {}  # when followed values left the table; their removals may be in a later part of it
         self._last_number = 0
+        self._frame: LiveFrame | None = None  # the last one of `deliver`
+        self._frame_number = 0
+        self._frame_at = 0.0
+        # Each kind has its own steps, so that a crowd of newcomers and a flood of changes do not hold each other up.
+        self._replays = _Jobs(chores)
+        self._announcements = _Jobs(chores)
+        self._sweeps = _Jobs(chores)
+
+    def has_lookups(self) -> bool:
+        """Whether `look_up` has something to do."""
+        return bool(self._replays.waiting or self._announcements.waiting or self._sweeps.waiting)
+
+    def look_up(self) -> None:
+        """Find some of the values to send. Call it in each turn of the loop."""
+        if self.has_lookups():
+            self._sweeps.run()
+            self._replays.run()
+            self._announcements.run()
 
     # --- subscriptions
 
     def add(self, session: Session, header: Subscribe, now: float) -> None:
         """Send the matching values, and follow them. If the subscription exists, they are sent again."""
-        key = (header.topic, header.pattern, header.queue)
-        client = self._clients.setdefault(session, _Client(session))
-        follower = client.followers.get(key)
-        if follower is None:
-            follower = client.followers[key] = _Follower(client, key)
-            self._matcher.add(header.topic, header.pattern, follower)
         self._last_number += 1
+        key = (header.topic, header.pattern, header.queue)
+        client = self._clients.setdefault(session, _Client())
+        follower = client.followers.get(key) or self._add_follower(client, session, key)
         follower.number = self._last_number
         follower.until = now + _MEMBER_S if header.queue else inf
-        follower.wants_removals |= header.removals
-        self._look_up_later(follower, self._topics_of(follower, with_removals=header.removals))
+        if header.removals:
+            if self._note_held(client, follower, header.held):
+                follower.has_named = True
+            else:
+                follower.wants_removals = True
+        topics = self.values.matching(header.topic, pattern=header.pattern)
+        if header.removals or follower in client.replays:  # the replay that this one replaces may still owe removals
+            topics = chain(topics, self._removals_for(follower))
+        client.replays[follower] = self._send(follower, topics)
+        self._replays.start(client, _replay(client))
 
     def remove(self, session: Session, key: SubscriptionKey) -> None:
         """A subscription has ended, with or without `retained`."""
@@ -136,219 +242,293 @@ class Followers:
         if client is None or key not in client.followers:
             return
         follower = client.followers.pop(key)
-        self._matcher.remove(key[0], key[1], follower)
-        client.busy.pop(follower, None)
+        follower.has_ended = True
+        client.replays.pop(follower, None)
+        client.held_count -= self._held.remove_holder(follower)
         if not client.followers:
             client.due.clear()
             del self._clients[session]
+            self._replays.waiting.pop(client, None)
+        topic, pattern, queue = key
+        subject = self._subjects[topic, pattern]
+        if queue:
+            follower.due.clear()
+            del subject.members[follower]
+        else:
+            del subject.followers[session.number]
+        if not subject.followers and not subject.members:
+            del self._subjects[topic, pattern]
+            self._matcher.remove(topic, pattern, subject)
+            self._announcements.waiting.pop(subject, None)
+
+    def _add_follower(self, client: _Client, session: Session, key: SubscriptionKey) -> _Follower:
+        topic, pattern, queue = key
+        follower = client.followers[key] = _Follower(session, key, self._last_number, set() if queue else client.due)
+        subject = self._subjects.get((topic, pattern))
+        if subject is None:
+            subject = self._subjects[topic, pattern] = _Subject()
+            self._matcher.add(topic, pattern, subject)
+        if queue:
+            subject.members[follower] = None
+        else:
+            subject.followers[session.number] = follower
+        return follower
+
+    def _note_held(self, client: _Client, follower: _Follower, held: Sequence[str] | None) -> bool:
+        """Remember the topics that a follower holds. False: it does not name them, or they are beyond a bound."""
+        if held is None or len(held) > MAX_HELD_TOPICS:
+            return False
+        # A longer name is no topic, and would only take memory.
+        absent = [topic for topic in held if topic not in self.values and len(topic) <= TOPIC_BYTES]
+        if client.held_count + len(absent) > MAX_HELD_BY_CLIENT or not self._held.add(follower, absent):
+            return False
+        client.held_count += len(absent)
+        return True
+
+    def _removals_for(self, follower: _Follower) -> Iterator[str | None]:
+        """The removed topics of a replay. Yields None for each step that found nothing."""
+        subject, pattern, _ = follower.key
+        if follower.wants_removals:
+            yield from self._removals.matching(subject, pattern=pattern)
+            return
+        levels = subject.split(".")
+        for topic in self._held.topics_of(follower):
+            if topic not in self._removals:
+                yield None
+                continue
+            # The client's rights were checked only for the subject, and it can name any topic.
+            is_matching = levels_match(levels, topic.split(".")) if pattern else topic == subject
+            yield topic if is_matching else None
+
+    def _subjects_of(self, topic: str) -> tuple[_Subject, ...]:
+        return self._matcher.match(topic) if self._subjects else ()
 
     # --- live values
 
     def deliver(self, sessions: Sequence[Session], frame: bytes, count: int, now: float) -> None:
-        """Send a publication with RETAIN to these subscribers.
+        """Send a publication with RETAIN to those of these sessions that are open.
 
+        They are its subscribers at some earlier time, or a part of them; the other parts follow with the same `frame` object.
         All get its version, because a client may have a subscription with `retained` whose SUBSCRIBE is still under way.
         """
-        header, run = _split(frame)
-        if not self._clock.accept(header.version):
-            header = replace(header, version=UNKNOWN_VERSION)
-            frame = _reframed(header, run, frame)
-        clients = {one.client.session: one.client for one in self._followers_of(header.topic) if not one.queue}
-        if clients:
-            self._deliver_to_followers(clients.values(), header, run, frame, count, now)
-        for session in sessions:
-            if session not in clients:
-                self._egress.publish(session, frame, count, now)
+        value = self._frame
+        if value is None or value.received is not frame:
+            value = self._frame = LiveFrame(frame, self._clock)
+            self._frame_number += 1
+        self._frame_at = now
+        topic, version = value.header.topic, value.header.version
+        sessions = [session for session in sessions if session.is_open]
+        publish = self._egress.publish
+        live = self._live_of(topic, now)
+        if live is None:
+            for session in sessions:
+                publish(session, value.frame, count, now)
+        elif version != UNKNOWN_VERSION and (version < live.version or version <= live.sent_version):
+            following = {one for subject in self._subjects_of(topic) for one in sessions if one.number in subject.followers}
+            for session in sessions:
+                publish(session, value.outdated if session in following else value.frame, count, now)
+            if version < max(live.version, live.sent_version, live.stored_version):
+                live.outdated_number = self._last_number
+        else:
+            receivers = [session for session in sessions if publish(session, value.frame, count, now)]
+            self._note_delivery(live, value, receivers, now)
 
-    def _deliver_to_followers(  # noqa: PLR0917 - the parts of one frame
-        self, clients: Iterable[_Client], header: Publish, run: bytes, frame: bytes, count: int, now: float
-    ) -> None:
-        topic, version = header.topic, header.version
+    def _live_of(self, topic: str, now: float) -> _Live | None:
+        """Find or make the record of a topic's live values. None: the topic has no followers."""
+        if not any(subject.followers for subject in self._subjects_of(topic)):
+            return None
         live = self._live.get(topic)
         if live is None:
-            # Number 0: no follower has got a live value yet, so replays go on.
-            live = _Live(self._stored_version(topic), 0, now)
+            live = _Live(self._stored.version(topic), now)
             if len(self._live) < _RECENT_TOPICS:
                 self._live[topic] = live
-        if version != UNKNOWN_VERSION and (version < live.version or version <= live.sent_version):
-            frame = _reframed(replace(header, flags=header.flags | OUTDATED), run, frame)
-            for client in clients:
-                self._egress.publish(client.session, frame, count, now)
-                if version < max(live.version, live.sent_version):
-                    live.behind.add(client.session.number)
-            return
-        live.at = now
-        live.number = self._last_number
-        live.behind.clear()
-        if version == UNKNOWN_VERSION:
-            live.digest = hash(last_of_run(run))
-        else:
-            live.version, live.digest = version, None
-        for client in clients:
-            if self._egress.publish(client.session, frame, count, now):
-                client.due.discard((topic, ""))
             else:
-                live.behind.add(client.session.number)
+                self._lose_track(topic)
+        return live
+
+    def _note_delivery(self, live: _Live, value: LiveFrame, receivers: list[Session], now: float) -> None:
+        topic, version = value.header.topic, value.header.version
+        if live.frame_number != self._frame_number:
+            live.frame_number = self._frame_number
+            live.number = self._last_number
+            live.outdated_number = 0
+            live.receivers = []
+            live.missed_by = None
+            if version == UNKNOWN_VERSION:
+                live.digest = value.digest()
+            else:
+                live.version, live.digest = version, None
+        live.at = now
+        live.receivers += [session.number for session in receivers]
+        if live.number < self._last_number and live.stored_version > live.version:
+            return  # a follower that came after the frame's first part gets the later value only by its replay
+        for client in map(self._clients.get, receivers):
+            if client is not None and client.due:
+                client.due.discard(topic)
 
     def tick(self, now: float) -> None:
-        """Send what the followers of quiet topics have missed. Call it once a second."""
-        changes: _Changes = {}
-        for topic, live in [entry for entry in self._live.items() if now >= entry[1].at + QUIET_S]:
-            if missing := self._settle(topic, live, now):
-                changes.setdefault(missing, []).append(topic)
-        self._announce(changes, now)
-        self._vanished = {topic: at for topic, at in self._vanished.items() if now < at + _UNSTORED_S}
+        """Begin to send what the followers of quiet topics have missed. Call it once a second."""
+        self._stored.clear_cache()
+        if now >= self._frame_at + QUIET_S:
+            self._frame = None
+        if self._live or self._vanished:
+            self._sweeps.start(self, self._sweep(now))
 
-    def _settle(self, topic: str, live: _Live, now: float) -> tuple[_Follower, ...]:
-        """Forget a live value once the table has caught up with it. Returns the followers that lack the stored value."""
+    def _sweep(self, now: float) -> _Job:
+        for topic in list(self._live):
+            live = self._live[topic]
+            if now >= live.at + QUIET_S:
+                yield from self._settle(topic, live, now)
+            yield 1
+        for topic in list(self._vanished):
+            if now >= self._vanished.get(topic, inf) + _UNSTORED_S:
+                del self._vanished[topic]
+                self._lose_track(topic)
+            yield _PORTION_STEPS
+
+    def _settle(self, topic: str, live: _Live, now: float) -> _Job:
+        """Forget a live value once the table has caught up with it, and send the stored value to the followers that lack it."""
+        steps = _PORTION_STEPS
+        if live.missed_by is None:
+            # They were slow, or have subscribed while the frame waited in the gateway.
+            live.missed_by = []
+            for subject in self._subjects_of(topic):
+                live.missed_by += [subject.followers[number] for number in subject.followers.keys() - live.receivers]
+                steps += (len(subject.followers) + len(live.receivers)) // _SESSIONS_IN_STEP
+            live.receivers = []
         has_changed = live.stored_version > live.version
         has_caught_up = has_changed or (live.digest is None and live.stored_version == live.version)
-        if has_caught_up or now >= live.at + _UNSTORED_S:
-            del self._live[topic]
+        if not has_caught_up and now < live.at + _UNSTORED_S:
+            yield steps
+            return
+        del self._live[topic]
+        lacking_until = live.outdated_number if has_caught_up else 0
+        if has_changed and (live.digest is None or live.digest != self._stored.digest(topic)):
+            lacking_until = max(lacking_until, live.number)
+        if lacking_until:
+            self._announce(topic, _Audience(0, lacking_until), now)
         if not has_caught_up:
-            return ()
-        if has_changed and (live.digest is None or live.digest != self._stored_digest(topic)):
-            return tuple(
-                one for one in self._followers_of(topic) if live.has_reached(one) or one.client.session.number in live.behind
-            )
-        if not live.behind:
-            return ()
-        return tuple(one for one in self._followers_of(topic) if one.client.session.number in live.behind)
+            self._lose_track(topic)
+        yield steps
+        for follower in live.missed_by:
+            if lacking_until < follower.first_number <= live.number:
+                yield from self._send(follower, iter([topic]))
+            yield 1
+
+    def _lose_track(self, topic: str) -> None:
+        """The followers of this topic may have a value that the gateway forgets, and that they could not name."""
+        if topic not in self.values:
+            for subject in self._subjects_of(topic):
+                subject.untracked_number = self._last_number
 
     # --- the table
 
     def table_changed(self, entries: Mapping[str, bytes], removed: Iterable[str], now: float) -> None:
-        """The table `retained` has changed."""
+        """The table `retained` has changed. The work does not depend on the number of followers."""
         for key in removed:
-            if key.startswith(REMOVAL):
-                self._removals.apply({}, [key.removeprefix(REMOVAL)])
-            elif key in self.values:
-                self.values.apply({}, [key])
-                if self._followers_of(key) and len(self._vanished) < _RECENT_TOPICS:
-                    self._vanished[key] = now
-        changes: _Changes = {}
+            topic = key.removeprefix(REMOVAL)
+            self._stored.invalidate(topic)
+            if topic != key:
+                self._removals.apply({}, [topic])
+            elif topic in self.values:
+                self.values.apply({}, [topic])
+                if len(self._vanished) >= _RECENT_TOPICS:
+                    self._lose_track(topic)
+                elif self._subjects_of(topic):
+                    self._vanished[topic] = now
         for key, value in entries.items():
             sequence, node = place_of(value)
             self._clock.observe(sequence)
             topic = key.removeprefix(REMOVAL)
-            if followers := self._followers_of(topic):
-                followers = self._lacking(followers, topic, version_of(sequence, node), is_removal=topic != key)
-            if followers:
-                changes.setdefault(followers, []).append(topic)
-            if live := self._live.get(topic):
+            self._stored.invalidate(topic)
+            if topic == key:
+                self._held.remove_topic(topic)
+            live = self._live.get(topic)
+            if live is not None:
                 live.stored_version = version_of(sequence, node)
+            if self._subjects_of(topic) and version_of(sequence, node) != self._stored.version(topic):
+                had_value = self._vanished.pop(topic, None) is not None or topic in self.values
+                is_for_holders = topic != key and not had_value
+                self._announce(topic, _Audience(live.number if live else 0, self._last_number, is_for_holders), now)
         self.values.apply(entries, ())
         self._removals.apply({key.removeprefix(REMOVAL): value for key, value in entries.items() if key.startswith(REMOVAL)}, ())
-        self._announce(changes, now)
 
-    def _lacking(self, followers: tuple[_Follower, ...], topic: str, version: str, *, is_removal: bool) -> tuple[_Follower, ...]:
-        """The followers of a topic that get its next record at once."""
-        if version == self._stored_version(topic):
-            return ()
-        had_value = self._vanished.pop(topic, None) is not None or topic in self.values
-        if is_removal and not had_value:
-            followers = tuple(one for one in followers if one.wants_removals)
-        live = self._live.get(topic)
-        return followers if live is None else tuple(one for one in followers if not live.has_reached(one))
+    def _announce(self, topic: str, audience: _Audience, now: float) -> None:
+        """Note a change for the followers of its topic. It merges with an earlier change that still waits."""
+        for subject in self._subjects_of(topic):
+            if not subject.changes:
+                subject.changed_at = now
+                self._announcements.start(subject, self._send_changes(subject))
+            earlier = subject.changes.get(topic)
+            subject.changes[topic] = audience if earlier is None else earlier.merged(audience)
 
-    def _announce(self, changes: _Changes, now: float) -> None:
-        for followers, topics in changes.items():
-            for follower in followers:
-                if now < follower.until:
-                    self._look_up_later(follower, iter(topics))
+    def _send_changes(self, subject: _Subject) -> _Job:
+        """Go round the followers of a subject with all changes that wait. Those that come meanwhile make the next round."""
+        while subject.changes:
+            changes, changed_at = subject.changes, subject.changed_at
+            subject.changes = {}
+            topics: dict[_Audience, list[str]] = {}
+            held: dict[_Audience, list[str]] = {}
+            for topic, audience in changes.items():
+                topics.setdefault(audience, []).append(topic)
+                if topic in self._held:
+                    held.setdefault(audience, []).append(topic)
+                yield 1
+            for follower in [*subject.followers.values(), *subject.members]:
+                is_untracked = follower.has_named and follower.first_number <= subject.untracked_number
+                for audience, changed in topics.items():
+                    yield 1
+                    if changed_at >= follower.until or not audience.includes(follower):
+                        continue
+                    if not audience.is_for_holders or follower.wants_removals or is_untracked:
+                        yield from self._send(follower, iter(changed))
+                    elif follower.has_named and audience in held:
+                        yield from self._send(follower, self._held.select(follower, held[audience]))
 
-    def _followers_of(self, topic: str) -> tuple[_Follower, ...]:
-        return self._matcher.match(topic) if self._clients else ()
+    # --- sending stored values
 
-    def _stored_version(self, topic: str) -> str:
-        """The version of a topic's value or removal; empty: it has neither."""
-        return self.values.version(topic) or self._removals.version(topic)
+    def _send(self, follower: _Follower, topics: Iterator[str | None]) -> _Job:
+        """Put these topics into the backlog of a follower's outbox. None stands for a step that found nothing."""
+        while not follower.has_ended and (portion := list(islice(topics, _PORTION_TOPICS))):
+            found = [topic for topic in portion if topic and topic not in follower.due]
+            if self._live and not follower.queue:
+                found = [topic for topic in found if topic not in self._live or follower.number > self._live[topic].number]
+            if found:
+                self._put_later(follower, found)
+            yield _PORTION_STEPS + len(portion)
 
-    def _stored_digest(self, topic: str) -> int:
-        frame = self.values.get(topic)
-        return hash(b"" if frame is None else last_of_run(_split(frame)[1]))
-
-    # --- lookups
-
-    def has_lookups(self) -> bool:
-        """Whether `look_up` has something to do."""
-        return bool(self._busy)
-
-    def look_up(self) -> None:
-        """Find the values to send: some steps in each turn of the loop, one session after the other, so that no client delays the
-        others."""
-        left = _LOOKUP_STEPS
-        while self._busy and left > 0:
-            client = next(iter(self._busy))
-            del self._busy[client]
-            while client.busy and left > 0:
-                follower = next(iter(client.busy))
-                steps = list(islice(follower.lookups[0], left))
-                if len(steps) < left:
-                    follower.lookups.popleft()
-                if not follower.lookups:
-                    del client.busy[follower]
-                left -= len(steps) + 1
-                self._send_later(follower, filter(None, steps))
-            if client.busy:
-                self._busy[client] = None
-
-    def _topics_of(self, follower: _Follower, *, with_removals: bool) -> Iterator[str | None]:
-        subject, pattern, _ = follower.key
-        topics = self.values.matching(subject, pattern=pattern)
-        return chain(topics, self._removals.matching(subject, pattern=pattern)) if with_removals else topics
-
-    def _look_up_later(self, follower: _Follower, topics: Iterator[str | None]) -> None:
-        if len(follower.lookups) < _LOOKUPS:
-            follower.lookups.append(topics)
+    def _put_later(self, follower: _Follower, topics: list[str]) -> None:
+        session = follower.session
+        if session.outbox.backlog + len(topics) <= _BACKLOG:
+            follower.due.update(topics)
+            session.outbox.put_later(self._frames(follower.due, topics, follower.queue), len(topics))
         else:
-            follower.lookups = deque([follower.lookups[0], self._topics_of(follower, with_removals=True)])
-        follower.client.busy[follower] = None
-        self._busy[follower.client] = None
-        self._chores.are_due = True
-
-    def _send_later(self, follower: _Follower, topics: Iterable[str]) -> None:
-        client, session = follower.client, follower.client.session
-        found = [
-            (topic, follower.queue)
-            for topic in topics
-            if (topic, follower.queue) not in client.due and not (topic in self._live and self._live[topic].has_reached(follower))
-        ]
-        if not found:
-            return
-        if session.outbox.backlog + len(found) <= _BACKLOG:
-            client.due.update(found)
-            session.outbox.put_later(self._frames(client.due, found), len(found))
-        else:
-            session.outbox.count_dropped(len(found))
+            session.outbox.count_dropped(len(topics))
         if not session.is_dirty:
             self._egress.mark(session)
 
-    def _frames(self, due: set[tuple[str, str]], found: list[tuple[str, str]]) -> Iterator[bytes]:
+    def _frames(self, due: set[str], topics: list[str], queue: str) -> Iterator[bytes]:
         """The values that are still due. Each is looked up when it is sent, so the client gets the newest."""
-        for topic, queue in found:
-            if (topic, queue) not in due:
+        for topic in topics:
+            if topic not in due:
                 continue
-            due.remove((topic, queue))
-            version = self._stored_version(topic)
-            if not version:
+            due.remove(topic)
+            stored = self._stored.find(topic, queue)
+            if stored is None:
                 continue
+            version, frame = stored
             if not queue and (live := self._live.get(topic)):
                 live.sent_version = version
-            frame = self.values.get(topic) or encode_frame(Publish(topic, flags=RETAINED), encode_run([b""]))
-            header, run = _split(frame)
-            yield _reframed(replace(header, queue=queue, version=version), run, frame)
+            yield frame
+        if not due:
+            due.clear()  # a set keeps its memory when its members are removed one by one
 
 
-def _split(frame: bytes) -> tuple[Publish, bytes]:
-    header, run = split_frame(frame)
-    assert isinstance(header, Publish)
-    return header, run
-
-
-def _reframed(header: Publish, run: bytes, frame: bytes) -> bytes:
-    """The frame with another header. It stays as it is if the publisher's headers leave no room for that."""
-    try:
-        return encode_frame(header, run)
-    except TooLarge:
-        return frame
+def _replay(client: _Client) -> _Job:
+    """The replays of one client, one after the other. They are one job, so that a client with many delays no other client."""
+    while client.replays:
+        follower, replay = next(iter(client.replays.items()))
+        steps = next(replay, None)
+        if steps is None:
+            del client.replays[follower]
+        yield steps or _PORTION_STEPS

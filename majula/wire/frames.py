@@ -16,7 +16,7 @@ from itertools import pairwise
 import msgspec
 
 from majula.errors import InvalidRequest, ProtocolError, TooLarge
-from majula.wire.headers import AnyHeader, Call, Encoding, Header, Result
+from majula.wire.headers import AnyHeader, Call, Encoding, Header, Result, Subscribe
 from majula.wire.scalars import exact_scalar
 
 _PREFIX = struct.Struct("<IH")
@@ -80,6 +80,14 @@ def encode_frame(header: Header, body: bytes | memoryview = b"") -> bytes:
         TooLarge, InvalidRequest: as `encode_header`.
     """
     return pack_frame(encode_header(header), body)
+
+
+def encode_subscribe(header: Subscribe) -> bytes:
+    """The frame of a SUBSCRIBE. It has the last field, `held`, only if that is used. Raises as `encode_header`."""
+    head = encode_header(header)
+    if header.held is None:
+        head = _encode(msgspec.msgpack.decode(head)[:-1])
+    return pack_frame(head)
 
 
 def decode_header(data: bytes | memoryview) -> AnyHeader:

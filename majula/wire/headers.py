@@ -11,6 +11,7 @@ refused: by an ERROR with `method`.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from enum import Enum
 from typing import Literal
 
@@ -140,7 +141,8 @@ class Publish(Header, frozen=True, array_like=True, tag=3):
 class Subscribe(Header, frozen=True, array_like=True, tag=4):
     """C>G subscribe to a topic. `pattern`: `*` and `>` are wildcards. `retained`: send matching retained values, and follow them.
     `sync`: ACK only when every gateway of every reachable node knows the subscription. `removals`: with `retained`, send the
-    remembered removals too, as the client has values from an earlier connection."""
+    remembered removals too, as the client has values from an earlier connection. `held`: with `removals`, the topics of those
+    values; only their removals are sent. None: all are."""
 
     request: int
     topic: str
@@ -149,6 +151,24 @@ class Subscribe(Header, frozen=True, array_like=True, tag=4):
     retained: bool = False
     sync: bool = False
     removals: bool = False
+    held: tuple[str, ...] | None = None
+
+
+MAX_HELD_TOPICS = 4_096
+"""The most topics in `Subscribe.held`."""
+
+MAX_HELD_BYTES = 65_000
+"""The largest size of `Subscribe.held`. The other fields take less than 500 of a header's 65,535 bytes."""
+
+_TEXT_PREFIX_BYTES = 3  # the most that MessagePack puts before a topic
+
+
+def held_within_bounds(topics: Collection[str]) -> tuple[str, ...] | None:
+    """`Subscribe.held` for these topics. Beyond its bounds that is None, as a part of them would miss removals."""
+    if len(topics) > MAX_HELD_TOPICS:
+        return None
+    size = len("".join(topics).encode()) + _TEXT_PREFIX_BYTES * len(topics)
+    return tuple(topics) if size <= MAX_HELD_BYTES else None
 
 
 class Unsubscribe(Header, frozen=True, array_like=True, tag=5):

@@ -215,6 +215,20 @@ async def test_the_retained_value_comes_again_after_a_reconnection(relay, js, py
     assert await js.run("return (await heard.receive()).payload") == "missed"
 
 
+async def test_a_reconnection_brings_only_the_removals_of_held_values(relay, js, py, name):
+    await py.publish(f"{name}.earlier", "on", retain=True, ack=True)
+    await py.publish(f"{name}.earlier", retain=True, ack=True)
+    await py.publish(f"{name}.held", "on", retain=True, ack=True)
+    await connect_through(js, relay)
+    await js.run("keep({ heard: await client.subscribe(`${name}.*`, { retained: true }) })")
+    await js.run("await heard.receive()")
+    await cut(js, relay)
+    await py.publish(f"{name}.held", retain=True, ack=True)
+    await mend(js, relay)
+    assert await js.run("return (await heard.receive()).payload.length") == 0
+    assert b".held" in relay.recorded["back"] and b".earlier" not in relay.recorded["back"]
+
+
 async def test_each_subscription_gets_a_retained_value_once_and_its_removal_after_a_reconnection(relay, js, py, name):
     for topic in ("same", "cleared"):
         await py.publish(f"{name}.{topic}", "on", retain=True, ack=True)

@@ -38,7 +38,7 @@ ALLOWED = {
     ("majula/config/fallback.py", "digest_of(text) == note.revision_digest"),
     # Hashes of retained values, which the subscriber gets anyway.
     ("api/sdk/last_values.py", "digest != last.digest"),
-    ("majula/gateway/followers.py", "live.digest != self._stored_digest(topic)"),
+    ("majula/gateway/followers.py", "live.digest != self._stored.digest(topic)"),
 }
 
 

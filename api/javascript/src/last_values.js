@@ -4,6 +4,9 @@
 const UNKNOWN_VERSION = "0";
 const MAX_LAST_VALUES = 1 << 18; // a node has at most so many by default; the value of a forgotten topic may come twice
 const MAX_LAST_REMOVALS = 1024; // remembered only to refuse an earlier value of a node that is behind
+const MAX_HELD_TOPICS = 4096;
+const MAX_HELD_BYTES = 65_000; // they are part of a frame's header
+const HELD_PREFIX_BYTES = 3; // the most that MessagePack puts before a topic
 
 /**
  * @typedef {object} LastValue
@@ -73,6 +76,20 @@ export class LastValues {
   lost(topic) {
     const last = this.#find(topic);
     if (last) last.digest = undefined;
+  }
+
+  /**
+   * The topics whose removal would be news: those with a value, and those whose removal the subscription has lost.
+   * Undefined: they are beyond the bounds of a SUBSCRIBE.
+   */
+  heldTopics() {
+    const topics = [...this.#values.keys()];
+    for (const [topic, { digest }] of this.#removals) {
+      if (digest === undefined) topics.push(topic);
+    }
+    if (topics.length > MAX_HELD_TOPICS) return undefined;
+    const size = new TextEncoder().encode(topics.join("")).length + HELD_PREFIX_BYTES * topics.length;
+    return size <= MAX_HELD_BYTES ? topics : undefined;
   }
 
   /** @param {string} topic */

@@ -141,7 +141,11 @@ export class Topics {
       request: {
         header: (number, isAwaited) => {
           const header = [SUBSCRIBE, number, topic, isPattern, queue, retained, sync && isAwaited];
-          return retained && !isAwaited ? [...header, true] : header; // after a reconnection it needs the removals too
+          if (!interest.lastValues) return header;
+          // After a reconnection it needs the removals too. With `sync` it may hold values while it is still awaited.
+          const held = interest.lastValues.heldTopics();
+          if (!held) return [...header, true];
+          return isAwaited && !held.length ? header : [...header, true, held];
         },
         withdrawn: (error) => {
           this.#end(interest, error);

@@ -4,54 +4,15 @@ from __future__ import annotations
 
 from random import Random
 
-import msgspec
 import pytest
 
 from majula.api.sdk.last_values import LastValues
-from majula.gateway.settings import GatewayLimits
-from majula.topics.retained import REMOVAL, RetainedValue
 from majula.topics.versions import version_of
-from majula.wire.frames import encode_frame, encode_run, join_frames, last_of_run
+from majula.wire.frames import encode_run, last_of_run
 from majula.wire.headers import OUTDATED, RETAIN, RETAINED, Publish, Subscribe
 
-from .world import WALL, Client, Node
-
-
-class Gateway:
-    """The first gateway of a node. Live values come from the second."""
-
-    def __init__(self, **limits: int) -> None:
-        self.node = Node(2, GatewayLimits(**limits))
-        self.switch = self.node.switches[0]
-        self.followers = self.switch.session_changes.followers
-
-    def follower(self, topic: str = "a", *, reads: bool = True, **options) -> Client:
-        client = self.node.client(reads=reads)
-        client.send(Subscribe(0, topic, True, retained=True, **options))
-        return client
-
-    def live(self, sequence: int, data: bytes) -> None:
-        """Sequence 0: the publisher's node gives no versions."""
-        header = Publish("a", flags=RETAIN, version=version_of(sequence, "far") if sequence else "")
-        self.switch.peer_ingress.receive("gateway:2", *join_frames([encode_frame(header, encode_run([data]))]), self.node.now)
-        self.node.settle()
-
-    def store(self, sequence: int, data: bytes, headers: dict[str, str] | None = None) -> None:
-        frame = encode_frame(Publish("a", flags=RETAINED, headers=headers), encode_run([data])) if data else b""
-        key, former = ("a", REMOVAL + "a") if data else (REMOVAL + "a", "a")
-        self.followers.table_changed(
-            {key: msgspec.msgpack.encode(RetainedValue(sequence, "far", frame))}, [former], self.node.now
-        )
-        self.node.settle()
-
-    def wait(self, seconds: float = 1) -> None:
-        self.node.now += seconds
-        self.followers.tick(self.node.now)
-        self.node.settle()
-
-
-def got(client: Client) -> list[tuple[bytes, int]]:
-    return [(last_of_run(body), header.flags) for header, body in client.frames() if isinstance(header, Publish)]
+from .followers_rig import Gateway, got
+from .world import WALL, Node
 
 
 def test_a_missed_value_reaches_followers_of_any_age_once_and_nobody_else() -> None:

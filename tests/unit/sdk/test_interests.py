@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from majula.api.sdk.interests import Interests, Route, is_pattern, pattern_meant_by
@@ -164,3 +166,28 @@ def test_kept_routes_are_bounded() -> None:
 )
 def test_wildcards_of_other_systems_have_a_spelling_here(topic: str, pattern: str) -> None:
     assert pattern_meant_by(topic) == pattern
+
+
+def test_subscriptions_hold_their_live_and_stored_values_and_those_whose_removal_they_have_dropped() -> None:
+    interests: Interests[Want] = Interests()
+    first = Want("*", retained=True)
+    for want in (first, Want("live", retained=True), Want("other", retained=True), Want("stored")):
+        interests.add(want)
+
+    def receive(topic: str, flags: int, data: bytes) -> None:
+        for target in route(interests, Publish(topic, flags=flags, version="1")).targets():
+            target.take([SimpleNamespace(data=data)])
+
+    for topic in ("stored", "removed", "dropped"):
+        receive(topic, RETAINED, b"x")
+    interests.add(Want("*", retained=True))
+    receive("live", RETAIN, b"x")
+    receive("plain", 0, b"x")
+    receive("removed", RETAIN, b"")
+    first.is_full = True
+    receive("dropped", RETAIN, b"")
+    assert interests.held_topics() == {
+        ("*", True, ""): {"stored", "live", "dropped"},
+        ("live", False, ""): {"live"},
+        ("other", False, ""): set(),
+    }

@@ -52,10 +52,10 @@ WELCOME = Welcome(1, "n1", "c1", "s3cret", "gateway:1", {})
 class Harness:
     """A core with its clock; keeps everything it said."""
 
-    def __init__(self, *, client_id: str = "") -> None:
+    def __init__(self, *, client_id: str = "", **options) -> None:
         self.now = 100.0
         self.said: list[Effect] = []
-        self.core = SessionCore(client_id=client_id, token=Secret(""), agent="test", random=Random(1))
+        self.core = SessionCore(client_id=client_id, token=Secret(""), agent="test", random=Random(1), **options)
 
     def tell(self, event: Event) -> list[Effect]:
         effects = self.core.handle(event, self.now)
@@ -157,6 +157,28 @@ def test_retained_values_are_asked_for_again() -> None:
     (header,) = sent(harness.tell(subscribe("t", 2, again=True, retained=True)))
     assert isinstance(header, Subscribe)
     assert header.retained
+
+
+@pytest.mark.parametrize(
+    ("was_acknowledged", "topics", "asked"),
+    [
+        (True, {"t"}, (True, ("t",))),
+        (True, set(), (True, ())),
+        (True, set(map(str, range(headers.MAX_HELD_TOPICS + 1))), (True, None)),
+        (False, {"t"}, (True, ("t",))),
+        (False, set(), (False, None)),
+    ],
+)
+def test_a_restored_subscription_asks_for_the_removals_of_what_it_holds(was_acknowledged, topics, asked) -> None:
+    harness = Harness(held_topics=lambda: {("t", False, ""): topics}).open()
+    effects = harness.tell(subscribe("t", 1, retained=True))
+    if was_acknowledged:
+        harness.acknowledge_all(effects)
+    harness.tell(Lost("gone"))
+    harness.fire()
+    harness.tell(Opened())
+    (header,) = sent(harness.hear(WELCOME))
+    assert (header.removals, header.held) == asked
 
 
 def test_a_refused_subscription_is_dropped() -> None:
