@@ -58,8 +58,6 @@ _TURN_STEPS = 2_048
 # The topics that a job looks up before it yields, and what such a portion costs beside them.
 _PORTION_TOPICS = 120
 _PORTION_STEPS = 8
-# Operations on whole sets handle so many sessions in the time of a step.
-_SESSIONS_IN_STEP = 8
 
 _Job = Iterator[int]
 
@@ -154,30 +152,29 @@ class _Subject:
 class _Live:
     """The last live value of a topic that went to its followers."""
 
-    __slots__ = (
-        "at",
-        "digest",
-        "frame_number",
-        "missed_by",
-        "number",
-        "outdated_number",
-        "receivers",
-        "sent_version",
-        "stored_version",
-        "version",
-    )
+    __slots__ = ("at", "behind", "digest", "number", "outdated_number", "sent_version", "stored_version", "version")
 
     def __init__(self, version: str, now: float) -> None:
         self.version = version
         self.digest: int | None = None  # of its payload, if it has no version; `version` is then that of an earlier value
-        self.frame_number = 0
         self.number = 0  # followers with a higher one came later, and follow the table
         self.outdated_number = 0  # followers up to it got an outdated value afterwards
         self.at = now
         self.stored_version = version
         self.sent_version = version  # the latest that any follower may have got from the table
-        self.receivers: list[int] = []  # the numbers of the sessions that got it
-        self.missed_by: list[_Follower] | None = []  # None: to be found from `receivers` when the topic is quiet
+        self.behind: set[int] = set()  # numbers of the sessions that lost it
+
+    def advance(self, value: LiveFrame, number: int, now: float) -> None:
+        """A later value goes to the followers up to this number."""
+        self.at = now
+        self.number = number
+        self.outdated_number = 0
+        self.behind.clear()
+        if value.header.version == UNKNOWN_VERSION:
+            self.digest = value.digest()
+        else:
+            self.version = value.header.version
+            self.digest = None
 
 
 class Followers:
@@ -196,9 +193,6 @@ class Followers:
         self._live: dict[str, _Live] = {}
         self._vanished: dict[str, float] = {}  # when followed values left the table; their removals may be in a later part of it
         self._last_number = 0
-        self._frame: LiveFrame | None = None  # the last one of `deliver`
-        self._frame_number = 0
-        self._frame_at = 0.0
         # Each kind has its own steps, so that a crowd of newcomers and a flood of changes do not hold each other up.
         self._replays = _Jobs(chores)
         self._announcements = _Jobs(chores)
@@ -306,18 +300,12 @@ class Followers:
     # --- live values
 
     def deliver(self, sessions: Sequence[Session], frame: bytes, count: int, now: float) -> None:
-        """Send a publication with RETAIN to those of these sessions that are open.
+        """Send a publication with RETAIN to these subscribers.
 
-        They are its subscribers at some earlier time, or a part of them; the other parts follow with the same `frame` object.
         All get its version, because a client may have a subscription with `retained` whose SUBSCRIBE is still under way.
         """
-        value = self._frame
-        if value is None or value.received is not frame:
-            value = self._frame = LiveFrame(frame, self._clock)
-            self._frame_number += 1
-        self._frame_at = now
+        value = LiveFrame(frame, self._clock)
         topic, version = value.header.topic, value.header.version
-        sessions = [session for session in sessions if session.is_open]
         publish = self._egress.publish
         live = self._live_of(topic, now)
         if live is None:
@@ -330,8 +318,12 @@ class Followers:
             if version < max(live.version, live.sent_version, live.stored_version):
                 live.outdated_number = self._last_number
         else:
-            receivers = [session for session in sessions if publish(session, value.frame, count, now)]
-            self._note_delivery(live, value, receivers, now)
+            live.advance(value, self._last_number, now)
+            for session in sessions:
+                if not publish(session, value.frame, count, now):
+                    live.behind.add(session.number)
+                elif session.outbox.backlog and session in self._clients:
+                    self._clients[session].due.discard(topic)
 
     def _live_of(self, topic: str, now: float) -> _Live | None:
         """Find or make the record of a topic's live values. None: the topic has no followers."""
@@ -346,31 +338,9 @@ class Followers:
                 self._lose_track(topic)
         return live
 
-    def _note_delivery(self, live: _Live, value: LiveFrame, receivers: list[Session], now: float) -> None:
-        topic, version = value.header.topic, value.header.version
-        if live.frame_number != self._frame_number:
-            live.frame_number = self._frame_number
-            live.number = self._last_number
-            live.outdated_number = 0
-            live.receivers = []
-            live.missed_by = None
-            if version == UNKNOWN_VERSION:
-                live.digest = value.digest()
-            else:
-                live.version, live.digest = version, None
-        live.at = now
-        live.receivers += [session.number for session in receivers]
-        if live.number < self._last_number and live.stored_version > live.version:
-            return  # a follower that came after the frame's first part gets the later value only by its replay
-        for client in map(self._clients.get, receivers):
-            if client is not None and client.due:
-                client.due.discard(topic)
-
     def tick(self, now: float) -> None:
         """Begin to send what the followers of quiet topics have missed. Call it once a second."""
         self._stored.clear_cache()
-        if now >= self._frame_at + QUIET_S:
-            self._frame = None
         if self._live or self._vanished:
             self._sweeps.start(self, self._sweep(now))
 
@@ -379,7 +349,7 @@ class Followers:
             live = self._live[topic]
             if now >= live.at + QUIET_S:
                 yield from self._settle(topic, live, now)
-            yield 1
+            yield _PORTION_STEPS
         for topic in list(self._vanished):
             if now >= self._vanished.get(topic, inf) + _UNSTORED_S:
                 del self._vanished[topic]
@@ -388,32 +358,24 @@ class Followers:
 
     def _settle(self, topic: str, live: _Live, now: float) -> _Job:
         """Forget a live value once the table has caught up with it, and send the stored value to the followers that lack it."""
-        steps = _PORTION_STEPS
-        if live.missed_by is None:
-            # They were slow, or have subscribed while the frame waited in the gateway.
-            live.missed_by = []
-            for subject in self._subjects_of(topic):
-                live.missed_by += [subject.followers[number] for number in subject.followers.keys() - live.receivers]
-                steps += (len(subject.followers) + len(live.receivers)) // _SESSIONS_IN_STEP
-            live.receivers = []
         has_changed = live.stored_version > live.version
         has_caught_up = has_changed or (live.digest is None and live.stored_version == live.version)
-        if not has_caught_up and now < live.at + _UNSTORED_S:
-            yield steps
+        if not has_caught_up:
+            if now >= live.at + _UNSTORED_S:
+                del self._live[topic]
+                self._lose_track(topic)
             return
         del self._live[topic]
-        lacking_until = live.outdated_number if has_caught_up else 0
+        lacking_until = live.outdated_number
         if has_changed and (live.digest is None or live.digest != self._stored.digest(topic)):
             lacking_until = max(lacking_until, live.number)
         if lacking_until:
             self._announce(topic, _Audience(0, lacking_until), now)
-        if not has_caught_up:
-            self._lose_track(topic)
-        yield steps
-        for follower in live.missed_by:
-            if lacking_until < follower.first_number <= live.number:
-                yield from self._send(follower, iter([topic]))
-            yield 1
+        for subject in self._subjects_of(topic):
+            for follower in map(subject.followers.get, live.behind):
+                if follower is not None and follower.first_number > lacking_until:
+                    yield from self._send(follower, iter([topic]))
+                yield 1
 
     def _lose_track(self, topic: str) -> None:
         """The followers of this topic may have a value that the gateway forgets, and that they could not name."""

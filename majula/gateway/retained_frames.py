@@ -22,7 +22,6 @@ class LiveFrame:
     """A publication with RETAIN. Without a version that `clock` accepts, it gets UNKNOWN_VERSION."""
 
     def __init__(self, received: bytes, clock: VersionClock) -> None:
-        self.received = received
         self.frame = received
         self.header, self._run = _split(received)
         if not clock.accept(self.header.version):

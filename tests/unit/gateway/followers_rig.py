@@ -34,7 +34,7 @@ class Gateway:
         self.node.settle()
 
     def deliver(self, clients: list[Client], frame: bytes) -> None:
-        """Deliver a frame that has waited in the gateway to some of its subscribers. The loop does not turn."""
+        """Deliver a live frame to its subscribers. The loop does not turn."""
         self.followers.deliver([client.session for client in clients], frame, 1, self.node.now)
 
     def store(self, sequence: int, data: bytes, headers: dict[str, str] | None = None, *, topics=("a",)) -> None:

@@ -1,6 +1,5 @@
-"""Followers at a busy gateway: each turn has a budget, and live values come late and in parts."""
+"""Followers at a busy gateway: each turn has a budget, so other events come between the steps of a job."""
 
-from collections import deque
 from random import Random
 
 import pytest
@@ -14,8 +13,8 @@ from .followers_rig import Gateway, got, lines_run, live_frame, names
 MAX_TURN_LINES = 30_000
 
 
-def crowd(size: int):
-    gateway = Gateway()
+def crowd(size: int, **limits: int):
+    gateway = Gateway(**limits)
     return gateway, [gateway.follower(">", reads=False) for _ in range(size)]
 
 
@@ -38,13 +37,13 @@ def test_a_change_of_the_table_costs_the_same_for_any_number_of_followers(data):
 @pytest.mark.slow
 @pytest.mark.parametrize("was_live", [False, True])
 def test_stored_values_reach_a_crowd_in_short_turns(was_live):
-    gateway, clients = crowd(300)
+    gateway, clients = crowd(300, queue_messages=125)  # each loses the last live values
     if was_live:
         for topic in names(150):
-            gateway.deliver(clients[:250], live_frame(1, b"1", topic))
+            gateway.deliver(clients, live_frame(1, b"1", topic))
     gateway.change_table(1, b"1", topics=names(150))
     assert longest_turn(gateway) < MAX_TURN_LINES
-    assert all(client.messages() == [b"1"] * 150 for client in clients)
+    assert all(len(got(client)) == 150 for client in clients)
 
 
 def test_idle_followers_cost_nothing():
@@ -60,8 +59,7 @@ def test_all_sessions_get_the_same_objects(sequence):
     gateway = Gateway()
     clients, frame = [gateway.follower(), gateway.follower("*")], live_frame(sequence, b"live")
     gateway.store(2, b"stored")
-    for client in clients:
-        gateway.deliver([client], frame)
+    gateway.deliver(clients, frame)
     gateway.node.settle()
     assert [one is other for one, other in zip(clients[0].raw, clients[1].raw, strict=True)] == [True, True]
 
@@ -74,45 +72,6 @@ def test_a_full_cache_shares_no_further_frames_until_the_next_tick(monkeypatch):
     gateway.wait()
     gateway.store(1, b"1", topics="c")
     assert [one is other for one, other in zip(first.raw, second.raw, strict=True)] == [True, False, True]
-
-
-def test_a_frame_in_parts_reaches_each_open_session_once_although_the_table_changes_between_them():
-    gateway, (first, second, ended) = crowd(3)
-    frame = live_frame(1, b"1")
-    gateway.deliver([first], frame)
-    gateway.store(1, b"1")
-    ended.leave()
-    gateway.deliver([second, ended], frame)
-    gateway.wait()
-    assert [got(client) for client in (first, second, ended)] == [[(b"1", RETAIN)], [(b"1", RETAIN)], []]
-
-
-def test_a_value_that_is_stored_while_its_frame_waits_comes_from_the_table():
-    gateway = Gateway()
-    client = gateway.follower()
-    gateway.store(1, b"1")
-    gateway.deliver([client], live_frame(1, b"1"))
-    gateway.wait()
-    assert got(client) == [(b"1", RETAINED), (b"1", RETAIN | OUTDATED)]
-
-
-def test_a_follower_that_came_while_the_frame_waited_gets_the_value_from_the_table():
-    gateway, (early, late) = crowd(2)
-    gateway.deliver([early], live_frame(1, b"1"))
-    gateway.store(1, b"1")
-    gateway.wait()
-    assert (got(early), got(late)) == ([(b"1", RETAIN)], [(b"1", RETAINED)])
-
-
-def test_a_late_part_does_not_cancel_the_replay_of_a_later_value():
-    gateway, (first,) = crowd(1)
-    frame = live_frame(1, b"1")
-    gateway.deliver([first], frame)
-    gateway.store(2, b"2")
-    second = gateway.follower(reads=False)
-    gateway.deliver([second], frame)
-    gateway.wait()
-    assert second.messages() == [b"1", b"2"]
 
 
 def test_a_repeated_subscription_gets_the_removal_that_waited_for_a_quiet_topic():
@@ -161,29 +120,27 @@ def test_in_any_order_of_events_each_follower_gets_ascending_values_and_ends_wit
 
 
 def play(random: Random, values: dict[int, bytes]):
-    """Some values come live, through a queue and to one session at a time, and some by the table. Returns the followers."""
-    gateway, parts = Gateway(queue_messages=3), deque()
+    """Some values come live and some by the table, while the loop turns now and then. Returns the followers."""
+    gateway = Gateway(queue_messages=3)
     followers = [gateway.follower(), gateway.follower()]
     live = sorted(random.sample(range(1, 9), 6), key=lambda sequence: sequence + 2 * random.random())
     stored = [*sorted(random.sample(range(1, 8), 4)), 8]
-    while live or stored or parts:
-        match random.randrange(12):
+    while live or stored:
+        match random.randrange(8):
             case 0 | 1 if live:
-                frame = live_frame(live[0], values[live.pop(0)])
-                parts += [([client], frame) for client in followers]
-            case 2 | 3 | 4 | 5 if parts:
-                gateway.deliver(*parts.popleft())
-            case 6 if stored:
+                sequence = live.pop(0)
+                gateway.deliver(followers, live_frame(sequence, values[sequence]))
+            case 2 if stored:
                 gateway.change_table(stored[0], values[stored.pop(0)])
-            case 7:
+            case 3:
                 gateway.node.now += random.choice([0.1, 0.6])
                 gateway.followers.tick(gateway.node.now)
-            case 8 if len(followers) < 6:
+            case 4 if len(followers) < 6:
                 followers.append(gateway.node.client(reads=random.random() < 0.7))
                 gateway.submit(followers[-1], Subscribe(0, "a", True, retained=True))
-            case 9 if random.random() < 0.3:
+            case 5 if random.random() < 0.3:
                 gateway.submit(random.choice(followers), Subscribe(0, random.choice("a*"), True, retained=True))
-            case 10 | 11:
+            case 6 | 7:
                 gateway.node.turn()
     gateway.node.settle()
     gateway.wait()
