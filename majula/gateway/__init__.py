@@ -8,6 +8,7 @@ Read in this order:
 - `overflow`: results and calls that wait beside an outbox. `overflow_budget`: the limit that all of them share.
 - `routes`: the subscribers of a publication, by its header, and the delivery to them.
 - `session_changes`: subscriptions, functions, values to retain. `followers`: subscriptions with `retained`.
+  `held_topics`: what they hold from earlier connections. `retained_frames`: the frames that they get.
 - The packages `rpc`, `private` and `raft`: calls, private messages, and requests to Raft groups.
 - `local_requests`: operations, answered here or by an actor. `operations`: those for clients that have only HTTP.
 - `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `load`: when the gateway
