@@ -280,7 +280,7 @@ async def test_a_closed_connection_whose_client_does_not_read_is_cut_off(tmp_pat
 async def test_more_connections_than_the_limit_are_refused(tmp_path: Path) -> None:
     async with serve(tmp_path, GatewayLimits(connections=1)) as native:
         await native.client()
-        peer = await native.connect()
+        peer = await native.connect(tcp=True)
         assert error((await peer.read())[0]) == ("overloaded", "HELLO")
         await peer.closed()
 
