@@ -10,14 +10,16 @@ import asyncio
 import logging
 import socket
 import ssl
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from typing import Any, Protocol, cast
+from typing import cast
 
+from majula.api.acceptor import Acceptor, Spawn, accepted_of
+from majula.gateway.capacity import Capacity, ListenerKind
 from majula.gateway.settings import GatewaySettings
 from majula.inbound.certificates import ListenerCertificate
-from majula.inbound.meter import Meter, Turns
 from majula.inbound.tls import TlsLayer
+from majula.system.sockets import Server
 
 _log = logging.getLogger(__name__)
 
@@ -26,15 +28,8 @@ HANDSHAKE_S = 5.0
 
 # A peer that does not answer `close_notify` would hold its connection for asyncio's default of 30 s.
 _SHUTDOWN_S = 2.0
-_BACKLOG = 1_024
 
 _Network = IPv4Network | IPv6Network
-
-
-class Spawn(Protocol):
-    """A task of the gateway, see `GatewayContext.spawn`."""
-
-    def __call__(self, coroutine: Coroutine[Any, Any, None], *, name: str) -> asyncio.Task[None]: ...
 
 
 class TcpListener:
@@ -43,7 +38,9 @@ class TcpListener:
     Args:
         make: returns the transport's protocol for one connection.
         spawn: starts the task of a handshake, and the one that watches the certificate.
-        room: returns how many more connections the gateway accepts; handshakes under way count as connections.
+        capacity: the places of the gateway. A connection has one during its handshake too.
+        kind: `http` or `native`.
+        urgent: see `Acceptor`. It has no effect with TLS.
         handshake_s: the deadline of a handshake.
     """
 
@@ -53,7 +50,9 @@ class TcpListener:
         make: Callable[[], asyncio.Protocol],
         *,
         spawn: Spawn,
-        room: Callable[[], int],
+        capacity: Capacity,
+        kind: ListenerKind,
+        urgent: tuple[bytes, ...] = (),
         handshake_s: float = HANDSHAKE_S,
     ) -> None:
         self.loop = loop
@@ -63,12 +62,12 @@ class TcpListener:
         self._certificate = ListenerCertificate("", "")
         self._context: ssl.SSLContext | None = None
         self._watching: asyncio.Task[None] | None = None
-        self._room = room
+        self._kind = kind
         self._networks: tuple[_Network, ...] = ()
         self._handshakes: set[_NewConnection] = set()
         self._turned_away = 0
         self._failed = 0
-        self._turns = Turns(loop)
+        self._acceptor = Acceptor(loop, lambda: _NewConnection(self), spawn=spawn, capacity=capacity, kind=kind, urgent=urgent)
 
     def apply_settings(self, settings: GatewaySettings) -> None:
         """Apply `ip_allow` and the certificate to new connections.
@@ -112,9 +111,9 @@ class TcpListener:
         """Whether this listener uses TLS."""
         return self._certificate.has_files
 
-    async def open(self, listener: socket.socket) -> asyncio.Server:
+    async def open(self, listener: socket.socket) -> Server:
         """Serve on this socket."""
-        return await self.loop.create_server(lambda: Meter(self._turns, _NewConnection(self)), sock=listener, backlog=_BACKLOG)
+        return await self._acceptor.open(listener)
 
     def close(self) -> None:
         """Cancel the handshakes under way, and watch the certificate no more."""
@@ -128,7 +127,7 @@ class TcpListener:
             f"{transport}_handshakes": len(self._handshakes),
             f"{transport}_handshakes_failed_total": self._failed,
             f"{transport}_turned_away_total": self._turned_away,
-            f"{transport}_over_budget_total": self._turns.over_budget,
+            f"{transport}_over_budget_total": self._acceptor.turns.over_budget,
         }
 
     # --- for its new connections
@@ -149,9 +148,9 @@ class TcpListener:
         """The certificate for handshakes; None: none can be used."""
         return self._context
 
-    def began(self, connection: _NewConnection) -> bool:
+    def began(self, connection: _NewConnection, *, is_spare: bool) -> bool:
         """A handshake begins. False: the gateway accepts no more connections."""
-        if len(self._handshakes) >= self._room():
+        if is_spare and self._kind != "http":  # only HTTP has probes, so the handshake would be wasted
             self._turned_away += 1
             return False
         self._handshakes.add(connection)
@@ -186,7 +185,7 @@ class _NewConnection(asyncio.Protocol):
             protocol = listener.make()
             transport.set_protocol(protocol)
             protocol.connection_made(transport)
-        elif (context := listener.certificate()) is None or not listener.began(self):
+        elif (context := listener.certificate()) is None or not listener.began(self, is_spare=accepted_of(transport).is_spare):
             transport.abort()
         else:
             self._begin(transport, context)

@@ -173,6 +173,12 @@ GATEWAY_OVERLOADED: Final = _declare(
     "A gateway refuses new clients and requests, because its process is above `limits.memory_bytes` or `limits.loop_lag_ms`.",
     "Lower the load, or raise that limit. `majula clients` lists the clients with their rates and queues.",
 )
+GATEWAY_FULL: Final = _declare(
+    "gateway_full",
+    "problem",
+    "A gateway refuses new clients and requests, because it has reached `limits.connections` or lacks file descriptors.",
+    "Raise the limit that the text names, or add a gateway. Commands on the node's machine still work, such as `majula clients`.",
+)
 NEXT_START_FAILS: Final = _declare(
     "next_start_fails",
     "problem",

@@ -229,7 +229,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
 class ConfigItem(msgspec.Struct, frozen=True):
     """One changed key. path: its place, such as `majula_servers[0].limits.connections`. effect: `applied`; `restart` if it
     needs one; `pending` if it is stored, but a role has not confirmed the change in time; `unusable` if it is stored, but its
-    certificate cannot be used, as a warning explains."""
+    certificate cannot be used; `limited` if the system allows only a lower value. A warning explains the last three."""
 
     path: str
     old: Any

@@ -74,7 +74,7 @@ class LocalGateway:
         identity = request.identity
         client_id = request.client_id or self._name(identity)
         identity.check_client(client_id)
-        self.switch.load.check()
+        self.switch.load.check(request.reserve)
         if self.pause_admission is not None:
             await self.pause_admission.wait()
         now = self.loop.time()
@@ -98,7 +98,7 @@ class LocalGateway:
             is_bound = request.surface != "sse" and not self.switch.accounts.is_open
             if is_bound and held is not None and held.who != identity.who:
                 raise Conflict(f"the client id {label!r} is in use by somebody else", client_id=label)
-        self.switch.admit_request(identity)
+        self.switch.admit_request(identity, request.reserve)
         return self.switch.open(
             connection, replace(request, client_id=label or self._name(identity)), is_claimed=False, now=self.loop.time()
         )

@@ -37,6 +37,7 @@ from majula.config.changes.persistence import UnstoredRevision
 from majula.config.role_settings import remote_policy
 from majula.config.tokens import declared_of
 from majula.findings import Finding
+from majula.gateway.capacity import MAX_DESCRIPTORS
 from majula.inbound.certificates import why_unusable
 from majula.messages.auth import Unstored, Withdrawn
 from majula.messages.base import Address, Message, Role
@@ -44,6 +45,7 @@ from majula.messages.config import Attach, ClosedListeners, Reload, SettingsAppl
 from majula.messages.link import TrustChanged
 from majula.messages.operations import SessionEnded, SessionRenewed
 from majula.system import clock
+from majula.system.process import raise_descriptor_limit
 
 _log = logging.getLogger(__name__)
 
@@ -172,7 +174,16 @@ class ConfigActor(MajulaActor):
 
     def _open(self, settings: ConfigActorSettings) -> LiveConfiguration:
         prepare = self._runner.prepare_from_thread
-        live = open_live(settings, self.node_id, why_unusable, prepare, self._stores.count, find_offers=self._stores.find_offers)
+        descriptors = raise_descriptor_limit(MAX_DESCRIPTORS)  # the gateways have inherited the same limit
+        live = open_live(
+            settings,
+            self.node_id,
+            why_unusable,
+            prepare,
+            self._stores.count,
+            find_offers=self._stores.find_offers,
+            descriptors=descriptors,
+        )
         error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=clock.now(), unstored=self._unstored.revision)
         if error is not None:
             _log.warning("config.not_kept", extra={"reason": error.message})

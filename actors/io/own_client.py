@@ -11,6 +11,7 @@ from majula.api.sdk.client import Client, connect
 from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.state import State, StateCallback
 from majula.errors import Conflict, ConnectionLost
+from majula.gateway.capacity import ROLE_AGENT
 
 # A gateway that does not come up is its supervisor's problem. The actor waits, so that it does not use up its own restarts.
 _PATIENCE_S: Final = 86_400.0
@@ -47,6 +48,7 @@ async def connect_own(
         connect,
         f"unix:{socket}",
         token="",
+        agent=ROLE_AGENT,
         on_state=report,
         timeout_s=_PATIENCE_S,
         concurrency=concurrency,

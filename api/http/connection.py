@@ -19,20 +19,21 @@ import msgspec
 from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
+from majula.api.acceptor import accepted_of
 from majula.api.http.events import OpenStream
 from majula.api.http.mapped_request import MappedRequest, mapped_target
 from majula.api.http.parameters import body_limit
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, internal_error, raw_refusal
-from majula.api.http.routes import is_call_path
+from majula.api.http.routes import METRICS_PATH, PROBE_PATHS, is_call_path
 from majula.api.http.rules import Rules, bearer_of, cors_headers, refusal
 from majula.api.http.service_connection import reset
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.api.websocket.handshake import Opening, open_websocket, wants_websocket
-from majula.errors import InvalidRequest, MajulaError, Overloaded
+from majula.errors import InvalidRequest, MajulaError
 from majula.gateway.accounts import ANYBODY, Identity
+from majula.gateway.capacity import full_error
 from majula.gateway.mapped_paths import MappedTarget, forwarded_head
 from majula.gateway.transport import GatewayContext
-from majula.inbound.meter import meter_of
 from majula.wire.http_head import Head, RequestReader
 from majula.wire.signed_tokens import is_signed
 
@@ -56,6 +57,8 @@ _HEAD_BYTES = 32_768  # a stranger's budget is four heads, of at least this size
 # A program sends few different heads, one for each path and length of a body. To check one is an eighth of a short request.
 _KNOWN_HEADS = 512
 _KNOWN_HEAD_BYTES = 1_024
+
+_SPARE_PATHS = PROBE_PATHS | {METRICS_PATH}
 
 IDLE_S = 75.0
 """Seconds for which a connection may be idle. Browsers and load balancers keep theirs for a minute."""
@@ -151,17 +154,12 @@ class HttpConnection(asyncio.Protocol):
         self.address = str(peer[0]) if peer else ""
         self._began_at = self._moved_at = self._now()
         owner = self._owner
-        self.meter = meter_of(transport)
+        self.meter = accepted_of(transport)
         self.meter.set_budget(4 * max(self._limits.header_bytes, _HEAD_BYTES), drop_bytes=2 * body_limit(self._limits))
         if owner.context.switch.accounts.is_open and not owner.context.settings.is_metrics_port:
             self.meter.trust()  # there is no proof to wait for
-        if len(owner.connections) + len(owner.websockets) >= self._limits.connections:
-            owner.tally.refused += 1
-            error = Overloaded("this gateway accepts no more connections", retry_after_s=1.0, limit="connections")
-            transport.write(raw_refusal(error, {}))
-            transport.close()
-            self._ends_at = 0.0
-            return
+        if self.meter.is_spare:
+            self.meter.on_deadline = self._refuse_unanswered
         owner.connections.add(self)
         owner.tally.connections_opened += 1
         owner.tally.connections = len(owner.connections)
@@ -196,6 +194,9 @@ class HttpConnection(asyncio.Protocol):
         now = self._progress_at = self._now()
         if self._mapped is not None:
             self._mapped.feed(data)
+        elif self.meter.is_spare:
+            if not self.started:  # it gets one request
+                self._read(data, now)
         elif head := self._known_head(data):
             self._reader.origin = head.get("origin")
             self._count_request(head)
@@ -226,6 +227,8 @@ class HttpConnection(asyncio.Protocol):
             if isinstance(piece, Head):
                 if self._begin(piece):
                     checked.append(piece.raw)
+                    if self.meter.is_spare:
+                        break
             elif self._reader.owes_body:
                 self._refuse_body(piece)
             else:
@@ -286,6 +289,9 @@ class HttpConnection(asyncio.Protocol):
 
     def count_response(self) -> bool:
         """A response begins. Returns whether it must close the connection."""
+        if self.meter.is_spare:
+            self.meter.is_being_answered = False
+            return True
         if self.meter.count_request() or (self._reader.owes_body and not self.meter.is_trusted):
             return True  # the rest of a stranger's body may be dropped, and with it the next request
         return self.is_half_closed and self.finished >= self.started
@@ -306,6 +312,8 @@ class HttpConnection(asyncio.Protocol):
         error = refusal(head, self._owner.rules, is_mapped=target is not None)
         if error is not None:
             self._refuse(error)
+        elif not self.meter.take_place():
+            return self._begin_spare(head, is_mapped=target is not None)
         elif target is not None:
             self._join(head, target)
         elif wants_websocket(head):
@@ -317,6 +325,23 @@ class HttpConnection(asyncio.Protocol):
                 known[head.raw] = head
             return True
         return False
+
+    def _begin_spare(self, head: Head, *, is_mapped: bool) -> bool:
+        """The gateway is full, and serves only probes and `/metrics`. Returns whether this is such a request."""
+        has_body = head.body_bytes != 0
+        is_plain = head.method in {"GET", "HEAD"} and not (has_body or is_mapped or wants_websocket(head))
+        if is_plain and head.path in _SPARE_PATHS:
+            self.meter.is_being_answered = True
+            self._count_request(head)
+            return True
+        self._refuse(full_error())
+        if not has_body and self._transport is not None:
+            self._transport.close()  # nothing is left to read, so the next connection need not wait for this client
+        return False
+
+    def _refuse_unanswered(self) -> None:
+        if not self.started and self._ends_at is None:
+            self._refuse(full_error())
 
     def _count_request(self, head: Head) -> None:
         self._began_at = None

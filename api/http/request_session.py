@@ -11,6 +11,7 @@ from aiohttp import web
 
 from majula.errors import Draining, Unavailable, from_code
 from majula.gateway.accounts import Identity
+from majula.gateway.capacity import Reserve
 from majula.gateway.exchange import Exchange, OnAnswer
 from majula.gateway.permissions import check_operation, is_left_to_role
 from majula.gateway.session import Connection, ConnectRequest, Session
@@ -80,14 +81,20 @@ def permit(http: web.BaseRequest, operation: Operation, request: msgspec.Struct)
 
 
 def attach_for(
-    context: GatewayContext, http: web.BaseRequest, connection: Connection, *, surface: str = "http", label: str = ""
+    context: GatewayContext,
+    http: web.BaseRequest,
+    connection: Connection,
+    *,
+    surface: str = "http",
+    label: str = "",
+    reserve: Reserve | None = None,
 ) -> Session:
     """A session that claims nothing, on behalf of the sender of this request.
 
     Raises:
         InvalidRequest, LimitReached, Draining, Overloaded: as `GatewayContext.attach`.
     """
-    return context.attach(connection, ConnectRequest(surface, asker_of(context, http), label))
+    return context.attach(connection, ConnectRequest(surface, asker_of(context, http), label, reserve=reserve))
 
 
 class RequestSession:
@@ -148,20 +155,21 @@ async def _within(answer: asyncio.Future[tuple[AnyHeader, bytes]], answer_s: flo
 
 @contextmanager
 def attached(
-    context: GatewayContext, http: web.Request, label: str = "", *, is_long_poll: bool = False
+    context: GatewayContext, http: web.Request, label: str = "", *, is_long_poll: bool = False, reserve: Reserve | None = None
 ) -> Iterator[RequestSession]:
     """A session for the time of a request. At the end an open call is cancelled.
 
     Args:
         label: used as client id; empty: the gateway makes one.
         is_long_poll: the request only waits for news; see `LONG_POLLS`.
+        reserve: see `ConnectRequest`.
 
     Raises:
         Draining, Overloaded: the gateway accepts no more clients.
         LimitReached: the sender has sent too much.
     """
     exchange = Exchange(context.switch)
-    exchange.open(attach_for(context, http, exchange, label=label))
+    exchange.open(attach_for(context, http, exchange, label=label, reserve=reserve))
     session = RequestSession(context, http, exchange)
     if is_long_poll:
         http.app[LONG_POLLS].add(session)

@@ -311,7 +311,7 @@ def _document(context: GatewayContext) -> Handler:
 
 async def _metrics(context: GatewayContext, http: web.Request, request: Any) -> web.StreamResponse:
     """Serve `GET /metrics` for Prometheus; 503 while telemetry is away."""
-    with attached(context, http) as asker:
+    with attached(context, http, reserve="metrics") as asker:
         _, body = await asker.ask(WireRequest(0, METRICS.name, JSON), b"")
     text = msgspec.json.decode(body, type=MetricsAnswer).text
     return web.Response(body=text.encode(), headers={"Content-Type": _METRICS_TYPE})

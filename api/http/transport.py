@@ -28,7 +28,7 @@ from majula.errors import InvalidRequest, MajulaError, TooLarge, UnsupportedMedi
 from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
-from majula.system.sockets import stop_listening
+from majula.system.sockets import Server, stop_listening
 from majula.wire.http_head import Head
 
 log = logging.getLogger("majula.http")
@@ -38,6 +38,9 @@ SWEEP_S = 0.5
 
 _MONITORING_PATHS = (METRICS_PATH, *sorted(PROBE_PATHS), "/majula/v1/signaling/nodes")
 """All that a separate signaling server serves at its metrics port, which is on loopback."""
+
+_PROBE_REQUESTS = tuple(f"{method} {path}".encode() for method in ("GET", "HEAD") for path in PROBE_PATHS)
+"""How the request of a probe begins."""
 
 _PREFLIGHT = {
     "Access-Control-Allow-Methods": "GET, POST, PUT, PATCH, DELETE",
@@ -68,7 +71,7 @@ class HttpTransport:
         self._sessions: Sessions | None = None
         self._calls: StartedCalls | None = None
         self._listener: TcpListener | None = None
-        self._server: asyncio.AbstractServer | None = None
+        self._server: Server | None = None
         self._socket: socket.socket | None = None
         self._sweep_timer: asyncio.TimerHandle | None = None
         self._in_flight = 0
@@ -109,16 +112,15 @@ class HttpTransport:
             )
 
         self.answering = answering
-        self._listener = TcpListener(loop, self._new_connection, spawn=context.spawn, room=self._room)
+        self._listener = TcpListener(
+            loop, self._new_connection, spawn=context.spawn, capacity=context.switch.capacity, kind="http", urgent=_PROBE_REQUESTS
+        )
         self.apply_settings(settings)
         self._server = await self._listener.open(self._socket)
         self._sweep_timer = loop.call_later(SWEEP_S, self._sweep)
 
     def _new_connection(self) -> asyncio.Protocol:
         return RefusedConnection() if self.is_draining else HttpConnection(self)
-
-    def _room(self) -> int:
-        return self.context.settings.limits.connections - len(self.connections) - len(self.websockets)
 
     def apply_settings(self, settings: GatewaySettings) -> None:
         if self._listener is None:

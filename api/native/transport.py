@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+from functools import partial
 
+from majula.api.acceptor import Acceptor
 from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.native.connection import NativeConnection
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.transport import GatewayContext
-from majula.inbound.meter import Meter, Turns
-from majula.system.sockets import Server, serve_local, stop_listening
+from majula.system.sockets import Server, stop_listening
 
 # Limits are in seconds, so one check a second is exact enough. A timer for each connection would cost a heap entry for each read.
 _SWEEP_S = 1.0
-_BACKLOG = 1_024
 # Seconds for the last frames when the gateway stops.
 _LAST_WORDS_S = 0.5
 
@@ -41,22 +41,18 @@ class NativeTransport:
         self.context = context
         settings = context.settings
         loop = context.loop
+        capacity = context.switch.capacity
         if settings.native_socket in sockets:
             sock = sockets[settings.native_socket]
             self._sockets.append(sock)
-            turns = Turns(loop)
-            self._servers.append(
-                await serve_local(loop, lambda: Meter(turns, self._new_connection(is_local=True)), sock, _BACKLOG)
-            )
+            make = partial(self._new_connection, is_local=True)
+            acceptor = Acceptor(loop, make, spawn=context.spawn, capacity=capacity, kind="local")
+            self._servers.append(await acceptor.open(sock))
         if settings.native_tcp_socket in sockets:
             sock = sockets[settings.native_tcp_socket]
             self._sockets.append(sock)
-            self._listener = TcpListener(
-                loop,
-                lambda: self._new_connection(is_local=False),
-                spawn=context.spawn,
-                room=lambda: context.settings.limits.connections - len(self._connections),
-            )
+            make = partial(self._new_connection, is_local=False)
+            self._listener = TcpListener(loop, make, spawn=context.spawn, capacity=capacity, kind="native")
             self.apply_settings(settings)
             self._servers.append(await self._listener.open(sock))
 
@@ -108,15 +104,14 @@ class NativeTransport:
 
     # --- ConnectionOwner
 
-    def opened(self, connection: NativeConnection) -> bool:
-        if self._is_draining or len(self._connections) >= self.context.settings.limits.connections:
-            self._refused += 1
-            return False
+    def opened(self, connection: NativeConnection) -> None:
         self._accepted += 1
         self._connections.add(connection)
         if self._sweep is None:
             self._sweep = self.context.loop.call_later(_SWEEP_S, self._sweep_now)
-        return True
+
+    def refused(self) -> None:
+        self._refused += 1
 
     def closed(self, connection: NativeConnection) -> None:
         if connection in self._connections:

@@ -179,6 +179,7 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             stores=store_names(config),
             is_metered=config.mesh.metered,
             local_stores=tuple(store.name for store in with_dead_letters(config.stores) if store.local),
+            other_connections=other_connections(config, entry),
         )
         sockets = [name for name in (settings.http_socket, settings.native_socket, settings.native_tcp_socket) if name]
         hosts_links = role == names[0] and config.mesh.links_in == "gateway"
@@ -305,6 +306,13 @@ def _has_identity(config: NodeConfig) -> bool:
 def has_tunnels(config: NodeConfig) -> bool:
     """Whether the node needs a tunnel actor, and with it, on Linux, a proxy manager."""
     return has_links(config) or bool(config.tunnel.rules or config.tunnel.expose or config.proxy.http or config.proxy.https)
+
+
+def other_connections(config: NodeConfig, entry: Gateway) -> tuple[int, ...]:
+    """`limits.connections` of the other gateways in the process of this one."""
+    if config.processes == "separate":
+        return ()
+    return tuple(other.limits.connections for other in config.majula_servers if other is not entry)
 
 
 def own_socket(config: NodeConfig) -> str:

@@ -11,8 +11,8 @@ Read in this order:
   `held_topics`: what they hold from earlier connections. `retained_frames`: the frames that they get.
 - The packages `rpc`, `private` and `raft`: calls, private messages, and requests to Raft groups.
 - `local_requests`: operations, answered here or by an actor. `operations`: those for clients that have only HTTP.
-- `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `load`: when the gateway
-  accepts no more clients. `renewal`: a new token for an open session.
+- `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `capacity`, `load`: when
+  the gateway accepts no more clients. `renewal`: a new token for an open session.
 - `client_reports`: figures of the clients for telemetry. `mapped_paths`: HTTP requests that go on to a service.
 - `event_gaps`: the notice to subscribers that events of the node were lost.
 - `traffic_log`: calls and publications in the log, at the level `debug`.

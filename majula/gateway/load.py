@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 from majula.errors import Overloaded
 from majula.findings import GATEWAY_OVERLOADED, Finding
+from majula.gateway.capacity import Reserve
 from majula.gateway.settings import GatewayLimits
 
 SAMPLE_S = 0.25
@@ -23,6 +24,8 @@ _RELIEF = 0.75
 # Part of a container's memory for one gateway. The rest of a node takes 100 MB.
 _OF_CONTAINER = 0.75
 _RETRY_AFTER_S = 2.0
+# Metrics and commands find and remove the cause of an overload. The node's roles serve the clients that are connected already.
+_ALWAYS_ADMITTED: tuple[Reserve, ...] = ("metrics", "command", "role")
 
 
 class Load:
@@ -70,9 +73,9 @@ class Load:
             limit = "memory_bytes" if self._reason == "memory" else "loop_lag_ms"
             yield GATEWAY_OVERLOADED(f"{role} refuses new clients: its process has exceeded limits.{limit}")
 
-    def check(self) -> None:
-        """Raise Overloaded if no new clients are accepted."""
-        if self._reason:
+    def check(self, reserve: Reserve | None = None) -> None:
+        """Raise Overloaded if no new clients of this kind are accepted."""
+        if self._reason and reserve not in _ALWAYS_ADMITTED:
             self._refused += 1
             raise Overloaded("this gateway is overloaded; try again", retry_after_s=_RETRY_AFTER_S, reason=self._reason)
 

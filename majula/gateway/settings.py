@@ -9,6 +9,10 @@ import msgspec
 from majula.auth.issuers import Issuer
 from majula.auth.remote_policy import RemoteRule
 
+LISTEN_BACKLOG = 16_384
+"""Connections that may wait at a listener, if the system allows so many. All clients return at once after a restart, and one that
+finds the backlog full tries again only after a second."""
+
 
 class GatewayLimits(msgspec.Struct):
     """Bounds of one gateway. All can be set per `majula_servers` entry under `limits`.
@@ -25,7 +29,7 @@ class GatewayLimits(msgspec.Struct):
     pending_calls: int = 4_096
     """Most open calls of one client as caller, and again as provider."""
     connections: int = 10_000
-    """Most connections to this gateway."""
+    """Most connections to all listeners of this gateway, and most sessions. `capacity` has the exceptions."""
     header_s: float = 5.0
     """Seconds for the whole HTTP header, or for HELLO. Then the connection is closed."""
     header_bytes: int = 32_768
@@ -77,6 +81,7 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     stores: the names of this node's stores. local_stores: those of them that only its own programs reach.
     proxy_ca_file: the authorities for `https` services of mapped paths; empty: those of the system.
     token_issuers: whose signed tokens it accepts.
+    other_connections: `limits.connections` of the other gateways in its process, with which it shares the descriptors.
     unstored: from the supervisor; not empty: a predecessor has heard that the node is ready.
     """
 
@@ -104,4 +109,5 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     token_issuers: tuple[Issuer, ...] = ()
     is_metered: bool = False
     local_stores: tuple[str, ...] = ()
+    other_connections: tuple[int, ...] = ()
     unstored: bytes = b""

@@ -20,15 +20,16 @@ from itertools import islice, takewhile
 
 from msgspec import Struct
 
-from majula import findings
+from majula import findings, roles
 from majula.findings import Finding
+from majula.gateway.settings import LISTEN_BACKLOG
 from majula.messages.base import Role
 from majula.runner.exits import CANNOT_BIND, NodeExit
 from majula.system import HAS_NGINX
 from majula.system.sockets import PORT_DENIED, bind_local, bind_port, remove_stale
 from majula.wire.addresses import join_address
 
-# 1,024: connections that wait while their gateway restarts (two seconds). The kernel drops the SYN of further ones, and they
+# 1,024: connections that wait while their role restarts (two seconds). The kernel drops the SYN of further ones, and they
 # retry.
 BACKLOG = 1_024
 
@@ -169,7 +170,7 @@ class Listeners:
         if listener.host:
             return _bind_inet(listener)
         remove_stale(listener.path)
-        bound = bind_local(listener.path, BACKLOG)
+        bound = bind_local(listener.path, _backlog(listener))
         found = os.lstat(listener.path)
         self._paths[listener.name] = (listener.path, found.st_dev, found.st_ino)
         return bound
@@ -261,6 +262,10 @@ class ConnectionRefuser:
             connection.close()
 
 
+def _backlog(listener: Listener) -> int:
+    return LISTEN_BACKLOG if listener.role.startswith(roles.GATEWAYS) else BACKLOG
+
+
 def _kind(listener: Listener) -> tuple[socket.AddressFamily, socket.SocketKind]:
     family = socket.AF_INET6 if ":" in listener.host else socket.AF_INET
     return family, socket.SOCK_DGRAM if listener.is_udp else socket.SOCK_STREAM
@@ -273,7 +278,7 @@ def _bind_inet(listener: Listener) -> socket.socket:
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         bind_port(bound, (listener.host, listener.port))
         if not listener.is_udp:
-            bound.listen(BACKLOG)
+            bound.listen(_backlog(listener))
         bound.setblocking(False)
     except OSError:
         bound.close()

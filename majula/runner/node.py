@@ -21,7 +21,9 @@ from majula.actorsystem.process import describe, error_of_callback, freeze
 from majula.api.cli.start import paused_collector
 from majula.api.node_status import NodeStatus
 from majula.config import LoadedConfig
+from majula.config.descriptors import descriptor_shortages
 from majula.config.schema.signaling_server import ServerNode, server_of
+from majula.gateway.capacity import MAX_DESCRIPTORS, MORE_DESCRIPTORS
 from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Listening, Prepare, Prepared, RunnerSettings, Settings
@@ -45,7 +47,7 @@ _log = logging.getLogger(__name__)
 
 _STOP_ALLOWANCE_S = 2.0
 _OWN_DESCRIPTORS = 512
-"""Descriptors of a gateway besides its clients: connections to other actors, listening sockets, those of the event loop."""
+"""Descriptors of a signaling server besides its nodes: connections to other actors, listening sockets, the event loop."""
 
 
 class Node(ABC):
@@ -135,17 +137,18 @@ class Node(ABC):
             self._say("config.warning", "warning", reason=line)
 
     def _raise_descriptor_limit(self) -> None:
-        """Allow enough descriptors.
+        """Allow as many descriptors as the system does, and warn if they are too few.
 
-        On many systems the soft limit is 1,024, and a gateway needs far more; the hard limit allows it.
+        On many systems the soft limit is 1,024. All processes inherit the new one, so it also covers later changes.
         """
-        wanted = max(entry.limits.connections for entry in self._config.majula_servers) + _OWN_DESCRIPTORS
+        allowed = raise_descriptor_limit(MAX_DESCRIPTORS)
+        for _, warning in descriptor_shortages(self._config, allowed):
+            self._say("config.warning", "warning", reason=warning)
         if server := server_of(self._config):
-            wanted = max(wanted, server.node_management.max_nodes + _OWN_DESCRIPTORS)
-        allowed = raise_descriptor_limit(wanted)
-        if allowed < wanted:
-            reason = f"a gateway may need {wanted} descriptors, the system allows {allowed}: raise the hard limit (ulimit -Hn)"
-            self._say("config.warning", "warning", reason=reason)
+            wanted = server.node_management.max_nodes + _OWN_DESCRIPTORS
+            if allowed < wanted:
+                reason = f"the signaling server may need {wanted} file descriptors, and the system allows {allowed}"
+                self._say("config.warning", "warning", reason=f"{reason}; {MORE_DESCRIPTORS}")
 
     def _preload(self) -> None:
         self._raise_descriptor_limit()

@@ -60,9 +60,6 @@ _log = logging.getLogger("majula.runner.single_node")
 _THREADS = 64
 """The limit of threads. All roles share them, so a stalled disk or resolver must leave some for the others."""
 
-_DESCRIPTORS = 1 << 20
-"""The limit of descriptors to ask for, if the system allows it: gateways, links and tunnels share one limit."""
-
 # Long enough for its supervisor to put a role into quarantine, and over before that one tries it again.
 _QUARANTINE_S = BudgetLimits().retry_s / 2
 
@@ -183,7 +180,6 @@ class SingleNode(Node):
             else:
                 open_at_start(listeners, self._plan.listeners, self._loaded)
                 self._warn()
-            process.raise_descriptor_limit(_DESCRIPTORS)
             self._preload()
             return self._run_trees(listeners)
 

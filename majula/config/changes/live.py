@@ -37,6 +37,7 @@ from majula.config.changes.validation import ChangeValidator, Proposal, count_no
 from majula.config.checks.check import Certificate
 from majula.config.checks.reach import reachable_until_restart
 from majula.config.derive import settings_of
+from majula.config.descriptors import with_shortages
 from majula.config.document import by_key
 from majula.config.load import LoadedConfig, read_node_config, read_regular_file
 from majula.config.operations import (
@@ -49,6 +50,7 @@ from majula.config.schema.node import NodeConfig
 from majula.config.schema.tunnel import Tunnel
 from majula.config.watched import watched_paths
 from majula.errors import ConfigError, ConfigProblem, Conflict, InvalidRequest, MajulaError, NotFound
+from majula.gateway.capacity import MAX_DESCRIPTORS
 from majula.messages.base import Role
 from majula.messages.config import Condition, Listening, RunnerSettings
 from majula.operations import ConfigChangeAnswer
@@ -76,6 +78,7 @@ class LiveConfiguration:
         derive: returns the settings of each role.
         prepare: binds the listening sockets. Called before a change, and again with the old sockets if the change fails.
         certificate, count, find_offers, is_managed_node: see `ChangeValidator`.
+        descriptors: how many file descriptors each process of the node may open.
     """
 
     def __init__(
@@ -91,6 +94,7 @@ class LiveConfiguration:
         count: Count = count_nothing,
         find_offers: FindOffers = lambda functions: (),
         is_managed_node: bool = False,
+        descriptors: int = MAX_DESCRIPTORS,
     ) -> None:
         self.read = read
         self.store = store
@@ -101,6 +105,7 @@ class LiveConfiguration:
         )
         self._derive = derive
         self._prepare = prepare
+        self._descriptors = descriptors
 
         self._started = started
         self.newest = started
@@ -363,6 +368,7 @@ class LiveConfiguration:
 
         reachable = reachable_until_restart(active_config(self._running, wanted.config), wanted.config)
         answer = ConfigChangeAnswer(self.revision, items, warnings=tuple(map(str, warnings)), reachable=reachable, dry_run=is_dry)
+        answer = with_shortages(answer, proposal.active_after, self._descriptors)
         if is_dry:
             return Outcome(answer, is_new, settings={})
         return Outcome(answer, is_new, settings=self._activate())
@@ -441,12 +447,13 @@ def open_live(
     count: Count = count_nothing,
     *,
     find_offers: FindOffers = lambda functions: (),
+    descriptors: int = MAX_DESCRIPTORS,
 ) -> LiveConfiguration:
     """The configuration of a running node; call its `begin`. Reads files: call it in a thread.
 
     Args:
         certificate: see `check.Certificate`. prepare: see `Prepare`. count: see `engines.Count`.
-        find_offers: see `rival_stores.FindOffers`.
+        find_offers: see `rival_stores.FindOffers`. descriptors: see `LiveConfiguration`.
     Raises:
         ConfigError: the configuration of the start cannot be read again.
     """
@@ -465,4 +472,5 @@ def open_live(
         count=count,
         find_offers=find_offers,
         is_managed_node=settings.is_managed_node,
+        descriptors=descriptors,
     )

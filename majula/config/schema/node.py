@@ -55,7 +55,7 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     subscriptions_per_client: Annotated[int, meta("Most subscriptions of one client.", ge=1, le=1_000_000)] = 10_000
     registrations_per_client: Annotated[int, meta("Most functions that one client provides.", ge=1, le=100_000)] = 1_000
     pending_calls_per_client: Annotated[int, meta("Most calls of one client that wait for a result.", ge=1, le=1_000_000)] = 4_096
-    connections: Annotated[int, meta("Most connections of one gateway.", ge=1, le=1_000_000)] = 10_000
+    connections: Annotated[int, meta("Most connections of one gateway, at all its listeners.", ge=1, le=1_000_000)] = 10_000
     header_bytes: Annotated[int, meta("Largest header of an HTTP request.", "size", ge=1 * KIB, le=1 * MIB, applies="to_new")] = (
         32 * KIB
     )

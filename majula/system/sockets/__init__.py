@@ -131,6 +131,9 @@ else:
         with_ttl,
     )
 
+LOCAL_IS_TCP: Final[bool] = sys.platform == "win32"
+"""Whether only `serve_local` may accept on a local socket, because each client must first prove its user."""
+
 _LINGER = struct.Struct("HH" if sys.platform == "win32" else "ii")
 LINGER_RESET: Final = _LINGER.pack(1, 0)
 LINGER_ORDERLY: Final = _LINGER.pack(0, 0)
@@ -139,6 +142,7 @@ LINGER_ORDERLY: Final = _LINGER.pack(0, 0)
 __all__ = [
     "LINGER_ORDERLY",
     "LINGER_RESET",
+    "LOCAL_IS_TCP",
     "PORT_DENIED",
     "RESET_DELAY_S",
     "Ancillary",

@@ -138,6 +138,15 @@ class _Gate:
                 await asyncio.sleep(_ACCEPT_AGAIN_S)
                 continue
             self._begin(connection)
+            self._accept_waiting(bound)
+
+    def _accept_waiting(self, bound: socket.socket) -> None:
+        """Accept the connections in the backlog. `sock_accept` would take a turn of the loop for each."""
+        with suppress(OSError):  # there is none left, or `sock_accept` meets the error again
+            while len(self._unproven) < MOST_UNPROVEN:
+                connection, _ = bound.accept()
+                connection.setblocking(False)
+                self._begin(connection)
 
     async def _make_room(self) -> None:
         oldest, accepted_at = next(iter(self._unproven.items()))

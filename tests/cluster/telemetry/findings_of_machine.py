@@ -32,6 +32,7 @@ from tests.cluster.rigs.findings_rig import (
     until_passes,
 )
 from tests.crashes import provokes
+from tests.local_gateway import exchange, request
 from tests.patience import PATIENCE_S
 
 
@@ -106,6 +107,25 @@ async def stop_waits_for_a_call(stage):
     await call
     assert await node.ended() == 0
     await start_again(node)
+
+
+@scene(
+    Expected(findings.GATEWAY_FULL, "gateway", "refuses new clients: it has reached limits.connections (1)"),
+    without=dict.fromkeys((ADDRESS, METRICS, STARTED), "these checks use the REST API, which the gateway refuses"),
+)
+async def connections_are_at_their_limit(stage):
+    async def is_reported():
+        assert any(one["code"] == "gateway_full" for one in node.said(STARTED))
+        assert b'code="gateway_full"' in await exchange(node.ports[0], request("GET", "/metrics"))
+
+    node = await stage.start(stage.node(processes="single"))
+    client = await node.connect()
+    yield
+    await client.change_config({"limits": {"connections": 1}})
+    yield
+    await until_passes(is_reported)
+    newcomer = await node.connect()
+    await newcomer.change_config({"limits": {"connections": 100}})
 
 
 @scene(

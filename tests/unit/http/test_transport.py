@@ -586,7 +586,8 @@ async def test_a_websocket_without_its_upgrade_is_told_of_the_proxy(served: Serv
     assert status_of(found) == 400 and "proxy" in body_of(found)["error"]
 
 
-async def test_a_connection_over_the_limit_hears_503() -> None:
+async def test_a_connection_over_the_limit_hears_503(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("majula.api.acceptor.SPARE_S", 0.0)
     async with serve_http(GatewayLimits(connections=1)) as served:
         _, holder = await asyncio.open_connection("127.0.0.1", served.port)
         async with asyncio.timeout(10):

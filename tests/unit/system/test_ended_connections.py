@@ -21,6 +21,8 @@ from majula.api.listener import TcpListener
 from majula.api.sdk.forks import Sockets
 from majula.api.sdk.native import NativeConnection
 from majula.config.families import has_ipv6
+from majula.gateway.capacity import Capacity
+from majula.gateway.settings import GatewaySettings
 from majula.link.admission import ConnectionAdmission
 from majula.system import sockets
 from majula.system.process import new_loop
@@ -138,7 +140,9 @@ def test_a_port_serves_http_after_an_aborted_connection(run, host: str) -> None:
         loop = asyncio.get_running_loop()
         reset(dial(bound))
         client = dial(bound)
-        with closing(await TcpListener(loop, web.Server(answer), spawn=loop.create_task, room=lambda: 2).open(bound)):
+        capacity = Capacity(GatewaySettings(port=1), sessions=())
+        listener = TcpListener(loop, web.Server(answer), spawn=loop.create_task, capacity=capacity, kind="http")
+        with closing(await listener.open(bound)):
             assert await status_over(client) == b"204"
 
     run(scenario(links.bind(f"{host}:0")))

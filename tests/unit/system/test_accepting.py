@@ -1,0 +1,175 @@
+"""The acceptor of a gateway's listeners, on each event loop of this system."""
+
+import asyncio
+import errno
+import socket
+from collections import Counter
+from contextlib import ExitStack
+
+import pytest
+
+from majula.api import acceptor
+from majula.gateway import capacity
+from majula.gateway.settings import GatewayLimits, GatewaySettings
+from majula.system.process import new_loop
+from majula.system.sockets import LINGER_RESET
+from tests.patience import PATIENCE_S, until
+
+
+class FailingListener(socket.socket):
+    """Its `accept` raises the `errors` first."""
+
+    errors = ()
+
+    def accept(self):
+        if self.errors:
+            raise OSError(self.errors.pop(), "provoked")
+        return super().accept()
+
+
+class Port(ExitStack):
+    """An acceptor, its clients, and in which turns of the loop it has accepted them."""
+
+    async def open(self, limit=100):
+        self.loop = asyncio.get_running_loop()
+        self.turn = 0
+        self.accepts = Counter()
+        self.starts = Counter()
+        self.connections = []
+        self.listener = FailingListener(fileno=socket.create_server(("127.0.0.1", 0)).detach())
+        self.capacity = capacity.Capacity(GatewaySettings(1, limits=GatewayLimits(connections=limit)), ())
+        self.acceptor = acceptor.Acceptor(
+            self.loop, self.make, spawn=self.loop.create_task, capacity=self.capacity, kind="http", urgent=(b"probe",)
+        )
+        self.callback((await self.acceptor.open(self.listener)).close)
+
+    def make(self):
+        port = self
+
+        class Recorder(asyncio.Protocol):
+            def connection_made(self, transport):
+                port.starts[port.turn] += 1
+                port.connections.append(transport)
+                port.callback(transport.abort)
+
+        self.accepts[self.turn] += 1
+        return Recorder()
+
+    def dial(self, count=1):
+        return [self.enter_context(socket.create_connection(self.listener.getsockname(), PATIENCE_S)) for _ in range(count)]
+
+    async def turn_until(self, condition):
+        while not condition():
+            await asyncio.sleep(0)
+            self.turn += 1
+
+
+@pytest.fixture(params=[new_loop, asyncio.SelectorEventLoop])
+def run(request):
+    async def with_port(scenario, **options):
+        crashes = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: crashes.append(context))
+        with Port() as port:
+            await port.open(**options)
+            await asyncio.wait_for(scenario(port), PATIENCE_S)
+        assert crashes == []
+
+    with asyncio.Runner(loop_factory=request.param) as runner:
+        yield lambda scenario, **options: runner.run(with_port(scenario, **options))
+
+
+def test_a_turn_accepts_a_bounded_batch(run, monkeypatch):
+    async def scenario(port):
+        port.dial(25)
+        await port.turn_until(lambda: len(port.connections) == 25)
+        assert list(port.accepts.values()) == [10, 10, 5]
+
+    monkeypatch.setattr(acceptor, "MAX_ACCEPTS", 10)
+    run(scenario)
+
+
+def test_a_turn_starts_a_bounded_batch(run):
+    async def scenario(port):
+        port.dial(2 * acceptor.MAX_STARTS + 1)
+        await port.turn_until(lambda: len(port.connections) > 2 * acceptor.MAX_STARTS)
+        assert max(port.starts.values()) == acceptor.MAX_STARTS
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("sent", [b"", b"page"])
+def test_a_probe_overtakes_the_queue_even_if_it_speaks_after_its_accept(run, monkeypatch, sent):
+    async def scenario(port):
+        *pages, probe = port.dial(60)
+        for page in pages:
+            page.sendall(sent)
+        await port.turn_until(lambda: port.connections)
+        probe.sendall(b"probe")
+        await port.turn_until(lambda: len(port.connections) == 60)
+        assert probe.getsockname() in [one.get_extra_info("peername") for one in port.connections[:30]]
+
+    monkeypatch.setattr(acceptor, "MAX_STARTS", 1)
+    run(scenario)
+
+
+def test_connections_that_are_reset_before_their_start_free_their_places(run, monkeypatch):
+    async def scenario(port):
+        for page in port.dial(5):
+            page.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+            page.close()
+        (last,) = port.dial()
+        await until(lambda: any(one.get_extra_info("peername") == last.getsockname() for one in port.connections))
+        await until(lambda: all(port.capacity.take(number, 0.0) for number in range(8)))
+
+    monkeypatch.setattr(acceptor, "MAX_STARTS", 1)
+    run(scenario, limit=9)
+
+
+def test_connections_beyond_the_spare_ones_wait_until_silent_ones_have_given_way(run, monkeypatch):
+    async def scenario(port):
+        port.dial(6)
+        await port.turn_until(lambda: len(port.connections) >= 5)
+        assert port.accepts.total() == 5
+        port.connections[1].is_being_answered = True
+        await until(lambda: len(port.connections) == 6)
+        assert [one.is_closing() for one in port.connections] == [False, False, True, True, True, False]
+
+    monkeypatch.setitem(capacity.MAX_SPARES, "http", 4)
+    monkeypatch.setattr(acceptor, "SPARE_S", 10 * PATIENCE_S)
+    run(scenario, limit=1)
+
+
+def test_a_connection_that_has_the_descriptor_of_a_placeholder_is_spare(run):
+    async def scenario(port):
+        port.listener.errors = [errno.EMFILE]
+        port.dial()
+        await until(lambda: port.connections)
+        assert port.connections[0].is_spare
+        (finding,) = port.capacity.findings("gateway:1", port.loop.time())
+        assert "no file descriptor left" in finding.text
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("number", [errno.EMFILE, errno.ENOBUFS, errno.ECONNABORTED])
+def test_a_waiting_connection_outlasts_failures_of_accept(run, number):
+    async def scenario(port):
+        port.listener.errors = 5 * [number]
+        port.dial()
+        await until(lambda: port.connections)
+        assert not port.connections[0].is_closing()
+
+    run(scenario)
+
+
+def test_connections_that_were_accepted_just_before_the_stop_are_closed(run, monkeypatch):
+    async def scenario(port):
+        *_, queued = port.dial(10)
+        await port.turn_until(lambda: port.accepts)
+        port.acceptor.close()
+        await until(lambda: port.connections)
+        assert port.connections[0].is_closing()
+        assert await asyncio.to_thread(queued.recv, 1) == b""
+
+    monkeypatch.setattr(acceptor, "MAX_STARTS", 1)
+    run(scenario)
