@@ -31,6 +31,7 @@ from majula.auth.book import TOKENS
 from majula.election.rows import CANDIDATES, HANDOVER_S
 from majula.errors import Draining, MajulaError, from_code
 from majula.findings import Finding
+from majula.gateway.capacity import MAX_DESCRIPTORS
 from majula.gateway.exchange import ActorRequests
 from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.mesh.peers import Peer
@@ -51,7 +52,7 @@ from majula.routing.presence import PRESENCE
 from majula.routing.readers import READERS, READING, Readers
 from majula.routing.sessions import CLIENTS, SESSIONS
 from majula.rpc.services import REGISTRATIONS, SERVICES
-from majula.system.process import keep_freed_memory
+from majula.system.process import keep_freed_memory, raise_descriptor_limit
 from majula.tables import Acknowledged, Changed, Effect, Send, TableExchange, Unacknowledged
 from majula.telemetry.health import STARTING
 from majula.topics.interest import INTEREST, SUBSCRIPTIONS
@@ -86,6 +87,7 @@ class GatewayActor(MajulaActor):
     async def on_start(self, config: GatewaySettings) -> None:
         keep_freed_memory()
         self._create_state(config, self.loop.time())
+        self._apply_connection_limit()
         await self._housekeeping.read_container_limit()
         obstacles = await self._find_socket_obstacles()
         self._sockets = await take_sockets(self.run_dir, self._socket_names(), obstacles=obstacles)
@@ -227,10 +229,16 @@ class GatewayActor(MajulaActor):
         """Apply limits, host names, origins, addresses, certificates, issuers and the policy for other nodes at once."""
         self.settings = config
         self.switch.apply_settings(config)
+        self._apply_connection_limit()
+        self.findings_changed()
         self.switch.end_signed_sessions(self.loop.time())
         for transport in self._transports:
             transport.apply_settings(config)
         self.wake()
+
+    def _apply_connection_limit(self) -> None:
+        descriptors = raise_descriptor_limit(MAX_DESCRIPTORS)
+        self.switch.capacity.apply_settings(self.settings, descriptors=descriptors)
 
     def on_log_level(self, level: int) -> None:
         if level <= logging.DEBUG:
@@ -464,7 +472,8 @@ class GatewayActor(MajulaActor):
         return figures
 
     def findings(self) -> Iterator[Finding]:
-        return self.switch.load.findings(self.role)
+        yield from self.switch.load.findings(self.role)
+        yield from self.switch.capacity.findings(self.role, self.loop.time())
 
     # --- GatewayContext
 

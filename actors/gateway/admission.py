@@ -45,7 +45,6 @@ from majula.raft.groups import PROVIDER as RAFT
 from majula.routing import id_claims
 from majula.routing.id_claims import Admitted, AskRouter, Close, IdClaims, Rejected
 from majula.routing.sessions import SESSIONS, SessionRecord
-from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.headers import check_name
 
 if TYPE_CHECKING:
@@ -139,12 +138,7 @@ class SessionAdmission:
         request.identity.check_client(client_id)
         if self._switch.is_draining:
             raise Draining("this gateway is stopping; connect again")
-
-        # The owner's commands are admitted during an overload, because they find and remove its cause.
-        is_local = request.surface == "native" and not request.identity.address
-        is_owner_command = is_local and request.agent.startswith(COMMAND_AGENT)
-        if not is_owner_command:
-            self._switch.load.check()
+        self._switch.load.check(request.reserve)
 
         request = replace(request, client_id=client_id, secret=_session_secret(request), agent=_printable(request.agent))
         claimant = self._new_record(request)
@@ -401,7 +395,7 @@ class SessionAdmission:
                 holder = self._claims.of_another(label, identity.who)
                 if holder is not None:
                     raise self._in_use_error(holder)
-        self._switch.admit_request(identity)
+        self._switch.admit_request(identity, request.reserve)
         if not label:
             label = self._new_label(identity, request.surface)
         request = replace(request, client_id=label, agent=_printable(request.agent))

@@ -10,8 +10,10 @@ from contextlib import suppress
 from math import inf
 from typing import Protocol, cast
 
-from majula.errors import ConnectionLost, InternalError, MajulaError, Overloaded, ProtocolError
+from majula.api.acceptor import accepted_of
+from majula.errors import ConnectionLost, InternalError, MajulaError, ProtocolError
 from majula.gateway.accounts import Identity, local
+from majula.gateway.capacity import full_error, local_reserve
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.transport import GatewayContext
 from majula.inbound.meter import meter_of
@@ -46,8 +48,10 @@ class ConnectionOwner(Protocol):
 
     context: GatewayContext
 
-    def opened(self, connection: NativeConnection) -> bool:
-        """Admit a new connection. False: this gateway accepts no more."""
+    def opened(self, connection: NativeConnection) -> None: ...
+
+    def refused(self) -> None:
+        """Count a connection for which the gateway has no place."""
 
     def closed(self, connection: NativeConnection) -> None: ...
 
@@ -89,15 +93,20 @@ class NativeConnection(asyncio.Protocol):
         self._transport = transport = cast("asyncio.Transport", transport)  # uvloop's transport is not a subclass
         transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES, low=_WRITE_LOW_BYTES)
         connection = transport.get_extra_info("socket")
-        if not self._owner.opened(self):
-            self._refuse(Overloaded("this gateway accepts no more connections", retry_after_s=1.0, limit="connections"))
-        elif self._is_local:
+        if self._is_local:
             self._uid = peer_uid(connection)
         else:
             with suppress(OSError):  # it was reset just now
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             peer = transport.get_extra_info("peername")
             self._address = str(peer[0]) if peer else ""
+        accepted = accepted_of(transport)
+        if accepted.is_spare:
+            if not self._is_own_user():
+                self._refuse_as_full()
+                return
+            accepted.on_deadline = self._refuse_as_full  # its HELLO decides which reserve it may use
+        self._owner.opened(self)
 
     def data_received(self, data: bytes) -> None:
         if self._is_over:
@@ -310,8 +319,12 @@ class NativeConnection(asyncio.Protocol):
             raise ProtocolError(f"this gateway speaks protocol version {PROTOCOL_VERSION}", version=PROTOCOL_VERSION)
         if len(spans) > 1:
             self._early.append((chunk, spans[1:]))
+        reserve = local_reserve(hello.agent) if self._is_own_user() else None
+        if not accepted_of(self._transport).take_place(reserve):
+            self._refuse_as_full()
+            return
         # Within the read, so that the verification of a signed token takes the time of strangers.
-        request = ConnectRequest("native", self._identify(hello), hello.client_id, hello.secret, hello.agent)
+        request = ConnectRequest("native", self._identify(hello), hello.client_id, hello.secret, hello.agent, reserve)
         meter_of(self._transport).trust()
         self._transport.pause_reading()
         self._admission = self._context.spawn(self._admit(request), name="native.admit")
@@ -347,9 +360,16 @@ class NativeConnection(asyncio.Protocol):
         accounts = self._switch.accounts
         if not self._is_local:
             return accounts.identify(hello.token, self._address, self._loop.time())
-        if self._uid in (0, user_id()):
+        if self._is_own_user():
             return local(self._uid)
         return accounts.identify(hello.token, f"uid:{self._uid}", self._loop.time(), is_needed=True)
+
+    def _is_own_user(self) -> bool:
+        return self._is_local and self._uid in (0, user_id())
+
+    def _refuse_as_full(self) -> None:
+        self._owner.refused()
+        self._refuse(full_error())
 
     def _fail(self, error: MajulaError) -> None:
         """End the connection with this error."""

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from majula.errors import MajulaError
 from majula.gateway.accounts import Identity
+from majula.gateway.capacity import Reserve
 from majula.gateway.outbox import Outbox
 from majula.gateway.rates import UNMETERED, Meter
 from majula.gateway.rpc.plans import CallPlan
@@ -62,6 +63,8 @@ class ConnectRequest(Struct, frozen=True):
     """The secret of the session that holds the id now."""
     agent: str = ""
     """The client's program."""
+    reserve: Reserve | None = None
+    """Why a full gateway admits this client; None: it does not."""
 
 
 class SessionStatistics(Struct, frozen=True):
