@@ -226,6 +226,8 @@ class RouterActor(MajulaActor):
         self._backlog = Backlog()
         # The number of malformed frames, and of batches whose sender is not a link.
         self._stray_frames = 0
+        # The earliest deadline of the rules when the timer was last set.
+        self._armed_at = inf
 
         if self._members is not None:
             self._update_authority(self._members.trust)
@@ -391,8 +393,8 @@ class RouterActor(MajulaActor):
             # Go on as soon as the loop has served its other events.
             self.arm(self.loop.time())
             return
-        deadline = min(self._tables.next_deadline(), self._directory.next_deadline(), self._core.next_deadline())
-        self.arm(deadline if deadline < inf else None)
+        self._armed_at = min(self._tables.next_deadline(), self._directory.next_deadline(), self._core.next_deadline())
+        self.arm(self._armed_at if self._armed_at < inf else None)
 
     # --- effects
 
@@ -480,10 +482,14 @@ class RouterActor(MajulaActor):
             changes = self._directory.release(gateway, message.client_id, message.session, message.reason)
         self._publish_clients(changes)
 
+        # Only these deadlines can have moved. Asking for all of them would cost more than the message itself.
+        deadline = min(self._directory.next_deadline(), self._clients_table.next_deadline(), self._presence_table.next_deadline())
+        if deadline < self._armed_at:
+            self._arm_timer()
+
     def _publish_clients(self, changes: Changes) -> None:
         self._clients_table.apply(changes, self.loop.time())
         self._carry_out_directory_effects()
-        self._arm_timer()
 
     def _carry_out_directory_effects(self) -> None:
         """Send the directory's messages to the gateways, and report the clients that have connected or disconnected."""

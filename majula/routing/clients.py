@@ -10,6 +10,7 @@ sessions have one id, the rule in `sessions` decides, in the order of `claimed_a
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from math import inf
 
@@ -46,8 +47,8 @@ class ClientDirectory:
 
     def __init__(self) -> None:
         self._claims: dict[str, _Claimed] = {}
-        self._grants: dict[str, None] = {}  # ids with a grant that is in no local part yet, oldest first
-        self._waiting: list[tuple[Role, ClientIdClaim]] = []
+        self._grants: OrderedDict[str, None] = OrderedDict()  # ids with a grant that is in no local part yet, oldest first
+        self._waiting: dict[tuple[Role, str, str], ClientIdClaim] = {}  # by gateway, client id and session
         self._is_open = False
         self._effects: list[SendToRole] = []
         self._moves: list[PresenceChange] = []
@@ -62,7 +63,7 @@ class ClientDirectory:
             if len(self._waiting) >= WAITING:
                 self._send(gateway, Refused(request=claim.request, code="overloaded"))
             else:
-                self._waiting.append((gateway, claim))
+                self._waiting[gateway, claim.client_id, claim.session] = claim
             return {}
         session = SessionRecord(
             client_id=claim.client_id,
@@ -89,17 +90,15 @@ class ClientDirectory:
     def open(self, now: float) -> Changes:
         """All local parts are known. Decide on the claims that wait."""
         self._is_open = True
-        waiting, self._waiting = self._waiting, []
+        waiting, self._waiting = self._waiting, {}
         changes: Changes = {}
-        for gateway, claim in waiting:
+        for (gateway, _, _), claim in waiting.items():
             changes |= self.claim(gateway, claim, now)
         return changes
 
     def release(self, gateway: Role, client_id: str, session: str, reason: str = "") -> Changes:
         """A session has ended, or its client has left before the answer to its claim."""
-        if self._waiting:
-            left = (gateway, client_id, session)
-            self._waiting = [(at, claim) for at, claim in self._waiting if (at, claim.client_id, claim.session) != left]
+        self._waiting.pop((gateway, client_id, session), None)
         current = self._claims.get(client_id)
         if current is None or current.session.session != session or current.session.gateway != gateway:
             return {}
@@ -137,7 +136,7 @@ class ClientDirectory:
         return changes
 
     def owner_lost(self, owner: Role) -> Changes:
-        self._waiting = [(gateway, claim) for gateway, claim in self._waiting if gateway != owner]
+        self._waiting = {key: claim for key, claim in self._waiting.items() if key[0] != owner}
         lost = [client_id for client_id, claimed in self._claims.items() if claimed.session.gateway == owner]
         changes: Changes = {}
         for client_id in lost:

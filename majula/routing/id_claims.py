@@ -9,6 +9,7 @@ part of `sessions`, and resolves conflicts between gateways.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from math import inf
 
@@ -68,7 +69,8 @@ class IdClaims:
         self._role = role
         self._router_is_here = False
         self._next = 1
-        self._claims: dict[int, tuple[SessionRecord, float]] = {}  # request -> session and deadline, oldest first
+        # Request -> session and deadline, oldest first. To find its first entry, a plain dict would pass all removed ones.
+        self._claims: OrderedDict[int, tuple[SessionRecord, float]] = OrderedDict()
         self._admitted: dict[int, SessionRecord] = {}  # request -> session, until it is opened
         self._requests: dict[str, int] = {}  # of these: session's name -> request
         self._own: dict[str, SessionRecord] = {}  # sessions that have an id here, opened or not
@@ -145,7 +147,7 @@ class IdClaims:
         self._router_is_here = is_here
         effects: list[Effect] = []
         if not is_here:
-            claims, self._claims = self._claims, {}
+            claims, self._claims = self._claims, OrderedDict()
             for request, (session, _) in claims.items():
                 effects += self._decide(request, session)
         return effects
@@ -191,10 +193,8 @@ class IdClaims:
     def timer(self, now: float) -> list[Effect]:
         """The router is silent. Decide on the claims that have waited for 1 s."""
         effects: list[Effect] = []
-        for request, (session, deadline) in list(self._claims.items()):
-            if deadline > now:
-                break
-            del self._claims[request]
+        while self._claims and self.next_deadline() <= now:
+            request, (session, _) = self._claims.popitem(last=False)
             effects += self._decide(request, session)
         return effects
 

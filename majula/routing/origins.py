@@ -38,6 +38,9 @@ EXPIRED: Final = 4_096
 BLOB_OVERHEAD: Final = 128
 # LINKS up to this size are always accepted: about 40 neighbours. Longer ones share an eighth of `total_bytes`.
 SHORT_BYTES: Final = 4_096
+# A log may have a part for each client, and is read again for each batch. So many signed parts exceed both a batch and the
+# `PUSH_BYTES` of `anti_entropy`, which therefore decides as it would by the whole log.
+MAX_EXCERPT: Final = 256
 NO_STARTS: Final[Mapping[str, int]] = {}
 
 # No clock leads to a higher epoch. A predecessor that claims one must not push this node to the end of the range.
@@ -220,7 +223,8 @@ class Origins:
                     yield (node, stream), position
 
     def after(self, key: Key, position: Position) -> tuple[list[tuple[Position, bytes]], int]:
-        """The announcements of a stream that a holder at `position` lacks. For STATE also the first sequence that is held."""
+        """The next announcements of a stream that a holder at `position` lacks, at most `MAX_EXCERPT`. For STATE also the
+        first sequence that is held."""
         origin = self._origins.get(key[0])
         if origin is None:
             return [], 0
@@ -232,7 +236,8 @@ class Origins:
             return [], 0
         first = origin.log[0][0]
         begin = position[1] + 1 if position[0] == epoch else first
-        return [((epoch, sequence), blob) for sequence, blob in origin.log[max(begin - first, 0) :]], first
+        start = max(begin - first, 0)
+        return [((epoch, sequence), blob) for sequence, blob in origin.log[start : start + MAX_EXCERPT]], first
 
     def put_own(self, announcement: Announcement, blob: bytes) -> bool:
         """Store an announcement of this node. Returns whether it is routine."""

@@ -106,8 +106,10 @@ class StateLog:
         """The log has all tables. Before that, the parts of earlier starts of the router are valid too."""
         self.too_large = 0
         self._is_anew = False
-        self._pending: dict[tuple[str, str], bytes | None] = {}
+        self._has_announced_all = False  # in this epoch
+        self._pending: OrderedDict[tuple[str, str], bytes | None] = OrderedDict()
         self._where: dict[tuple[str, str], tuple[int, bytes]] = {}
+        # The size of each part, and the keys of its live entries.
         self._parts: OrderedDict[int, tuple[int, dict[tuple[str, str], None]]] = OrderedDict()
         self._log_bytes = self._live_bytes = 0
         self._long: dict[tuple[str, str], int] = {}  # sizes of the values in pieces
@@ -145,6 +147,7 @@ class StateLog:
     def begin_anew(self) -> None:
         """Announce everything again, from sequence 1 of another epoch. Its floor removes all other entries from the replicas."""
         self._is_anew = True
+        self._has_announced_all = False
         for at, (_, value) in self._where.items():
             self._pending.setdefault(at, value)
         self._where.clear()
@@ -161,37 +164,17 @@ class StateLog:
         parts: list[Part] = []
         while self.is_pending or (is_forced and not parts):
             self._is_anew = False
-            self.sequence += 1
-            entries: list[Entry] = []
-            keys: dict[tuple[str, str], None] = {}
-            size = PART_OVERHEAD
-            while size < PART_BYTES and (self._pending or self._empty_oldest()):
-                at = next(iter(self._pending))
-                value = self._pending.pop(at)
-                if entries and size + _size(at[1], value) > PART_BYTES:
-                    self._pending = {at: value, **self._pending}
-                    break
-                self._drop(at)
-                entries.append((*at, value))
-                size += _size(at[1], value)
-                keys[at] = None
-                if value is not None:
-                    self._where[at] = (self.sequence, value)
-                    self._live_bytes += _size(at[1], value)
-            self._parts[self.sequence] = (size, keys)
-            self._log_bytes += size
-            parts.append(Part(self.sequence, self.floor if self.is_complete else 0, _encode(entries)))
+            entries = self._fill_part()
+            self._forget_obsolete_parts(keep=1)
+            # The first floor voids the entries of earlier epochs, so it must wait for the last part that repeats them.
+            if self.is_complete and not self._pending:
+                self._has_announced_all = True
+            parts.append(Part(self.sequence, self.floor if self._has_announced_all else 0, _encode(entries)))
         return parts
 
     @property
     def floor(self) -> int:
         """The first part that is still needed."""
-        while len(self._parts) > 1:
-            number, (size, keys) = next(iter(self._parts.items()))
-            if any(self._where.get(at, (0, b""))[0] == number for at in keys):
-                break
-            del self._parts[number]
-            self._log_bytes -= size
         return next(iter(self._parts), 1)
 
     def statistics(self) -> dict[str, int]:
@@ -199,28 +182,57 @@ class StateLog:
 
     # --- inside
 
+    def _fill_part(self) -> list[Entry]:
+        """Append a part with as many pending entries as fit, and return them."""
+        self.sequence += 1
+        entries: list[Entry] = []
+        live_keys: dict[tuple[str, str], None] = {}
+        size = PART_OVERHEAD
+        while size < PART_BYTES and (self._pending or self._try_repeat_oldest()):
+            at, value = next(iter(self._pending.items()))
+            entry_bytes = _size(at[1], value)
+            if entries and size + entry_bytes > PART_BYTES:
+                break
+            del self._pending[at]
+            self._drop(at)
+            entries.append((*at, value))
+            size += entry_bytes
+            if value is not None:
+                live_keys[at] = None
+                self._where[at] = (self.sequence, value)
+                self._live_bytes += entry_bytes
+        self._parts[self.sequence] = (size, live_keys)
+        self._log_bytes += size
+        return entries
+
     def _drop(self, at: tuple[str, str]) -> None:
         found = self._where.pop(at, None)
         if found is not None:
-            self._live_bytes -= _size(at[1], found[1])
-            part = self._parts.get(found[0])
-            if part is not None:
-                part[1].pop(at, None)
+            number, value = found
+            self._live_bytes -= _size(at[1], value)
+            _, live_keys = self._parts[number]
+            del live_keys[at]
 
-    def _empty_oldest(self) -> bool:
-        """If the log is too long, repeat the live entries of its oldest part. False: there was nothing to repeat."""
-        if self._log_bytes <= 2 * self._live_bytes + SLACK_BYTES or not self._parts:
+    def _forget_obsolete_parts(self, *, keep: int) -> None:
+        """Forget the oldest parts that have no live entries, but keep at least so many parts."""
+        while len(self._parts) > keep:
+            size, live_keys = next(iter(self._parts.values()))
+            if live_keys:
+                return
+            self._parts.popitem(last=False)
+            self._log_bytes -= size
+
+    def _try_repeat_oldest(self) -> bool:
+        """If the log is too long, make the live entries of its oldest part pending. Return whether it is too long."""
+        self._forget_obsolete_parts(keep=0)
+        if self._log_bytes <= 2 * self._live_bytes + SLACK_BYTES:
             return False
-        number, (size, keys) = next(iter(self._parts.items()))
-        if number == self.sequence:
-            return False
-        for at in keys:
-            found = self._where.get(at)
-            if found is not None and found[0] == number:
-                self._pending.setdefault(at, found[1])
-        del self._parts[number]
-        self._log_bytes -= size
-        return bool(self._pending) or self._empty_oldest()
+        # The part stays until all these entries are in newer ones. A floor above it would remove the rest from the replicas.
+        _, live_keys = next(iter(self._parts.values()))
+        for at in live_keys:
+            _, value = self._where[at]
+            self._pending[at] = value
+        return True
 
 
 class Replica:
@@ -296,6 +308,7 @@ class Acknowledgements:
     """Which versions of the tables `node.X` all reachable nodes have acknowledged."""
 
     def __init__(self) -> None:
+        # The versions of each table, with their positions and urgency. All but the last are urgent.
         self._waiting: dict[str, deque[tuple[CompleteVersion, Position, bool]]] = {}
         self._confirmed: dict[tuple[str, str], Position] = {}
         self._asked_at: dict[str, float] = {}
@@ -304,9 +317,12 @@ class Acknowledgements:
         """The log contains this version of a table at `position`; UNANNOUNCED: it will with the next part."""
         waiting = self._waiting.setdefault(complete.table.removeprefix("node."), deque())
         is_urgent = complete.is_urgent
-        if len(waiting) >= WAITING or (waiting and waiting[-1][0].epoch != complete.epoch):
-            _, _, was_urgent = waiting.pop()
-            is_urgent |= was_urgent
+        if waiting:
+            last, _, was_urgent = waiting[-1]
+            # Nobody waits for a version that is not urgent, so the next one replaces it.
+            if not was_urgent or last.epoch != complete.epoch or len(waiting) >= WAITING:
+                waiting.pop()
+                is_urgent |= was_urgent
         waiting.append((complete, position, is_urgent))
 
     def received(self, node: str, table: str, position: Position) -> None:
