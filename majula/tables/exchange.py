@@ -194,8 +194,8 @@ class TableExchange:
         return self._gatherings[table][0].change(changes, now)
 
     def confirm(self, table: str, token: int, now: float, *, timeout_s: float = 2.0) -> list[Effect]:
-        """Send the changes of a published table at once. `Acknowledged(token)` follows when all its holders have acknowledged
-        them, or `Unacknowledged(token)` after `timeout_s` seconds."""
+        """Send the changes of a published table. `Acknowledged(token)` follows when all its holders have acknowledged them,
+        or `Unacknowledged(token)` after `timeout_s` seconds."""
         return self._publishers[table][0].confirm(token, now, timeout_s=timeout_s)
 
     # --- what happens
@@ -257,16 +257,14 @@ class TableExchange:
 
     def next_deadline(self) -> float:
         """When to call `timer`; inf: not needed."""
-        deadline = self._begin_at
-        for publisher in self._all_publishers():
-            deadline = min(deadline, publisher.next_deadline())
-        for held in self._held.values():
-            deadline = min(deadline, held.holder.next_deadline())
-        for gathering, _ in self._gatherings.values():
-            deadline = min(deadline, gathering.next_deadline())
+        deadlines = [self._begin_at]
+        deadlines += [publisher.next_deadline() for publisher in self._all_publishers()]
+        deadlines += [held.holder.next_deadline() for held in self._held.values()]
+        deadlines += [gathering.next_deadline() for gathering, _ in self._gatherings.values()]
         for recovery in self._recoveries.values():
-            deadline = min(deadline, recovery.open_at, *(holder.next_deadline() for _, holder in recovery.copies.values()))
-        return deadline
+            deadlines.append(recovery.open_at)
+            deadlines += [holder.next_deadline() for _, holder in recovery.copies.values()]
+        return min(deadlines)
 
     def timer(self, now: float) -> list[Effect]:
         """The deadline has come. Calls that are early or repeated do no harm."""

@@ -200,7 +200,7 @@ class GatheredTable:
             self._publish(remote.merge.apply_mesh(difference.entries, difference.removed), now, of_node=False)
         self._relay(remote.mesh, -1)
         if message.is_urgent:
-            effects += self.publisher.flush(now)
+            effects += self.publisher.expedite(now)
         return effects + self._settle(now)
 
     def receive(self, owner: Role, message: Snapshot | Delta, now: float) -> list[Effect]:
@@ -218,9 +218,9 @@ class GatheredTable:
             node.advance()
         self._relay(entry, node.version if node is not None else -1)
         if message.is_urgent:
-            effects += self.publisher.flush(now)
+            effects += self.publisher.expedite(now)
             if node is not None:
-                effects += node.flush(now)
+                effects += node.expedite(now)
         return effects + self._settle(now)
 
     def change(self, changes: Changes, now: float) -> list[Effect]:

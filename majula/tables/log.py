@@ -11,6 +11,7 @@ the newest tombstone that was dropped (`floor`) needs a snapshot.
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import OrderedDict
 from collections.abc import Iterator
 
 
@@ -25,7 +26,7 @@ class ChangeLog:
         self.version = 0
         self.floor = 0
         self._entries: dict[str, tuple[int, bytes]] = {}
-        self._removed: dict[str, int] = {}  # in the order of removal
+        self._removed: OrderedDict[str, int] = OrderedDict()  # in the order of removal
         self._versions: list[int] = []  # ascending; with `_keys` the order of changes; superseded pairs stay until `_compact`
         self._keys: list[str] = []
         self._tombstones = tombstones
@@ -53,7 +54,7 @@ class ChangeLog:
         self._bytes -= len(key) + len(old[1])
         self._removed[key] = self._next(key)
         while len(self._removed) > self._tombstones:
-            self.floor = self._removed.pop(next(iter(self._removed)))
+            _, self.floor = self._removed.popitem(last=False)
         return True
 
     def skip_to(self, version: int) -> None:

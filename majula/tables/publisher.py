@@ -12,12 +12,16 @@ holder has exactly the publisher's table.
 *Acknowledgements.* A holder is complete when it has received everything (`is_last`). `confirm(token)` succeeds when each holder
 has acknowledged a complete state that is not older than the token. A part that ends at version n is not enough: a key that was
 changed at n may have changed again, and so have moved behind that part.
+
+A confirmation sends its changes at once, unless the holder has several messages to answer. Then they go with its next answer, so
+thousands of confirmations share a few messages, and the holder is never far behind.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterator, Mapping
+from heapq import heappop, heappush
 from math import inf
 
 from msgspec import Struct
@@ -32,6 +36,8 @@ COALESCE_S = 0.005
 # Silence after which a holder that owes an acknowledgement is probed. Between two running actors nothing is lost, so this is a
 # safety net. The pause doubles, so that a stopped holder is not flooded.
 PROBE_S, PROBE_MAX_S = 1.0, 8.0
+# Unanswered messages to one holder, beyond which confirmations share the next message. A few keep the holder busy.
+MAX_UNANSWERED = 4
 
 
 class Limits(Struct, frozen=True):
@@ -42,14 +48,14 @@ class Limits(Struct, frozen=True):
         part_entries: the most entries in one message.
         window_bytes: unacknowledged data of one holder. 1 MiB keeps the socket busy and is far below the limit of an outbox.
         tombstones: removed keys that are remembered, at most 1 MiB. For a holder that lacks more, a snapshot is cheaper.
-        tokens: calls of `confirm` that wait at the same time.
+        tokens: calls of `confirm` that wait at the same time. That is several for each client of a full gateway.
     """
 
     part_bytes: int = 256 * 1024
     part_entries: int = 4_096
     window_bytes: int = 1024 * 1024
     tombstones: int = 4_096
-    tokens: int = 16_384
+    tokens: int = 65_536
 
 
 LIMITS = Limits()
@@ -122,8 +128,12 @@ class TablePublisher:
         self._flush_at = inf
         self._flushed = 0  # everything up to this version is to be sent now
         self._urgent = -1  # somebody waits for this version by the token of another publisher
-        self._tokens: deque[tuple[int, int, float]] = deque()  # (version, token, deadline), versions ascending
-        self._tokens_due = inf  # not later than the earliest of their deadlines
+
+        # The version and token of each waiting `confirm`, by its number. The versions ascend.
+        self._tokens: OrderedDict[int, tuple[int, int]] = OrderedDict()
+        self._last_number = 0
+        # A heap of their deadlines and numbers. The entry of an acknowledged token stays until it is the first.
+        self._timeouts: list[tuple[float, int]] = []
 
     # --- the table
 
@@ -246,9 +256,10 @@ class TablePublisher:
             return [Unacknowledged(token=token, reason="too_many")]
         if self._needs_holder:
             self.advance()  # so that the acknowledgement covers everybody behind the holder now
-        self._tokens.append((self.version, token, now + timeout_s))
-        self._tokens_due = min(self._tokens_due, now + timeout_s)
-        return self._send_now(now) + self._settle()
+        self._last_number += 1
+        self._tokens[self._last_number] = (self.version, token)
+        heappush(self._timeouts, (now + timeout_s, self._last_number))
+        return self._send_unless_busy(now) + self._settle()
 
     def advance(self) -> None:
         """Begin a new version although nothing has changed, so that the holders acknowledge again. An earlier acknowledgement
@@ -260,7 +271,13 @@ class TablePublisher:
         every holder has acknowledged this version. Relays need the mark: without it they do not ask the nodes behind them
         to acknowledge."""
         self._urgent = self.version
-        return self._send_now(now)
+        self._flush_at = inf
+        return self._pump_all(now)
+
+    def expedite(self, now: float) -> list[Effect]:
+        """Do as `flush` does, but let a busy holder answer first. A relay passes on confirmations with this."""
+        self._urgent = self.version
+        return self._send_unless_busy(now)
 
     def acknowledged_version(self) -> int:
         """The version that every holder has acknowledged; -1: there is none. That is so while a holder has not acknowledged
@@ -275,9 +292,12 @@ class TablePublisher:
 
     def next_deadline(self) -> float:
         """When to call `timer`; inf: not needed."""
-        deadline = min(self._flush_at, self._tokens_due)
+        # Actors ask all their tables after each event, and a comparison takes a fraction of the time of `min`.
+        deadline = self._flush_at
+        if self._timeouts and self._timeouts[0][0] < deadline:
+            deadline = self._timeouts[0][0]
         for holder in self._holders.values():
-            deadline = min(deadline, holder.probe_at)
+            deadline = holder.probe_at if holder.probe_at < deadline else deadline
         return deadline
 
     def timer(self, now: float) -> list[Effect]:
@@ -291,10 +311,9 @@ class TablePublisher:
                 holder.probe_at = inf
                 holder.blocked = False
                 effects += self._pump(address, holder, now, is_probe=True)
-        if now >= self._tokens_due:
-            effects += [Unacknowledged(token=token, reason="timeout") for _, token, at in self._tokens if now >= at]
-            self._tokens = deque(entry for entry in self._tokens if now < entry[2])
-            self._tokens_due = min((deadline for _, _, deadline in self._tokens), default=inf)
+        while self._timeouts and now >= self._timeouts[0][0]:
+            _, number = self._timeouts[0]
+            effects.append(Unacknowledged(token=self._take_token(number), reason="timeout"))
         return effects
 
     def statistics(self) -> dict[str, int]:
@@ -331,9 +350,15 @@ class TablePublisher:
         owes = holder.asked and not holder.blocked and (holder.received < holder.sent or holder.acknowledged < holder.sent)
         holder.probe_at = now + holder.probe_s if owes else inf
 
-    def _send_now(self, now: float) -> list[Effect]:
+    def _send_unless_busy(self, now: float) -> list[Effect]:
+        """Send all changes. A busy holder gets them from `receive`, when it answers."""
+        effects: list[Effect] = []
         self._flush_at = inf
-        return self._pump_all(now)
+        self._flushed = self.version
+        for address, holder in self._holders.items():
+            if len(holder.in_flight) < MAX_UNANSWERED:
+                effects += self._pump(address, holder, now)
+        return effects
 
     def _pump_all(self, now: float) -> list[Effect]:
         effects: list[Effect] = []
@@ -408,8 +433,16 @@ class TablePublisher:
         if self._urgent <= level:
             self._urgent = -1
         effects: list[Effect] = []
-        while self._tokens and self._tokens[0][0] <= level:
-            effects.append(Acknowledged(token=self._tokens.popleft()[1]))
-        if not self._tokens:
-            self._tokens_due = inf
+        while self._tokens:
+            number, (version, _) = next(iter(self._tokens.items()))
+            if version > level:
+                break
+            effects.append(Acknowledged(token=self._take_token(number)))
         return effects
+
+    def _take_token(self, number: int) -> int:
+        """End the wait of a `confirm`, and return its token."""
+        _, token = self._tokens.pop(number)
+        while self._timeouts and self._timeouts[0][1] not in self._tokens:
+            heappop(self._timeouts)
+        return token

@@ -13,7 +13,8 @@ from majula.messages.base import Message
 from majula.messages.tables import Acknowledgement, Ask, Delta, Snapshot
 from majula.tables.effects import Acknowledged, Effect, Send, Unacknowledged
 from majula.tables.holder import TableHolder
-from majula.tables.publisher import COALESCE_S, Limits, TablePublisher
+from majula.tables.publisher import COALESCE_S, MAX_UNANSWERED, Limits, TablePublisher
+from tests.unit.executed_lines import executed_lines
 
 
 def parts(effects: list[Effect], to: str | None = None) -> list[Message]:
@@ -328,3 +329,51 @@ def test_holder_that_loses_any_deltas_becomes_equal(steps: list[tuple[str, bytes
         exchange(publisher.timer(now), False)
     assert dict(holder.entries) == dict(publisher.items())
     assert (publisher.next_deadline(), holder.next_deadline()) == (inf, inf)
+
+
+# --- crowds
+
+
+@pytest.mark.slow
+def test_two_confirmations_for_each_client_of_a_full_gateway_share_a_few_messages() -> None:
+    publisher = TablePublisher("t", epoch=5, needs_holder=True)
+    begin(publisher, "h")
+    tokens = range(20_000)
+    effects = [effect for token in tokens for effect in publisher.confirm(token, 0.0)]
+    assert len(effects) == MAX_UNANSWERED
+    rest = Delta("t", 5, MAX_UNANSWERED, len(tokens), True, {}, is_urgent=True)
+    assert confirm(publisher, "h", 1) == [Send("h", rest), Acknowledged(0)]
+    assert confirm(publisher, "h", rest.version) == [Acknowledged(token) for token in tokens[1:]]
+    assert publisher.next_deadline() == inf
+
+
+def test_relay_spares_only_the_busy_holder_and_a_flush_spares_none() -> None:
+    publisher = TablePublisher("t", epoch=5)
+    begin(publisher, "quick", "busy")
+    effects: list[Effect] = []
+    for number in range(20):
+        publisher.put(str(number), b"1", 0.0)
+        effects += publisher.expedite(0.0)
+        confirm(publisher, "quick", publisher.version)
+    assert len(parts(effects, "quick")) == 20
+    assert len(parts(effects, "busy")) == MAX_UNANSWERED
+    assert [delta.version for delta in parts(publisher.flush(0.0), "busy")] == [20]
+
+
+def test_acknowledged_token_does_not_time_out_behind_a_shorter_wait() -> None:
+    publisher = TablePublisher("t", epoch=5, needs_holder=True)
+    begin(publisher, "h")
+    publisher.confirm(1, 0.0, timeout_s=0.2)
+    publisher.confirm(2, 0.0, timeout_s=0.1)
+    assert confirm(publisher, "h", 1) == [Acknowledged(1)]
+    assert publisher.timer(0.2) == [Unacknowledged(2, "timeout")]
+
+
+def test_timeout_costs_the_same_for_any_number_of_waiting_tokens() -> None:
+    def cost(tokens: int) -> int:
+        publisher = TablePublisher("t", epoch=5, needs_holder=True)
+        for token in range(tokens):
+            publisher.confirm(token, token / 1_000)
+        return executed_lines(lambda: publisher.timer(publisher.next_deadline()))
+
+    assert cost(500) == cost(5)
