@@ -84,11 +84,16 @@ class Choice:
                 (only,) = providers.values()
                 return only if is_usable is None or is_usable(only) else None
             near, far, least_possible = providers.near_and_far()
+        elif not provider and node == self._node_id:
+            near, _, least_possible = providers.near_and_far()
+            far = ()
+        elif not provider:
+            near, far, least_possible = (), providers.at_other_node(node), 0
         elif not node and provider not in providers.far:
             named = providers.get(provider)
             return named if named is not None and (is_usable is None or is_usable(named)) else None
         else:
-            wanted = providers.named(provider) if provider else [*providers.values()]
+            wanted = providers.named(provider)
             if node:
                 at = "" if node == self._node_id else node
                 wanted = [service for service in wanted if service.node == at]

@@ -14,7 +14,7 @@ without the broker, with those of others from the table.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -89,6 +89,65 @@ def provider_key(provider: str, node: str = "") -> str:
     return f"{provider}\n{node}" if node else provider
 
 
+class _Candidates:
+    """Providers in a list, so that they can take turns. A change costs the same for any number of them."""
+
+    __slots__ = ("_positions", "services")
+
+    def __init__(self) -> None:
+        self.services: list[Service] = []
+        self._positions: dict[str, int] = {}  # by `provider_key`
+
+    def put(self, key: str, service: Service) -> None:
+        if key in self._positions:
+            self.services[self._positions[key]] = service
+        else:
+            self._positions[key] = len(self.services)
+            self.services.append(service)
+
+    def drop(self, key: str) -> None:
+        """Remove a provider. The last one takes its place."""
+        position = self._positions.pop(key)
+        last = self.services.pop()
+        if position < len(self.services):
+            self.services[position] = last
+            self._positions[provider_key(last.provider, last.node)] = position
+
+
+class _Places:
+    """The providers of one function, by where they are."""
+
+    __slots__ = ("_role", "at_this_gateway", "by_node", "far", "near")
+
+    def __init__(self, role: Role) -> None:
+        self._role = role
+        self.at_this_gateway: set[str] = set()
+        self.near = _Candidates()
+        self.far = _Candidates()
+        self.by_node: dict[str, _Candidates] = {}  # only other nodes
+
+    def put(self, key: str, service: Service) -> None:
+        if service.node:
+            self.far.put(key, service)
+            self.by_node.setdefault(service.node, _Candidates()).put(key, service)
+            return
+        self.near.put(key, service)
+        if service.gateway == self._role:
+            self.at_this_gateway.add(key)
+        else:
+            self.at_this_gateway.discard(key)
+
+    def drop(self, key: str, node: str) -> None:
+        if not node:
+            self.near.drop(key)
+            self.at_this_gateway.discard(key)
+            return
+        self.far.drop(key)
+        self.by_node[node].drop(key)
+        if not self.by_node[node].services:
+            del self.by_node[node]
+
+
 class Providers(dict[str, Service]):
     """The providers of one function, by `provider_key`.
 
@@ -96,45 +155,56 @@ class Providers(dict[str, Service]):
         role: the role of the gateway that chooses among them.
     """
 
-    __slots__ = ("_role", "_split", "far")
+    __slots__ = ("_places", "_role", "far")
 
     def __init__(self, role: Role = "") -> None:
         super().__init__()
         self.far: dict[str, dict[str, Service]] = {}
         """Provider -> other node -> service."""
         self._role = role
-        self._split: tuple[list[Service], list[Service], int] | None = None
+        # The first choice among the providers creates this, so a function with a single provider seldom pays for it.
+        self._places: _Places | None = None
 
     def put(self, service: Service) -> None:
-        self[provider_key(service.provider, service.node)] = service
-        self._split = None
+        key = provider_key(service.provider, service.node)
+        self[key] = service
+        if self._places is not None:
+            self._places.put(key, service)
         if service.node:
             self.far.setdefault(service.provider, {})[service.node] = service
 
     def drop(self, key: str) -> None:
         service = self.pop(key)
-        self._split = None
+        if self._places is not None:
+            self._places.drop(key, service.node)
         if service.node:
             nodes = self.far[service.provider]
             del nodes[service.node]
             if not nodes:
                 del self.far[service.provider]
 
-    def near_and_far(self) -> tuple[list[Service], list[Service], int]:
+    def near_and_far(self) -> tuple[Sequence[Service], Sequence[Service], int]:
         """The providers of this node, those of other nodes, and the number of gateways between here and the nearest one (0 or
-        1). Do not change the lists."""
-        if self._split is None:
-            near = [service for service in self.values() if not service.node]
-            far = [service for service in self.values() if service.node]
-            is_at_this_gateway = any(service.gateway == self._role for service in near)
-            self._split = (near, far, 0 if is_at_this_gateway else 1)
-        return self._split
+        1)."""
+        places = self._places or self._create_places()
+        return places.near.services, places.far.services, 0 if places.at_this_gateway else 1
+
+    def at_other_node(self, node: str) -> Sequence[Service]:
+        """The providers of one other node."""
+        places = self._places or self._create_places()
+        return places.by_node[node].services if node in places.by_node else ()
 
     def named(self, provider: str) -> list[Service]:
         """All providers of this name; the one of this node comes first."""
         near = self.get(provider)
         far = self.far.get(provider)
         return [*([near] if near is not None else []), *(far.values() if far is not None else ())]
+
+    def _create_places(self) -> _Places:
+        self._places = _Places(self._role)
+        for key, service in self.items():
+            self._places.put(key, service)
+        return self._places
 
 
 class ServiceMerge:
@@ -152,12 +222,13 @@ class ServiceMerge:
         self._mesh: dict[str, bytes] = {}
 
     def apply(self, owner: Role, entries: Mapping[str, bytes], removed: Iterable[str]) -> Changes:
+        removed = list(removed)
         changes: Changes = {}
         for key, value in entries.items():
             if not _is_service(value, key):
                 # From another version of a gateway, or a bug there. It must not crash the gateways that will decode it.
                 self.unreadable += 1
-                removed = (*removed, key)
+                removed.append(key)
                 continue
             self._services.put(key, owner, value)
             changes[key] = value
@@ -170,12 +241,13 @@ class ServiceMerge:
         return {key: self._value(key) for key in self._services.drop_owner(owner)}
 
     def apply_mesh(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> Changes:
+        removed = list(removed)
         changes: Changes = {}
         for mesh_key, value in entries.items():
             far = _far(value, mesh_key)
             if far is None:
                 self.unreadable += 1
-                removed = (*removed, mesh_key)
+                removed.append(mesh_key)
                 continue
             changes[mesh_key] = self._mesh[mesh_key] = far
         for mesh_key in removed:
