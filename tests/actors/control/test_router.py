@@ -106,3 +106,11 @@ async def test_a_router_that_comes_back_tells_who_came_and_went_meanwhile_and_of
     assert seen[0][1]["reason"] == "router_away"
     rig.say(TWO, ROLE, ClientIdClaim(9, "stays", "s2", b"other", 2.0))
     assert await rig.hears(TWO, Refused) == Refused(9, "conflict", entry("stays", "s1", ONE))
+
+
+async def test_a_grant_and_its_release_reach_other_gateways_without_a_further_event(rig: ControlRig) -> None:
+    rig.say(ONE, ROLE, ClientIdClaim(77, "zoe", "s77", b"secret", 1.0))
+    await rig.hears(ONE, Granted, lambda granted: granted.request == 77)
+    await rig.until_held(TWO, CLIENTS, lambda clients: "zoe" in clients)
+    rig.say(ONE, ROLE, Release("zoe", "s77"))
+    await rig.until_held(TWO, CLIENTS, lambda clients: "zoe" not in clients)
