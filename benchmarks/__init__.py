@@ -1,4 +1,4 @@
-"""How fast, how small, how quickly ready: one command a question, a table and JSON as the answer, nothing asserted.
+"""How fast, how small, how quickly ready: one command a question, a table and JSON as the answer.
 
     python -m benchmarks QUESTION
 
@@ -36,10 +36,11 @@ Read in this order:
 - `javascript`  the JavaScript client beside nats.js, over WebSocket; `javascript_player.mjs` is each side of a case.
 - `payloads`    what objects, models and text cost beside their bare codecs; each side is a `payloads_player`.
 - `users`       5,000 users with signed tokens connect, and return after a restart; `users_player.mjs` plays them.
+- `crowd/`      5,000 WebSocket clients under bursts, arrivals and a restart, beside nats-server; a miss exits with 1.
 - `before`      an earlier commit beside this checkout and the peers, in one run; each `turn` measures some of its `rows`.
 - `idlelink`    the bytes that an idle link sends; `readings/` those of a device with sparse readings, beside Mosquitto.
 - `sleep`       how soon links return after a suspend; run it as `python -m benchmarks.sleep`.
 - `compact`     what `processes: compact` and `single` save on an idle linked node, and their speed.
 - `memory`      whether a node grows under a mixed `load`; `idle` what an unused node costs.
-- `tests/`      the tests of these modules, and those that run `routine` and `jobs`.
+- `tests/`      the tests of these modules, and those that run `routine`, `jobs` and `crowd`.
 """

@@ -44,6 +44,7 @@ from benchmarks import (
     upload,
     users,
 )
+from benchmarks.crowd import command as crowd
 from benchmarks.peers import command as peers
 from benchmarks.peers.records import PeersRun
 from benchmarks.peers.table import render as render_peers
@@ -83,13 +84,14 @@ _QUESTIONS = {
     "javascript": javascript,
     "payloads": payloads,
     "users": users,
+    "crowd": crowd,
     "routine": routine,
     "before": before,
 }
 
 
 def main() -> int:
-    """Returns 0, 1 when something could not be started, 130 after Ctrl-C."""
+    """Returns 0, 1 when something could not be started or `crowd` has missed a must, 130 after Ctrl-C."""
     parser = _parser()
     arguments = parser.parse_args()
     scope.interrupt_on_signals()
@@ -103,7 +105,7 @@ def main() -> int:
             case "all":
                 return _run_all(parser, pin=arguments.pin_text)
             case question:
-                _QUESTIONS[question].run(arguments)
+                return _QUESTIONS[question].run(arguments) or 0
     except (scope.StartFailed, UnknownRevision) as failure:
         print(failure, file=sys.stderr)
         return 1
@@ -178,6 +180,8 @@ def render(file: Path) -> str:
             return payloads.render(msgspec.json.decode(text, type=payloads.PayloadsRun))
         case "users":
             return users.render(msgspec.json.decode(text, type=users.UsersRun))
+        case "crowd":
+            return crowd.render(msgspec.json.decode(text, type=crowd.CrowdRun))
         case "routine":
             return routine.render(msgspec.json.decode(text, type=routine.RoutineRun))
         case "before":
@@ -225,7 +229,7 @@ def _run_all(parser: argparse.ArgumentParser, *, pin: str) -> int:
             continue  # it needs to be told which commit
         print(f"\n=== {name}\n", flush=True)
         try:
-            module.run(parser.parse_args([name, *(["--pin", pin] if pin else [])]))
+            worst = module.run(parser.parse_args([name, *(["--pin", pin] if pin else [])])) or worst
         except (scope.StartFailed, UnknownRevision) as failure:
             print(failure, file=sys.stderr)
             worst = 1

@@ -44,6 +44,7 @@ def start(
     has_channels: bool = True,
     more: str = "",
     own: Mapping[int, str] | None = None,
+    auth: str = "none",
     checkout: Path = ROOT,
 ) -> list[node.Node]:
     """Start nodes `n0`, `n1` ... with one server channel each; they link by themselves soon after, with TLS.
@@ -53,6 +54,7 @@ def start(
         protocol: of all links, `tcp` or `kcp`.
         has_channels: without any, nodes are what they are alone.
         more: further lines of each node's configuration. own: of single nodes, by number.
+        auth: of their gateways.
         checkout: whose code the nodes run.
     Raises:
         StartFailed: one of them was not ready in time.
@@ -76,4 +78,4 @@ def start(
         return "\n  ".join([f"token: '{token}'\nchannels:", *lines]) + "\n"
 
     further = {number: channels(number) + more + (own or {}).get(number, "") for number in range(nodes)}
-    return [node.start(scope, name=f"n{number}", more=lines, checkout=checkout) for number, lines in further.items()]
+    return [node.start(scope, name=f"n{number}", more=lines, auth=auth, checkout=checkout) for number, lines in further.items()]

@@ -124,11 +124,11 @@ async def _make_token(address: str) -> str:
         return made.secret
 
 
-def is_ready(port: int) -> bool:
-    """Does the gateway at this port answer `/majula/health` with 200?"""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=1.0)
+def is_ready(port: int, *, path: str = "/majula/health", timeout_s: float = 1.0) -> bool:
+    """Does the server at this port answer its health check with 200, on a new connection?"""
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout_s)
     with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
-        connection.request("GET", "/majula/health")
+        connection.request("GET", path)
         return connection.getresponse().status == http.client.OK
     return False
 

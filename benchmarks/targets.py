@@ -1,4 +1,4 @@
-"""What Majula has to reach, and how a figure compares with it. A miss is printed, nothing is asserted."""
+"""What Majula has to reach, and how a figure compares with it. A miss is printed; only `crowd` also fails by it."""
 
 from __future__ import annotations
 
@@ -221,6 +221,11 @@ CALLS_UNANSWERED = Target(title="bursts: calls without their result", must=0.0, 
 CALLS_RECONNECTS = Target(title="bursts: lost connections", must=0.0, is_ceiling=True)
 STREAM_GROWTH = Target(title="stream to a slow reader: growth of any process", must=50.0, is_ceiling=True, unit=" MB")
 STREAM_RATE = Target(title="small items: stream / topic", must=0.5)
+
+CROWD_BURST = Target(title="a delivery in a burst, to NATS", must=1.0, goal=0.3, is_ceiling=True)
+CROWD_BROADCAST = Target(title="a delivery of a single broadcast, to NATS", must=1.8, goal=1.0, is_ceiling=True)
+CROWD_IDLE = Target(title="idle, above a node without clients", must=2.0, goal=0.5, is_ceiling=True, unit=" %")
+CROWD_HEALTH_S = 1.0
 
 PATH_CALL = Target(title="beside bulk, p50: a call / an echo on its own connection", must=2.0, goal=1.2, is_ceiling=True)
 PATH_RAFT = Target(title="beside bulk: elections and refusals", must=0.0, is_ceiling=True)

@@ -1,0 +1,250 @@
+"""What happens to a crowd, and what is measured meanwhile. This process publishes and probes; the crowd has its own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+import majula
+from benchmarks import machine, node
+from benchmarks.crowd.counts import MARK, Count, are_in, are_served, owed_to_newcomer, tally
+from benchmarks.crowd.servers import FAR, NEAR, Pair
+from benchmarks.crowd.table import Outcome
+from benchmarks.peers.meter import Meter
+from benchmarks.scope import Scope, StartFailed
+
+BURST_MESSAGES = 600
+BROADCASTS = 40
+TOPICS = 1_000
+PERSONAL_MESSAGES = 50
+IDLE_S = 40.0  # two rounds of pings
+
+_SHARED = "prices.all"
+_TICK_S = 1 / 20
+_CALM_S = 5.0  # the work that follows an arrival is no part of being idle
+_LINGER_S = 0.3  # a surplus message, or the log's line about a killed role, comes after the end of a scene
+_POLL_S = 0.05
+_PLAYER_S = 120.0
+_PROBE_PAUSE_S = 0.1
+_PROBE_TIMEOUT_S = 10.0
+
+
+class HealthProbe:
+    """Asks a health check again and again, each time on a new connection.
+
+    Attributes:
+        times_s: how long each request took. failures: requests that were not answered with 200.
+    """
+
+    def __init__(self, port: int, path: str) -> None:
+        self.times_s: list[float] = []
+        self.failures = 0
+        self._port = port
+        self._path = path
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Ask from a thread, which a busy publisher does not hold up. The last request is awaited."""
+        stop = threading.Event()
+        thread = threading.Thread(target=self._ask_until, args=[stop])
+        thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.join()
+
+    def _ask_until(self, stop: threading.Event) -> None:
+        while True:
+            began_at = time.monotonic()
+            if not node.is_ready(self._port, path=self._path, timeout_s=_PROBE_TIMEOUT_S):
+                self.failures += 1
+            self.times_s.append(time.monotonic() - began_at)
+            if stop.wait(_PROBE_PAUSE_S):
+                return
+
+
+class Crowd:
+    """The process of the clients. They connect at the first `read`.
+
+    Attributes:
+        counts: the last ones read.
+    """
+
+    def __init__(self, scope: Scope, pair: Pair, clients: int) -> None:
+        self.counts = [Count() for _ in range(clients)]
+        self._player = scope.worker(pair.player(clients), name="crowd")
+        self._lock = threading.Lock()  # the thread of a cancelled `read` still takes its line
+        self.pid = self._player.pid
+
+    async def read(self) -> None:
+        self.counts = msgspec.json.decode(await asyncio.to_thread(self._ask), type=list[Count])
+
+    def _ask(self) -> bytes:
+        with self._lock:
+            return self._player.next_line(_PLAYER_S)
+
+
+class Scene:
+    """One measurement. `play` takes one of the other public methods; a new crowd begins with `join` or `arrival`."""
+
+    def __init__(self, pair: Pair, crowd: Crowd) -> None:
+        self._pair = pair
+        self._crowd = crowd
+        self._earlier = crowd.counts
+        self._clients = len(crowd.counts)
+        self._owed = [0] * self._clients
+        self._ticks_at: list[float] = []  # when the broadcasts of `arrival` were published
+        self._probe = HealthProbe(pair.health_port, pair.health_path)
+        self._kb_each: float | None = None
+        self._idle_percent: float | None = None
+        self._start_clocks()
+
+    async def play(self, script: Callable[[Scene], Awaitable[None]], patience_s: float) -> Outcome:
+        """A scene that fails or outlasts `patience_s` has an outcome too, which says how far it got."""
+        failure = ""
+        try:
+            async with asyncio.timeout(patience_s):
+                await script(self)
+        except* (majula.MajulaError, ConnectionError, StartFailed) as errors:
+            failure = repr(errors.exceptions[0])
+        except* TimeoutError:
+            failure = f"not finished within {patience_s:g} s"
+        reading = self._meter.read()
+        await asyncio.sleep(_LINGER_S)
+        counts = await self._read()
+        active_s = max(max(count.subscribed_at, count.received_at) for count in counts) - self._began_at
+        return Outcome(
+            tally=tally(counts, self._owed_to(counts)),
+            duration_s=reading.wall_s if failure or active_s <= 0 else active_s,
+            # The clock of a process ends with it.
+            cpu_s=reading.server_s if set(self._pids) <= set(self._pair.pids()) else None,
+            crowd_cpu_s=reading.partner_s,
+            others_cores=reading.others_cores,
+            deaths=self._pair.new_deaths(),
+            health_s=max(self._probe.times_s, default=None),
+            health_failures=self._probe.failures,
+            kb_each=self._kb_each,
+            idle_percent=self._idle_percent,
+            failure=failure,
+        )
+
+    async def join(self) -> None:
+        await self._pair.until_linked()
+        empty_mb = machine.pss_mb(self._pair.pids())
+        await self._read()
+        self._start_clocks()
+        with self._probe.running():
+            await self._until(are_in)
+            await self._pair.until_linked()
+        self._kb_each = 1_000 * (machine.pss_mb(self._pair.pids()) - empty_mb) / self._clients
+
+    async def idle(self, empty: Pair) -> None:
+        """Compare with a pair without clients, in the same seconds. Nothing is probed, because that would cost CPU."""
+        await empty.until_linked()
+        await asyncio.sleep(_CALM_S)
+        self._start_clocks()
+        empty_meter = Meter(empty.pids(), [])
+        await asyncio.sleep(IDLE_S)
+        reading = self._meter.read()
+        self._idle_percent = 100 * (reading.server_s - empty_meter.read().server_s) / reading.wall_s
+
+    async def broadcast(self) -> None:
+        """Each message waits until all have the one before, so that no server can write two at once. Nothing is probed."""
+        async with self._pair.connect(NEAR) as client:
+            self._start_clocks()
+            for number in range(BROADCASTS):
+                self._owed = [number + 1] * self._clients
+                await self._deliver(client, [_SHARED])
+
+    async def burst(self) -> None:
+        self._owed = [BURST_MESSAGES] * self._clients
+        await self._burst(NEAR, [_SHARED] * BURST_MESSAGES)
+
+    async def far(self) -> None:
+        self._owed = [BURST_MESSAGES] * self._clients
+        await self._burst(FAR, [_SHARED] * BURST_MESSAGES)
+
+    async def topics(self) -> None:
+        self._owed = [TOPICS] * self._clients
+        await self._burst(NEAR, [f"prices.p{number}" for number in range(TOPICS)])
+
+    async def personal(self) -> None:
+        users = min(TOPICS, self._clients)
+        self._owed[:users] = [PERSONAL_MESSAGES] * users
+        await self._burst(NEAR, _personal_topics(users) * PERSONAL_MESSAGES)
+
+    async def restart(self) -> None:
+        """After its return, each client gets a message by each of its subscriptions."""
+        # The restart itself costs each client one connection.
+        self._earlier = [msgspec.structs.replace(count, cut_off=count.cut_off + 1) for count in self._earlier]
+        self._pair.restart()  # not in a thread: the processes of a scope end with the thread that has started them
+        with self._probe.running():
+            await self._until(lambda counts: all(count.subscribed_at > self._began_at for count in counts))
+            async with self._pair.connect(NEAR) as client:
+                self._owed = [2] * self._clients
+                await self._deliver(client, [_SHARED, *_personal_topics(self._clients)])
+            await self._pair.until_linked()
+
+    async def arrival(self) -> None:
+        """The broadcasts go on until all are in, and one more follows."""
+        await self._pair.until_linked()
+        async with self._pair.connect(NEAR) as client, asyncio.TaskGroup() as tasks:
+            await self._read()
+            self._start_clocks()
+            with self._probe.running():
+                arriving = tasks.create_task(self._until(are_in))
+                while not arriving.done():
+                    number = len(self._ticks_at)
+                    await asyncio.sleep(self._began_at + number * _TICK_S - time.monotonic())
+                    self._ticks_at.append(time.monotonic())
+                    await self._publish(client, _SHARED, number)
+                await self._until(self._are_served)
+
+    async def _burst(self, server: int, topics: Sequence[str]) -> None:
+        async with self._pair.connect(server) as client:
+            self._start_clocks()
+            with self._probe.running():
+                await self._deliver(client, topics)
+
+    async def _deliver(self, client: Any, topics: Sequence[str]) -> None:
+        for number, topic in enumerate(topics):
+            await self._publish(client, topic, number)
+        await self._until(self._are_served)
+
+    async def _publish(self, client: Any, topic: str, number: int) -> None:
+        """About 85 bytes of JSON. The time makes each message new to the server's caches."""
+        price = {"mark": f"{MARK}{number}", "price": 101.5 + number, "name": "a bolt", "tags": ["a", "b"], "at": time.time()}
+        await client.publish(topic, self._pair.payload(price))
+
+    async def _until(self, is_true: Callable[[Sequence[Count]], bool]) -> None:
+        while True:
+            await asyncio.sleep(_POLL_S)
+            if is_true(await self._read()):
+                return
+
+    async def _read(self) -> list[Count]:
+        """The counts since the scene began."""
+        await self._crowd.read()
+        return [count.since(earlier) for count, earlier in zip(self._crowd.counts, self._earlier, strict=True)]
+
+    def _are_served(self, counts: Sequence[Count]) -> bool:
+        return are_served(counts, self._owed_to(counts))
+
+    def _owed_to(self, counts: Sequence[Count]) -> list[int]:
+        return [owed_to_newcomer(count, self._ticks_at) for count in counts] if self._ticks_at else self._owed
+
+    def _start_clocks(self) -> None:
+        self._pids = self._pair.pids()
+        self._meter = Meter(self._pids, [self._crowd.pid])
+        self._began_at = time.monotonic()
+
+
+def _personal_topics(users: int) -> list[str]:
+    return [f"user.u{user}.news" for user in range(users)]

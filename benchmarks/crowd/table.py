@@ -1,0 +1,172 @@
+"""The record of a run, its musts and its tables."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Iterator
+
+import msgspec
+
+from benchmarks import machine, report, targets
+from benchmarks.crowd.counts import Tally
+from benchmarks.peers.table import QUIET_CORES
+
+NATS = "nats"
+SCENES = {
+    "join": "all connect and subscribe at once",
+    "idle": "nothing but pings",
+    "broadcast": "40 messages to all, one at a time",
+    "burst": "600 messages to all",
+    "far": "600 messages to all, published at the other server",
+    "topics": "a message on each of 1,000 topics, which all get by their pattern",
+    "personal": "50 messages on each of 1,000 personal topics, in turn",
+    "restart": "the server restarts, and all return",
+    "arrival": "all arrive beside 20 broadcasts a second, while the server has a third of a core",
+}
+_DELIVERY_SCENES = ("broadcast", "burst", "far", "topics", "personal")
+_BESIDE_NATS = {"burst": targets.CROWD_BURST, "broadcast": targets.CROWD_BROADCAST}
+
+
+class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+    """The figures of one scene. None: not measured.
+
+    Attributes:
+        duration_s: until the last client got in, or got its last message.
+        cpu_s: of all processes of the crowd's server. crowd_cpu_s: of the clients. others_cores: of the rest of the machine.
+        deaths: the log's line for each role of both nodes that has ended unexpectedly.
+        health_s: the slowest health check. health_failures: those that were not answered with 200.
+        kb_each: growth of the server's memory (PSS) for each client.
+        idle_percent: CPU above that of a node without clients, in percent of a core.
+        failure: why the scene did not reach its end.
+    """
+
+    tally: Tally
+    duration_s: float = 0.0
+    cpu_s: float | None = None
+    crowd_cpu_s: float = 0.0
+    others_cores: float = 0.0
+    deaths: list[str] = []
+    health_s: float | None = None
+    health_failures: int = 0
+    kb_each: float | None = None
+    idle_percent: float | None = None
+    failure: str = ""
+
+    @property
+    def delivery_us(self) -> float | None:
+        """The server's CPU for one delivery."""
+        if self.cpu_s is None or not self.tally.delivered:
+            return None
+        return 1e6 * self.cpu_s / self.tally.delivered
+
+    def harms(self, clients: int) -> list[str]:
+        """What has gone wrong, in words. A drop that the client is told of is allowed."""
+        counted = {
+            "clients are not in": clients - self.tally.subscribed,
+            "connections were cut off": self.tally.cut_off,
+            "messages are missing": self.tally.missing,
+            "messages are surplus": self.tally.surplus,
+        }
+        found = [self.failure] if self.failure else []
+        found += [f"{number:,} {what}" for what, number in counted.items() if number]
+        return found + [f"a role has died: {line}" for line in self.deaths]
+
+
+class Played(msgspec.Struct, frozen=True):
+    """One scene at one server, which is a layout of Majula or NATS."""
+
+    server: str
+    scene: str
+    outcome: Outcome
+
+
+class CrowdRun(msgspec.Struct, kw_only=True):
+    """One run of `python -m benchmarks crowd`."""
+
+    benchmark: str = "crowd"
+    machine: machine.Machine
+    began: str
+    clients: int
+    is_javascript: bool = False
+    played: list[Played] = []
+
+    def outcomes(self, server: str, scene: str) -> list[Outcome]:
+        return [one.outcome for one in self.played if (one.server, one.scene) == (server, scene)]
+
+
+def misses(record: CrowdRun) -> list[str]:
+    """Each must that Majula has missed. A figure that the run should have, but lacks, is a miss too."""
+    found = []
+    for one in record.played:
+        if one.server != NATS:
+            problems = [*one.outcome.harms(record.clients), *_health_problems(one.outcome)]
+            found += [f"{one.server}, {one.scene}: {problem}" for problem in problems]
+    for server, target, figure in _cpu_figures(record):
+        if figure is None or figure > target.must:
+            found.append(f"{server}, {target.title}: {target.verdict(figure)}")
+    return found
+
+
+def _health_problems(outcome: Outcome) -> Iterator[str]:
+    if outcome.health_failures:
+        yield f"{outcome.health_failures} health checks have failed"
+    if outcome.health_s is not None and outcome.health_s > targets.CROWD_HEALTH_S:
+        yield f"a health check took {outcome.health_s:.2f} s"
+
+
+def _cpu_figures(record: CrowdRun) -> Iterator[tuple[str, targets.Target, float | None]]:
+    if record.is_javascript:
+        return  # the targets are those of plain clients
+    for server in dict.fromkeys(one.server for one in record.played if one.server != NATS):
+        for scene, target in _BESIDE_NATS.items():
+            if record.outcomes(server, scene) and record.outcomes(NATS, scene):
+                ours, theirs = _delivery_us(record, server, scene), _delivery_us(record, NATS, scene)
+                yield server, target, ours / theirs if ours and theirs else None
+        for outcome in record.outcomes(server, "idle"):
+            yield server, targets.CROWD_IDLE, outcome.idle_percent
+
+
+def _delivery_us(record: CrowdRun, server: str, scene: str) -> float | None:
+    """The median of the rounds without harm."""
+    figures = [one.delivery_us for one in record.outcomes(server, scene) if one.delivery_us and not one.harms(record.clients)]
+    return statistics.median(figures) if figures else None
+
+
+def render(record: CrowdRun) -> str:
+    """What has happened in each scene, what it has cost, the targets, and the musts that were missed."""
+    played = [one for scene in SCENES for one in record.played if one.scene == scene]
+    kind = "JavaScript clients with signed tokens" if record.is_javascript else "plain JSON clients"
+    events = ["scene", "role restarts", "in", "cut off", "delivered", "told as dropped", "missing", "s", "slowest health, s"]
+    costs = ["scene", "server CPU, s", "crowd CPU, s", "us a delivery", "deliveries/s", "kB a client", "idle, % above empty"]
+    parts = [
+        "".join(f"{scene}: {SCENES[scene]}\n" for scene in dict.fromkeys(one.scene for one in played)),
+        report.table(f"{record.clients:,} {kind}; ~: the machine was busy", events, [_events(one) for one in played]),
+        report.table("Costs", costs, [_costs(one) for one in played]),
+    ]
+    if rows := [[server, *target.row(figure)] for server, target, figure in _cpu_figures(record)]:
+        parts.append(report.table("CPU of the server: medians", ["layout", *targets.HEAD], rows))
+    return "\n".join([*parts, *(f"MISSED {miss}" for miss in misses(record))])
+
+
+def _title(played: Played) -> str:
+    # After a restart, the server's new processes count as others.
+    is_busy = played.outcome.cpu_s is not None and played.outcome.others_cores >= QUIET_CORES
+    return f"{'~' if is_busy else ''}{played.scene}, {played.server}"
+
+
+def _events(played: Played) -> list[str]:
+    outcome, tally = played.outcome, played.outcome.tally
+    counted = (len(outcome.deaths), tally.subscribed, tally.cut_off, tally.delivered, tally.dropped, tally.missing)
+    duration = "failed" if outcome.failure else report.number(outcome.duration_s)
+    health = "failed" if outcome.health_failures else report.number(outcome.health_s)
+    return [_title(played), *(f"{number:,}" for number in counted), duration, health]
+
+
+def _costs(played: Played) -> list[str]:
+    outcome = played.outcome
+    delivery_us = rate = None
+    if played.scene in _DELIVERY_SCENES and not outcome.failure:
+        delivery_us = outcome.delivery_us
+        rate = outcome.tally.delivered / outcome.duration_s
+    figures = (outcome.cpu_s, outcome.crowd_cpu_s, delivery_us, rate, outcome.kb_each, outcome.idle_percent)
+    return [_title(played), *map(report.number, figures)]
