@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -48,17 +48,16 @@ class HealthProbe:
         self._port = port
         self._path = path
 
-    @contextlib.contextmanager
-    def running(self) -> Iterator[None]:
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
         """Ask from a thread, which a busy publisher does not hold up. The last request is awaited."""
         stop = threading.Event()
-        thread = threading.Thread(target=self._ask_until, args=[stop])
-        thread.start()
+        asking = asyncio.get_running_loop().run_in_executor(None, self._ask_until, stop)
         try:
             yield
         finally:
             stop.set()
-            thread.join()
+            await asking
 
     def _ask_until(self, stop: threading.Event) -> None:
         while True:
@@ -140,7 +139,7 @@ class Scene:
         empty_mb = machine.pss_mb(self._pair.pids())
         await self._read()
         self._start_clocks()
-        with self._probe.running():
+        async with self._probe.running():
             await self._until(are_in)
             await self._pair.until_linked()
         self._kb_each = 1_000 * (machine.pss_mb(self._pair.pids()) - empty_mb) / self._clients
@@ -185,7 +184,7 @@ class Scene:
         # The restart itself costs each client one connection.
         self._earlier = [msgspec.structs.replace(count, cut_off=count.cut_off + 1) for count in self._earlier]
         self._pair.restart()  # not in a thread: the processes of a scope end with the thread that has started them
-        with self._probe.running():
+        async with self._probe.running():
             await self._until(lambda counts: all(count.subscribed_at > self._began_at for count in counts))
             async with self._pair.connect(NEAR) as client:
                 self._owed = [2] * self._clients
@@ -198,7 +197,7 @@ class Scene:
         async with self._pair.connect(NEAR) as client, asyncio.TaskGroup() as tasks:
             await self._read()
             self._start_clocks()
-            with self._probe.running():
+            async with self._probe.running():
                 arriving = tasks.create_task(self._until(are_in))
                 while not arriving.done():
                     number = len(self._ticks_at)
@@ -210,7 +209,7 @@ class Scene:
     async def _burst(self, server: int, topics: Sequence[str]) -> None:
         async with self._pair.connect(server) as client:
             self._start_clocks()
-            with self._probe.running():
+            async with self._probe.running():
                 await self._deliver(client, topics)
 
     async def _deliver(self, client: Any, topics: Sequence[str]) -> None:

@@ -127,7 +127,7 @@ class MajulaPair(Pair):
         return python("benchmarks.crowd.player", "majula", str(near.port), str(clients))
 
     def connect(self, server: int) -> contextlib.AbstractAsyncContextManager[Any]:
-        return majula.connect(self._nodes[server].unix)
+        return majula.connect(self._nodes[server].unix, timeout_s=_START_S)
 
     def payload(self, message: object) -> object:
         return message

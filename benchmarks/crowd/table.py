@@ -165,7 +165,7 @@ def _events(played: Played) -> list[str]:
 def _costs(played: Played) -> list[str]:
     outcome = played.outcome
     delivery_us = rate = None
-    if played.scene in _DELIVERY_SCENES and not outcome.failure:
+    if played.scene in _DELIVERY_SCENES and not outcome.failure and not outcome.tally.cut_off:
         delivery_us = outcome.delivery_us
         rate = outcome.tally.delivered / outcome.duration_s
     figures = (outcome.cpu_s, outcome.crowd_cpu_s, delivery_us, rate, outcome.kb_each, outcome.idle_percent)
