@@ -3,9 +3,13 @@
 // For each line on its standard input, it prints the `Count` (counts.py) of each client. The clients connect after the first line.
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
+import { setImmediate } from "node:timers/promises";
 
 import { connect } from "../../api/javascript/src/index.js";
 import { sign } from "../signed_token.mjs";
+
+// Real clients do not share an event loop. If all began in one turn of this one, they would miss the deadline of their handshake.
+const JOINS_PER_TURN = 100;
 
 const [address, secret, clients] = [process.argv[2], readFileSync(process.argv[3]), Number(process.argv[4])];
 const counts = Array.from({ length: clients }, () => ({ subscribedAt: 0, receivedAt: 0, first: null, received: 0, dropped: 0, cutOff: 0 }));
@@ -42,6 +46,13 @@ async function join(count, number) {
   count.subscribedAt = monotonicS();
 }
 
+async function joinAll() {
+  for (const [number, count] of counts.entries()) {
+    if (number % JOINS_PER_TURN === 0) await setImmediate();
+    join(count, number).catch((error) => console.error(`u${number} stays out: ${error}`));
+  }
+}
+
 const requests = createInterface({ input: process.stdin });
 requests.on("line", () => console.log(JSON.stringify(counts.map(Object.values))));
-requests.once("line", () => counts.forEach(join));
+requests.once("line", joinAll);

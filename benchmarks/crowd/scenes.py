@@ -17,6 +17,7 @@ from benchmarks.crowd.counts import MARK, Count, are_in, are_served, owed_to_new
 from benchmarks.crowd.servers import FAR, NEAR, Pair
 from benchmarks.crowd.table import Outcome
 from benchmarks.peers.meter import Meter
+from benchmarks.peers.variants import text_of
 from benchmarks.scope import Scope, StartFailed
 
 BURST_MESSAGES = 600
@@ -81,6 +82,7 @@ class Crowd:
         self._player = scope.worker(pair.player(clients), name="crowd")
         self._lock = threading.Lock()  # the thread of a cancelled `read` still takes its line
         self.pid = self._player.pid
+        self.log = scope.log("crowd")
 
     async def read(self) -> None:
         self.counts = msgspec.json.decode(await asyncio.to_thread(self._ask), type=list[Count])
@@ -115,6 +117,8 @@ class Scene:
             failure = repr(errors.exceptions[0])
         except* TimeoutError:
             failure = f"not finished within {patience_s:g} s"
+            if complaints := text_of(self._crowd.log).splitlines():
+                failure += f" (the crowd's last error: {complaints[-1]})"
         reading = self._meter.read()
         await asyncio.sleep(_LINGER_S)
         counts = await self._read()
