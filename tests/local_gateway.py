@@ -119,6 +119,13 @@ class LocalGateway:
             session.connection.flush()
         for session in ended:
             session.connection.end(session.ended_by)
+        if (
+            self.switch.egress.fanout.is_pending
+            or self.switch.egress.dirty
+            or self.switch.budget.backlog
+            or self.switch.budget.ended
+        ):
+            self.wake()
         if self._timer is not None:
             self._timer.cancel()
         deadline = self.switch.next_deadline()

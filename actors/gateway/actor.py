@@ -110,6 +110,7 @@ class GatewayActor(MajulaActor):
             directory=self,
             wake=self.wake,
             wall_clock=time.time,
+            work_clock=time.perf_counter,
             # With a predictable generator, the answers of `randint` would give away the ids of other clients' writes.
             random=secrets.SystemRandom(),
             now=now,
@@ -451,10 +452,13 @@ class GatewayActor(MajulaActor):
 
     async def on_stop(self) -> None:
         self._housekeeping.stop()
-        now = self.loop.time()
+        budget = self.switch.budget
         for session in list(self.switch.sessions.values()):
-            self.switch.close(session, Draining("this gateway has stopped"), now)
+            budget.run(partial(self.switch.close, session, Draining("this gateway has stopped")), self.loop.time())
         self._flush()
+        while budget.backlog or budget.ended:
+            await asyncio.sleep(0)
+            self._flush()
         self.switch.log_traffic(None)
         for transport in self._transports:
             await transport.stop()
@@ -582,7 +586,7 @@ class GatewayActor(MajulaActor):
             self.crash(error)
 
     def _flush(self) -> None:
-        """Write everything that the switch has queued in this loop turn.
+        """Write what the switch has queued, as far as the budget of this loop turn allows.
 
         This runs in every turn with traffic. To save calls, the usual steps and the checks for the rare ones are inlined.
         """

@@ -1,9 +1,9 @@
 """One TCP connection of the HTTP transport: it checks each request before the web framework sees it.
 
 The framework gets complete, checked heads and the bodies that belong to them. Malformed, forbidden and late requests end here.
-`sweep` keeps the deadlines for heads and bodies; the transport calls it twice a second for all connections, as a timer for each
-would cost more than the requests. A
-connection that has not sent a whole head costs one small object: the framework's parser and task are created after that.
+`sweep` keeps the deadlines for heads and bodies; the transport calls it twice a second, as a timer for each connection would
+cost more than the requests. A connection that has not sent a whole head costs one small object:
+the framework's parser and task are created after that.
 """
 
 from __future__ import annotations
@@ -59,6 +59,9 @@ _KNOWN_HEADS = 512
 _KNOWN_HEAD_BYTES = 1_024
 
 _SPARE_PATHS = PROBE_PATHS | {METRICS_PATH}
+
+# A crowd of event streams that are read is checked only at this interval.
+_STREAM_SWEEP_S = 5.0
 
 IDLE_S = 75.0
 """Seconds for which a connection may be idle. Browsers and load balancers keep theirs for a minute."""
@@ -139,6 +142,8 @@ class HttpConnection(asyncio.Protocol):
         self.address = ""
         self._authorization = b""  # the header that has proved `_identity`
         self._identity = ANYBODY
+        self.sweep_at = 0.0
+        """When `sweep` is due."""
         self.started = 0
         self.finished = 0
         self.stream: OpenStream | None = None
@@ -471,6 +476,8 @@ class HttpConnection(asyncio.Protocol):
         owes_body = self._reader.owes_body and now - self._progress_at > self._limits.body_s
         if owes_head or owes_body or self._is_not_reading(transport, now):
             self._late()
+        elif self.stream is not None and not self._unsent_bytes:
+            self.sweep_at = now + _STREAM_SWEEP_S
 
     def _late(self) -> None:
         self._owner.tally.late += 1
@@ -479,18 +486,18 @@ class HttpConnection(asyncio.Protocol):
 
     def _is_not_reading(self, transport: asyncio.Transport, now: float) -> bool:
         unsent = transport.get_write_buffer_size()
-        if unsent < self._unsent_bytes or not unsent:
+        if unsent < self._unsent_bytes or not self._unsent_bytes:
             self._moved_at = now
         self._unsent_bytes = unsent
         # The client of a stream may be as slow as any client; a response must be read at once.
         return now - self._moved_at > (self._limits.silent_s if self.stream is not None else self._limits.body_s)
 
-    def drain(self) -> None:
+    def drain(self, now: float) -> None:
         """The gateway drains: close an idle connection, and end a stream."""
         if self.stream is not None:
             self.stream.finish()
         elif self.started <= self.finished and self._mapped is None and self._transport is not None:
-            self._ends_at = self._now() + LINGER_S
+            self._ends_at = now + LINGER_S
             self._transport.close()
 
     async def finish_mapped_request(self) -> None:

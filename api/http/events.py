@@ -14,6 +14,7 @@ from majula.api.http.responses import SAFETY_HEADERS
 from majula.api.packages.package import is_object
 from majula.api.packages.private import packages_of_send
 from majula.api.packages.recent import RECENT
+from majula.api.rendering import WRITES, render_each_once
 from majula.errors import MajulaError, Unavailable, from_code
 from majula.gateway.session import Session
 from majula.gateway.transport import GatewayContext
@@ -31,6 +32,11 @@ _TAKE_BYTES = 65_536
 _BACKLOG_BYTES = 1 << 20
 """Size of events that come before the stream begins. Further ones are dropped and reported, as by a full outbox."""
 
+# Estimates of what the task of a stream needs: to wake and write, for each message, and for each byte.
+_WRITE_S = 50e-6
+_MESSAGE_S = 1e-6
+_BYTE_S = 2e-9
+
 _encode = msgspec.json.Encoder().encode
 
 
@@ -44,6 +50,7 @@ class EventStream:
     def __init__(self, context: GatewayContext, *, only_objects: bool) -> None:
         self._context = context
         self._only_objects = only_objects
+        self._encoding = (EventStream, only_objects)
         self.news = asyncio.Event()
         self._session: Session | None = None
         self.is_over = False
@@ -86,15 +93,16 @@ class EventStream:
     def close(self) -> None:
         """End the session."""
         if self._session is not None:
-            self._context.switch.end(self._session, self._context.loop.time())
+            self._context.switch.connection_lost(self._session, self._context.loop.time())
             self._context.wake()
 
     def flush(self) -> None:
-        self.news.set()
+        if self._session is not None:
+            wake_stream(self._context, self._session, self)
 
     def end(self, error: MajulaError | None) -> None:
         self.is_over = True
-        self.news.set()
+        self.flush()
         if not self._acknowledged.done():
             self._acknowledged.set_exception(error or from_code("draining", "the session has ended"))
             self._acknowledged.exception()  # marks it as retrieved, if `open` has been cancelled
@@ -106,10 +114,14 @@ class EventStream:
     def _read_outbox(self) -> bytes:
         if self._session is None:
             return b""
-        events: list[bytes] = []
-        for frame in self._session.outbox.take(_TAKE_BYTES, self._context.loop.time()):
-            events += self._render(*split_frame(frame))
-        return b"".join(events)
+        frames = take_frames(self._context, self._session, is_last=self.is_over)
+        return WRITES.render(frames, self._encoding, self._join_events)
+
+    def _join_events(self, frames: list[bytes]) -> bytes:
+        return b"".join(render_each_once(frames, self._encoding, self._render_frames))
+
+    def _render_frames(self, frames: list[bytes]) -> list[bytes]:
+        return [event for frame in frames for event in self._render(*split_frame(frame))]
 
     def _render(self, header: AnyHeader, body: bytes) -> list[bytes]:
         match header:
@@ -165,6 +177,24 @@ class OpenStream(Protocol):
 
     def finish(self) -> None:
         """End the response after the waiting events."""
+
+
+def wake_stream(context: GatewayContext, session: Session, stream: OpenStream) -> None:
+    """Let the task of a stream write the session's outbox, and charge that to the budget of this turn."""
+    if stream.news.is_set():
+        return  # The task is due already, or waits for a client that does not read.
+    stream.news.set()
+    outbox = session.outbox
+    context.switch.budget.charge(_WRITE_S + (outbox.messages + outbox.backlog) * _MESSAGE_S + outbox.bytes * _BYTE_S)
+
+
+def take_frames(context: GatewayContext, session: Session, *, is_last: bool) -> list[bytes]:
+    """Take the frames for the next write of a stream. is_last: the stream ends when there are none."""
+    now = context.loop.time()
+    # A stream that ends cannot wait for its place in a round, and retained values must not overtake older live ones.
+    if is_last or session.outbox.backlog:
+        context.switch.egress.fanout.catch_up(session, now)
+    return session.outbox.take(_TAKE_BYTES, now)
 
 
 async def respond(http: web.Request, stream: OpenStream, first: bytes) -> web.StreamResponse:

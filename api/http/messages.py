@@ -11,7 +11,7 @@ from aiohttp import web
 
 from majula.api.http import events
 from majula.api.http.parameters import as_text
-from majula.api.http.request_session import WARNING, RequestSession, asker_of, attached, label_of
+from majula.api.http.request_session import WARNING, RequestSession, asker_of, attached, label_of, until_relieved
 from majula.api.http.responses import json_answer, json_object
 from majula.api.packages.recent import RECENT
 from majula.errors import InvalidRequest
@@ -112,10 +112,12 @@ async def publish(context: GatewayContext, http: web.Request, request: PublishRe
         with attached(context, http) as asker:
             await asker.ask(head, encode_run([message]))
     else:
-        context.switch.publish_once(asker_of(context, http), head, message, context.loop.time())
+        backpressure = context.switch.publish_once(asker_of(context, http), head, message, context.loop.time())
         context.wake()
         # The gateway writes the message first. Then the responses of one turn leave together, which is much cheaper.
         await asyncio.sleep(0)
+        if backpressure is not None:
+            await until_relieved(backpressure)
     return answer
 
 

@@ -14,7 +14,7 @@ from majula.gateway.accounts import Identity
 from majula.gateway.capacity import Reserve
 from majula.gateway.exchange import Exchange, OnAnswer
 from majula.gateway.permissions import check_operation, is_left_to_role
-from majula.gateway.session import Connection, ConnectRequest, Session
+from majula.gateway.session import Backpressure, Connection, ConnectRequest, Session
 from majula.gateway.transport import GatewayContext
 from majula.operations import Operation
 from majula.wire.headers import AnyHeader, Call, Error, Publish, Request, check_name
@@ -136,12 +136,21 @@ class RequestSession:
         answered, content = await (answer if isinstance(header, Call) else _within(answer, ANSWER_S + wait_s))
         if isinstance(answered, Error):
             raise from_code(answered.code, answered.message, answered.detail)
+        if backpressure := self._exchange.session.take_backpressure():
+            await until_relieved(backpressure)
         return answered, content
 
     def interrupt(self) -> None:
         """Let a waiting `ask` raise Draining."""
         if self._answer is not None and not self._answer.done():
             self._answer.set_exception(Draining("this gateway is stopping; ask again"))
+
+
+async def until_relieved(backpressure: Backpressure) -> None:
+    """Hold back the response to a publisher, so that its next request comes no sooner than the gateway can deliver."""
+    is_relieved = asyncio.Event()
+    backpressure(is_relieved.set)
+    await is_relieved.wait()
 
 
 async def _within(answer: asyncio.Future[tuple[AnyHeader, bytes]], answer_s: float) -> tuple[AnyHeader, bytes]:

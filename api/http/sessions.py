@@ -20,10 +20,11 @@ from collections import deque
 import msgspec
 from aiohttp import web
 
-from majula.api.http.events import one_line, respond
-from majula.api.http.request_session import asker_of
+from majula.api.http.events import one_line, respond, take_frames, wake_stream
+from majula.api.http.request_session import asker_of, until_relieved
 from majula.api.http.responses import json_answer
 from majula.api.packages.packages import Packages
+from majula.api.rendering import render_each_once
 from majula.errors import InvalidRequest, LimitReached, MajulaError, NotFound, Overloaded, Unauthorized
 from majula.gateway.operations import (
     PackagesAnswer,
@@ -33,12 +34,11 @@ from majula.gateway.operations import (
     SessionRequest,
 )
 from majula.gateway.session import ConnectRequest, Session
-from majula.gateway.transport import GatewayContext
+from majula.gateway.transport import GatewayContext, run_steps
 from majula.wire.frames import join_frames
 
 SECRET_HEADER = "Majula-Session"  # noqa: S105 - the name of a header
 
-_TAKE_BYTES = 65_536
 # Events that a broken connection may have lost: the kernels at both ends buffer some 100 KiB of a stream that is read.
 _KEPT_BYTES = 1 << 20
 _KEPT_EVENTS = 4_096
@@ -148,12 +148,13 @@ class HttpSession:
             events.insert(0, b"event: slow\ndata: %b\n\n" % _encode(fields))
         return b"".join(events)
 
-    def take(self) -> bytes:
-        """The next events, numbered and kept."""
+    def take(self, *, is_last: bool) -> bytes:
+        """The next events, numbered and kept. is_last: the stream ends when there are none."""
         packages = list(self._answers)
         self._answers.clear()
         self._answer_bytes = 0
-        packages += self._packages.render_frames(self.session.outbox.take(_TAKE_BYTES, self._context.loop.time()))
+        frames = take_frames(self._context, self.session, is_last=is_last)
+        packages += render_each_once(frames, self._packages.encoding, self._packages.render_frames)
         return b"".join(map(self._number, packages))
 
     def _number(self, package: bytes) -> bytes:
@@ -169,11 +170,12 @@ class HttpSession:
 
     def flush(self) -> None:
         if self._stream is not None:
-            self._stream.news.set()
+            wake_stream(self._context, self.session, self._stream)
 
     def end(self, error: MajulaError | None) -> None:
         """Mark the session as ended. An open stream writes the rest."""
         self.is_over = True
+        self.flush()
         if self._stream is not None:
             self._stream.finish()
 
@@ -188,12 +190,15 @@ class HttpSession:
 
     # --- time
 
-    def sweep(self, now: float) -> None:
-        """Close an idle session. Called about twice a second."""
-        if self._stream is None and not self.is_over and now - self._used_at > self.idle_s:
+    def is_idle(self, now: float) -> bool:
+        """Whether it has had no request and no stream for `idle_s`."""
+        return self._stream is None and now - self._used_at > self.idle_s
+
+    def close_if_idle(self, now: float) -> None:
+        if self.is_idle(now):
             self.close()
 
-    def drain(self) -> None:
+    def drain(self, now: float) -> None:
         """The gateway stops. An open stream ends with the advice to reconnect; a session without a stream is closed."""
         if self._stream is not None:
             self._stream.finish()
@@ -220,7 +225,7 @@ class SessionStream:
 
     def take(self) -> bytes:
         """The next events. A replaced stream takes nothing: the events are for the newer one."""
-        return self._session.take() if self._session.is_current(self) else b""
+        return self._session.take(is_last=self.is_over) if self._session.is_current(self) else b""
 
     def finish(self) -> None:
         self.is_over = True
@@ -279,15 +284,13 @@ class Sessions:
 
     def sweep(self, now: float) -> None:
         """Close idle sessions. Called about twice a second."""
-        for name, session in list(self._sessions.items()):
-            session.sweep(now)
-            if session.is_over:
-                del self._sessions[name]
+        run_steps(self._context, [session.close_if_idle for session in self._sessions.values() if session.is_idle(now)], now)
+        for name in [name for name, session in self._sessions.items() if session.is_over]:
+            del self._sessions[name]
 
-    def drain(self) -> None:
+    def drain(self, now: float) -> None:
         """The gateway stops: end all sessions."""
-        for session in list(self._sessions.values()):
-            session.drain()
+        run_steps(self._context, [session.drain for session in self._sessions.values()], now)
 
 
 SESSIONS: web.AppKey[Sessions] = web.AppKey("sessions", Sessions)
@@ -320,6 +323,8 @@ async def take_packages(context: GatewayContext, http: web.Request, request: Pac
     """Serve `POST /majula/v1/sessions/{session}/packages`."""
     session = await http.app[SESSIONS].find(http, request.session)
     session.receive(request.packages)
+    if backpressure := session.session.take_backpressure():
+        await until_relieved(backpressure)
     return json_answer(PackagesAnswer(len(request.packages)), 202)
 
 

@@ -23,11 +23,12 @@ from majula.api.http.routes import CERTIFYING, METRICS_PATH, PAGES, PROBE_PATHS,
 from majula.api.http.rules import Rules, check_site_is_proven, cors_headers, make_rules, wants_page
 from majula.api.http.sessions import SESSIONS, Sessions
 from majula.api.listener import RefusedConnection, TcpListener
+from majula.api.rendering import WRITES
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.errors import InvalidRequest, MajulaError, TooLarge, UnsupportedMedia
 from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
-from majula.gateway.transport import GatewayContext
+from majula.gateway.transport import GatewayContext, run_steps
 from majula.system.sockets import Server, stop_listening
 from majula.wire.http_head import Head
 
@@ -149,14 +150,14 @@ class HttpTransport:
         # The runner holds a copy of this socket, which would go on listening if ours were only closed.
         if self._socket is not None and self._server is not None and stop_listening(self._socket):
             self._server.close()
-        for connection in list(self.connections):
-            connection.drain()
+        now = self.context.loop.time()
+        run_steps(self.context, [connection.drain for connection in self.connections], now)
         for websocket in list(self.websockets):
             websocket.drain()
         for poll in self._long_polls:
             poll.interrupt()
         if self._sessions is not None and self._calls is not None:
-            self._sessions.drain()
+            self._sessions.drain(now)
             self._calls.drain()
         try:
             async with asyncio.timeout(max(0.0, deadline - self.context.loop.time())):
@@ -209,13 +210,12 @@ class HttpTransport:
         next_at = round(now) + 1 if is_idle else now + SWEEP_S  # on whole seconds the gateway wakes anyway
         self._sweep_timer = self.context.loop.call_at(next_at, self._sweep)
         self.known_heads.clear()  # they hold tokens
-        for connection in list(self.connections):
-            connection.sweep(now)
+        WRITES.clear()
+        run_steps(self.context, [connection.sweep for connection in self.connections if connection.sweep_at <= now], now)
         if self._sessions is not None and self._calls is not None:
             self._sessions.sweep(now)
             self._calls.sweep(now)
-        for websocket in list(self.websockets):
-            websocket.sweep(now)
+        run_steps(self.context, [websocket.sweep for websocket in self.websockets if websocket.sweep_at <= now], now)
 
     async def _route(self, application: _Application, request: web.BaseRequest) -> web.StreamResponse:
         """Let the application serve a request. One without a route passes the middleware too."""

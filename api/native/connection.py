@@ -86,6 +86,8 @@ class NativeConnection(asyncio.Protocol):
         self._unsent_bytes = 0
         self.opened_at = self.heard_at = self.moved_at = self._loop.time()
         self.received_bytes = 0
+        self.check_at = 0.0
+        """When `check` is due. Each event that begins a deadline sets it to 0."""
 
     # --- asyncio.Protocol
 
@@ -112,6 +114,7 @@ class NativeConnection(asyncio.Protocol):
         if self._is_over:
             return
         self.heard_at = self._loop.time()
+        self.check_at = 0.0
         self.received_bytes += len(data)
         if self._rest:
             self._serve_rest(len(self._rest))
@@ -144,18 +147,20 @@ class NativeConnection(asyncio.Protocol):
         if self._admission is not None:
             self._admission.cancel()
         if self._session is not None:
-            self._switch.end(self._session, self._loop.time())
+            self._switch.connection_lost(self._session, self._loop.time())
             self._context.wake()
 
     def pause_writing(self) -> None:
         self._is_paused = True
+        self.check_at = 0.0
         self.moved_at = self._loop.time()
         self._unsent_bytes = self._transport.get_write_buffer_size()
 
     def resume_writing(self) -> None:
         self._is_paused = False
-        self.flush()
-        self._context.wake()  # as a drain waits for empty outboxes
+        if self._session is not None:
+            self._switch.writable(self._session)
+            self._context.wake()
 
     @property
     def is_closing(self) -> bool:
@@ -221,6 +226,8 @@ class NativeConnection(asyncio.Protocol):
             self.moved_at, silent_s, self._last_ping = now - _PING_S, _PING_S, 0
         if silent_s < _PING_S:
             self._last_ping = 0
+            if not self._reader.held_bytes:
+                self.check_at = now + _PING_S - silent_s
         elif silent_s >= _PING_S * (_PINGS + 1):
             self._fail(ConnectionLost(f"{_PINGS} pings were not answered"))
             return
@@ -274,12 +281,12 @@ class NativeConnection(asyncio.Protocol):
             self._switch.client_ingress.receive(session, chunk, spans, now)
         except Exception:
             self._fail_internally()
-        if session.ready_at > now:
+        if session.ready_at > now or session.backpressure is not None:
             self._hold(session.ready_at)
         self._context.wake()
 
     def _hold(self, until: float) -> None:
-        """Stop reading until then. Frames that were read already are served: at most one chunk."""
+        """Stop reading until then, and while there is backpressure. The chunk that was read already is served."""
         if self._held is not None:
             self._held.cancel()
         elif not self._is_over:
@@ -287,6 +294,9 @@ class NativeConnection(asyncio.Protocol):
         self._held = self._loop.call_at(until, self._release)
 
     def _release(self) -> None:
+        if self._session is not None and (backpressure := self._session.take_backpressure()):
+            backpressure(self._release)
+            return
         self._held = None
         if not self._is_over:
             self.heard_at = self._loop.time()  # we did not read, so the client was not silent
@@ -396,4 +406,5 @@ class NativeConnection(asyncio.Protocol):
     def _close(self) -> None:
         self._is_over = True
         self._closing_at = self._loop.time()
+        self.check_at = 0.0
         self._transport.close()

@@ -11,7 +11,7 @@ from majula.api.acceptor import Acceptor
 from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.native.connection import NativeConnection
 from majula.gateway.settings import GatewaySettings
-from majula.gateway.transport import GatewayContext
+from majula.gateway.transport import GatewayContext, run_steps
 from majula.system.sockets import Server, stop_listening
 
 # Limits are in seconds, so one check a second is exact enough. A timer for each connection would cost a heap entry for each read.
@@ -121,9 +121,8 @@ class NativeTransport:
                 self._all_closed.set()
 
     def check(self, now: float) -> None:
-        """Check all connections."""
-        for connection in list(self._connections):
-            connection.check(now)
+        """Check the connections that are due."""
+        run_steps(self.context, [connection.check for connection in self._connections if connection.check_at <= now], now)
 
     def _sweep_now(self) -> None:
         self._sweep = None

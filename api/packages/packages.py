@@ -523,6 +523,11 @@ class Packages:
 
     # --- to the client ---------------------------------------------------------------------------------------------------
 
+    @property
+    def encoding(self) -> tuple[bool, bool]:
+        """A value that is equal for clients which get the same packages for a publication."""
+        return self._batches, self._text_of is to_exact_json
+
     def render_frames(self, frames: list[bytes]) -> list[bytes]:
         """The packages for these frames, in order. The payloads of neighbouring publications are checked together."""
         packages: list[bytes] = []

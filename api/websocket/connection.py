@@ -138,6 +138,8 @@ class WebSocketConnection(asyncio.Protocol):
         self._pings = 0
         self._unsent_bytes = 0
         self._closing_at: float | None = None
+        self.sweep_at = 0.0
+        """When `sweep` is due. Each event that begins a deadline sets it to 0."""
 
     # --- the transport -----------------------------------------------------------------------------------------------------
 
@@ -165,7 +167,7 @@ class WebSocketConnection(asyncio.Protocol):
         if self._admission is not None:
             self._admission.cancel()
         if self._session is not None:
-            self._context.switch.end(self._session, self._now())
+            self._context.switch.connection_lost(self._session, self._now())
             self._context.wake()
 
     def data_received(self, data: bytes) -> None:
@@ -180,6 +182,7 @@ class WebSocketConnection(asyncio.Protocol):
     def _receive(self, data: bytes) -> None:
         now = self.heard_at = self._now()
         self._pings = 0
+        self.sweep_at = 0.0
         self._tally.received_bytes += len(data)
         events = self._reader.feed(data, now)
         if self._admission is not None or self._waiting:
@@ -201,15 +204,14 @@ class WebSocketConnection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._is_paused = True
+        self.sweep_at = 0.0
 
     def resume_writing(self) -> None:
         self._is_paused = False
-        try:
-            if self._session is not None:
-                self._session.outbox.moved(self._now())
-            self.flush()
-        except Exception:
-            self._fail_internally()
+        if self._session is not None and self._session.is_open:
+            self._session.outbox.moved(self._now())
+            self._context.switch.writable(self._session)
+            self._context.wake()
 
     def _fail_internally(self) -> None:
         """End only this connection after an error of our own. Called in an `except` block."""
@@ -218,6 +220,7 @@ class WebSocketConnection(asyncio.Protocol):
         client_id = self._session.client_id if self._session is not None else self._opening.client_id
         log.exception("websocket.failed", extra={"trace_id": trace_id, "client_id": client_id})
         self._closing_at = self._now()
+        self.sweep_at = 0.0
         self._write(websocket.encode_close(CloseCode.INTERNAL, f"internal error; see {trace_id} in the node's log"))
         if self._transport is not None:
             self._transport.close()  # `connection_lost` ends the session
@@ -277,7 +280,7 @@ class WebSocketConnection(asyncio.Protocol):
                 self._waiting.appendleft(_Rest(chunk, spans, end, is_goodbye))
                 self._hold(session.ready_at if is_paced else now)
                 return
-            if session.ready_at > now:
+            if session.ready_at > now or session.backpressure is not None:
                 self._hold(session.ready_at)
                 if is_paced:  # further messages of this read wait too
                     self._waiting.appendleft(_Rest(b"", [], 0, False))
@@ -295,7 +298,7 @@ class WebSocketConnection(asyncio.Protocol):
             self._transport.resume_reading()
 
     def _hold(self, until: float) -> None:
-        """Stop reading until then. Frames that were read already are served."""
+        """Stop reading until then, and while there is backpressure. Frames that were read already are served."""
         if self._held is not None:
             self._held.cancel()
         elif self._transport is not None:
@@ -303,6 +306,9 @@ class WebSocketConnection(asyncio.Protocol):
         self._held = self._context.loop.call_at(until, self._release)
 
     def _release(self) -> None:
+        if self._session is not None and (backpressure := self._session.take_backpressure()):
+            backpressure(self._release)
+            return
         self._held = None
         self.heard_at = self._now()  # we did not read, so the client was not silent
         try:
@@ -400,6 +406,7 @@ class WebSocketConnection(asyncio.Protocol):
         if self._closing_at is not None or self._transport is None:
             return
         self._closing_at = self._now()
+        self.sweep_at = 0.0
         self._waiting.clear()
         if self._session is not None:
             self._context.switch.end(self._session, self._closing_at)
@@ -422,7 +429,7 @@ class WebSocketConnection(asyncio.Protocol):
     # --- time --------------------------------------------------------------------------------------------------------------
 
     def sweep(self, now: float) -> None:
-        """Check deadlines, send pings, and disconnect a client that does not read. Called about twice a second."""
+        """Check deadlines, send pings, and disconnect a client that does not read. Called twice a second from `sweep_at` on."""
         try:
             self._sweep(now)
         except Exception:
@@ -453,8 +460,11 @@ class WebSocketConnection(asyncio.Protocol):
             else:
                 self._pings += 1
                 self._write(websocket.encode(Opcode.PING, b""))
-        if self._reader.is_within_message and now - self.heard_at > self._limits.body_s:
-            self._fail(ProtocolError("a message was not completed in time"))
+        if self._reader.is_within_message:
+            if now - self.heard_at > self._limits.body_s:
+                self._fail(ProtocolError("a message was not completed in time"))
+        elif self._session is not None and not self._unsent_bytes:
+            self.sweep_at = self.heard_at + PING_S * (self._pings + 1)
 
     def drain(self) -> None:
         """The gateway stops: tell a client without a session. The switch tells the others."""
@@ -486,7 +496,7 @@ class WebSocketConnection(asyncio.Protocol):
 
     def _watch_reading(self, transport: asyncio.Transport, now: float) -> None:
         unsent = transport.get_write_buffer_size()
-        if unsent < self._unsent_bytes or not unsent:
+        if unsent < self._unsent_bytes or not self._unsent_bytes:
             self._moved_at = now
             if self._session is not None and unsent:
                 self._session.outbox.moved(now)

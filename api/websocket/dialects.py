@@ -10,7 +10,9 @@ import msgspec
 
 from majula.api.packages.package import client_named, error_package
 from majula.api.packages.packages import Packages
+from majula.api.rendering import WRITES, render_each_once
 from majula.errors import InvalidRequest, MajulaError, ProtocolError
+from majula.gateway.fanout import SharedFrame
 from majula.wire import websocket
 from majula.wire.frames import FrameReader, Span, encode_frame, join_frames, read_header
 from majula.wire.headers import Error, Hello
@@ -116,7 +118,10 @@ class JsonDialect:
         return chunk, spans, answers, taken.quit
 
     def render(self, frames: list[bytes]) -> bytes:
-        packages = self._packages.render_frames(frames)
+        return WRITES.render(frames, self._packages.encoding, self._render)
+
+    def _render(self, frames: list[bytes]) -> bytes:
+        packages = render_each_once(frames, self._packages.encoding, self._packages.render_frames)
         return encode_text(packages[0]) if len(packages) == 1 else self._texts(packages)
 
     def refusal(self, error: MajulaError) -> bytes:
@@ -156,6 +161,12 @@ class FrameDialect:
         return chunk, spans, b"", False
 
     def render(self, frames: list[bytes]) -> bytes:
+        # Rendering is only a copy. But a crowd that shares it needs the memory of its unsent bytes only once.
+        if frames and type(frames[0]) is SharedFrame:
+            return WRITES.render(frames, FrameDialect, self._render)
+        return self._render(frames)
+
+    def _render(self, frames: list[bytes]) -> bytes:
         payload = b"".join(frames)
         return websocket.encode_head(Opcode.BINARY, len(payload)) + payload if payload else b""
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from majula.errors import MajulaError
 from majula.gateway.chores import Chores
+from majula.gateway.fanout import Fanout
 from majula.gateway.mesh.peers import Peer
 from majula.gateway.overflow_budget import Overflows
 from majula.gateway.rpc.failed_calls import FailedCalls
@@ -15,6 +16,7 @@ from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
 from majula.messages.operations import OperationRequest
+from majula.topics.interest import Interests
 from majula.wire.calls import AWAY
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Error, Fault, Result
@@ -34,10 +36,11 @@ class Egress:
 
     Args:
         limits: `slow_policy`, `queue_bytes`.
+        interests: passed on to `Fanout`.
         chores, wake: passed on to `Overflows`.
     """
 
-    def __init__(self, limits: GatewayLimits, *, chores: Chores, wake: Callable[[], None]) -> None:
+    def __init__(self, limits: GatewayLimits, *, interests: Interests[Session], chores: Chores, wake: Callable[[], None]) -> None:
         self.dirty: list[Session] = []
         self.dirty_peers: list[Peer] = []
         self.overrun: list[Session] = []
@@ -51,10 +54,11 @@ class Egress:
         self.dropped_messages = 0
         self.failed_calls = FailedCalls()
         self.overflows = Overflows(self, limits, chores=chores, wake=wake)
+        self.fanout = Fanout(self, interests, limits)
         self._limits = limits
 
     def publish(self, end: Endpoint, frame: bytes, messages: int, now: float) -> bool:
-        """Send a publication. False: it was dropped and counted."""
+        """Send a publication. A session must have caught up with `fanout`. False: it was dropped and counted."""
         if end.outbox.try_put(frame, messages, now):
             if not end.is_dirty:
                 self.mark(end)
@@ -77,7 +81,7 @@ class Egress:
         Only the first frame of a turn leaves so. Where there are more, one write for all of them is cheaper.
         """
         outbox = end.outbox
-        if not self.is_turn_new or self.dirty or self.dirty_peers or end.write_now is None:
+        if not self.is_turn_new or self.dirty or self.dirty_peers or end.write_now is None or self.fanout.is_pending:
             return False
         if outbox.bytes or outbox.backlog or outbox.is_full or outbox.overflow is not None:
             return False
@@ -101,6 +105,8 @@ class Egress:
 
     def answer(self, end: Endpoint, frame: bytes, now: float) -> bool:
         """Send a control frame. False: even the reserve is full; a client is disconnected for it."""
+        if self.fanout.is_pending:
+            self.keep_order(end, now)
         if not end.outbox.put(frame, now):
             if isinstance(end, Session):
                 self.overrun.append(end)
@@ -111,6 +117,8 @@ class Egress:
 
     def result(self, end: Endpoint, frame: bytes, call: int, now: float) -> int | None:
         """Send the RESULT of the call with this number. Returns the lane of the overflow that is behind, if it is."""
+        if self.fanout.is_pending:
+            self.keep_order(end, now)
         outbox = end.outbox
         if outbox.overflow is not None or outbox.bytes + len(frame) > outbox.result_limit_bytes:
             return self.overflows.put_result(end, frame, call, now)
@@ -118,6 +126,11 @@ class Egress:
         if not end.is_dirty:
             self.mark(end)
         return None
+
+    def keep_order(self, end: Endpoint, now: float) -> None:
+        """Let the publications that wait for a session precede its next frame. Beyond the turn's budget, that overtakes them."""
+        if isinstance(end, Session):
+            self.fanout.try_catch_up((end,), now)
 
     def refuse(self, end: Endpoint, request: int, method: str, error: MajulaError, now: float) -> None:
         """Answer a request by ERROR, or (request 0) a frame of type `method`."""

@@ -51,11 +51,11 @@ class EventGaps:
     def notify(self, topic: str, count: int) -> None:
         """Tell the topic's subscribers at this gateway. That includes every member of a queue group."""
         subscribers = self._routes.interests.subscribers(topic)
-        sessions = set(subscribers.sessions)
-        for group in subscribers.groups:
-            sessions.update(group.members)
-        for session in sessions:
+        count = min(count, MAX_COUNT)
+        self._egress.fanout.report_loss(subscribers.audiences, count)
+        members = {session for group in subscribers.groups for session in group.members}
+        for session in members:
             # The outbox adds the notices up, so that another node cannot fill it with them.
-            session.outbox.count_dropped(min(count, MAX_COUNT))
+            session.outbox.count_dropped(count)
             if not session.is_dirty:
                 self._egress.mark(session)

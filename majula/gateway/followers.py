@@ -24,12 +24,14 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain, islice
 from math import inf
 from typing import NamedTuple
 
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
+from majula.gateway.fanout import Audiences, Delivery
 from majula.gateway.held_topics import HeldTopics
 from majula.gateway.retained_frames import LiveFrame, StoredFrames
 from majula.gateway.session import Session, SubscriptionKey
@@ -118,7 +120,7 @@ class _Client:
         self.held_count = 0
 
 
-class _Audience(NamedTuple):
+class _Recipients(NamedTuple):
     """The followers that get a change, by the numbers of their SUBSCRIBE."""
 
     after: int
@@ -131,9 +133,9 @@ class _Audience(NamedTuple):
     def includes(self, follower: _Follower) -> bool:
         return follower.first_number <= self.until and (follower.number > self.after or bool(follower.queue))
 
-    def merged(self, later: _Audience) -> _Audience:
-        """The audience of two changes of one topic."""
-        return _Audience(later.after, max(self.until, later.until), self.is_for_holders and later.is_for_holders)
+    def merged(self, later: _Recipients) -> _Recipients:
+        """The recipients of two changes of one topic."""
+        return _Recipients(later.after, max(self.until, later.until), self.is_for_holders and later.is_for_holders)
 
 
 class _Subject:
@@ -144,7 +146,7 @@ class _Subject:
     def __init__(self) -> None:
         self.followers: dict[int, _Follower] = {}  # by the number of the session
         self.members: dict[_Follower, None] = {}  # of queue groups
-        self.changes: dict[str, _Audience] = {}
+        self.changes: dict[str, _Recipients] = {}
         self.changed_at = 0.0  # the time of the oldest of `changes`
         self.untracked_number = 0  # followers up to it may have got a value of which the gateway has no record
 
@@ -152,7 +154,18 @@ class _Subject:
 class _Live:
     """The last live value of a topic that went to its followers."""
 
-    __slots__ = ("at", "behind", "digest", "number", "outdated_number", "sent_version", "stored_version", "version")
+    __slots__ = (
+        "at",
+        "behind",
+        "digest",
+        "fanout_sequence",
+        "number",
+        "outdated_number",
+        "sent_version",
+        "stored_version",
+        "values",
+        "version",
+    )
 
     def __init__(self, version: str, now: float) -> None:
         self.version = version
@@ -163,10 +176,13 @@ class _Live:
         self.stored_version = version
         self.sent_version = version  # the latest that any follower may have got from the table
         self.behind: set[int] = set()  # numbers of the sessions that lost it
+        self.values = 0  # how often `advance` was called
+        self.fanout_sequence = 0  # of the topic's last frame for a crowd
 
     def advance(self, value: LiveFrame, number: int, now: float) -> None:
         """A later value goes to the followers up to this number."""
         self.at = now
+        self.values += 1
         self.number = number
         self.outdated_number = 0
         self.behind.clear()
@@ -305,25 +321,50 @@ class Followers:
         All get its version, because a client may have a subscription with `retained` whose SUBSCRIBE is still under way.
         """
         value = LiveFrame(frame, self._clock)
-        topic, version = value.header.topic, value.header.version
-        publish = self._egress.publish
-        live = self._live_of(topic, now)
+        delivery = self._judge(value, count, now)
+        for session in sessions:
+            if delivery is None:
+                self._egress.publish(session, value.frame, count, now)
+            else:
+                delivery.deliver(session, value.frame, now)
+
+    def deliver_to_crowd(self, audiences: Audiences, frame: bytes, count: int, now: float) -> None:
+        """Like `deliver`, but the sessions get the publication from `fanout`."""
+        fanout = self._egress.fanout
+        value = LiveFrame(frame, self._clock)
+        # A value that the round drops leaves no record here, so its followers get it from the table.
+        delivery = self._judge(value, count, now) if fanout.has_room() else None
+        fanout.publish(audiences, value.frame, count, delivery)
+        if live := self._live.get(value.header.topic):
+            live.fanout_sequence = fanout.last_sequence
+
+    def _judge(self, value: LiveFrame, count: int, now: float) -> Delivery | None:
+        """Compare a live value with what the followers have, and record it. None: its topic has no followers."""
+        version = value.header.version
+        live = self._live_of(value.header.topic, now)
         if live is None:
-            for session in sessions:
-                publish(session, value.frame, count, now)
-        elif version != UNKNOWN_VERSION and (version < live.version or version <= live.sent_version):
-            following = {one for subject in self._subjects_of(topic) for one in sessions if one.number in subject.followers}
-            for session in sessions:
-                publish(session, value.outdated if session in following else value.frame, count, now)
+            return None
+        if version != UNKNOWN_VERSION and (version < live.version or version <= live.sent_version):
             if version < max(live.version, live.sent_version, live.stored_version):
                 live.outdated_number = self._last_number
-        else:
-            live.advance(value, self._last_number, now)
-            for session in sessions:
-                if not publish(session, value.frame, count, now):
-                    live.behind.add(session.number)
-                elif session.outbox.backlog and session in self._clients:
+            return Delivery(partial(self._deliver_outdated, value, count))
+        live.advance(value, self._last_number, now)
+        topic = value.header.topic
+        place = live.values
+
+        def deliver_new(session: Session, frame: bytes, now: float) -> None:
+            if self._egress.publish(session, frame, count, now):
+                if session.outbox.backlog and session in self._clients:
                     self._clients[session].due.discard(topic)
+            elif place == live.values:  # Otherwise a later value is on its way.
+                live.behind.add(session.number)
+
+        return Delivery(deliver_new, is_uniform=True)
+
+    def _deliver_outdated(self, value: LiveFrame, count: int, session: Session, frame: bytes, now: float) -> None:
+        if any(session.number in subject.followers for subject in self._subjects_of(value.header.topic)):
+            frame = value.outdated
+        self._egress.publish(session, frame, count, now)
 
     def _live_of(self, topic: str, now: float) -> _Live | None:
         """Find or make the record of a topic's live values. None: the topic has no followers."""
@@ -347,7 +388,8 @@ class Followers:
     def _sweep(self, now: float) -> _Job:
         for topic in list(self._live):
             live = self._live[topic]
-            if now >= live.at + QUIET_S:
+            # While the value waits in a round, it is not known which followers will lose it.
+            if now >= live.at + QUIET_S and self._egress.fanout.is_delivered(live.fanout_sequence):
                 yield from self._settle(topic, live, now)
             yield _PORTION_STEPS
         for topic in list(self._vanished):
@@ -370,7 +412,7 @@ class Followers:
         if has_changed and (live.digest is None or live.digest != self._stored.digest(topic)):
             lacking_until = max(lacking_until, live.number)
         if lacking_until:
-            self._announce(topic, _Audience(0, lacking_until), now)
+            self._announce(topic, _Recipients(0, lacking_until), now)
         for subject in self._subjects_of(topic):
             for follower in map(subject.followers.get, live.behind):
                 if follower is not None and follower.first_number > lacking_until:
@@ -411,41 +453,41 @@ class Followers:
             if self._subjects_of(topic) and version_of(sequence, node) != self._stored.version(topic):
                 had_value = self._vanished.pop(topic, None) is not None or topic in self.values
                 is_for_holders = topic != key and not had_value
-                self._announce(topic, _Audience(live.number if live else 0, self._last_number, is_for_holders), now)
+                self._announce(topic, _Recipients(live.number if live else 0, self._last_number, is_for_holders), now)
         self.values.apply(entries, ())
         self._removals.apply({key.removeprefix(REMOVAL): value for key, value in entries.items() if key.startswith(REMOVAL)}, ())
 
-    def _announce(self, topic: str, audience: _Audience, now: float) -> None:
+    def _announce(self, topic: str, recipients: _Recipients, now: float) -> None:
         """Note a change for the followers of its topic. It merges with an earlier change that still waits."""
         for subject in self._subjects_of(topic):
             if not subject.changes:
                 subject.changed_at = now
                 self._announcements.start(subject, self._send_changes(subject))
             earlier = subject.changes.get(topic)
-            subject.changes[topic] = audience if earlier is None else earlier.merged(audience)
+            subject.changes[topic] = recipients if earlier is None else earlier.merged(recipients)
 
     def _send_changes(self, subject: _Subject) -> _Job:
         """Go round the followers of a subject with all changes that wait. Those that come meanwhile make the next round."""
         while subject.changes:
             changes, changed_at = subject.changes, subject.changed_at
             subject.changes = {}
-            topics: dict[_Audience, list[str]] = {}
-            held: dict[_Audience, list[str]] = {}
-            for topic, audience in changes.items():
-                topics.setdefault(audience, []).append(topic)
+            topics: dict[_Recipients, list[str]] = {}
+            held: dict[_Recipients, list[str]] = {}
+            for topic, recipients in changes.items():
+                topics.setdefault(recipients, []).append(topic)
                 if topic in self._held:
-                    held.setdefault(audience, []).append(topic)
+                    held.setdefault(recipients, []).append(topic)
                 yield 1
             for follower in [*subject.followers.values(), *subject.members]:
                 is_untracked = follower.has_named and follower.first_number <= subject.untracked_number
-                for audience, changed in topics.items():
+                for recipients, changed in topics.items():
                     yield 1
-                    if changed_at >= follower.until or not audience.includes(follower):
+                    if changed_at >= follower.until or not recipients.includes(follower):
                         continue
-                    if not audience.is_for_holders or follower.wants_removals or is_untracked:
+                    if not recipients.is_for_holders or follower.wants_removals or is_untracked:
                         yield from self._send(follower, iter(changed))
-                    elif follower.has_named and audience in held:
-                        yield from self._send(follower, self._held.select(follower, held[audience]))
+                    elif follower.has_named and recipients in held:
+                        yield from self._send(follower, self._held.select(follower, held[recipients]))
 
     # --- sending stored values
 

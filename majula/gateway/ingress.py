@@ -4,7 +4,8 @@ An invalid frame of a client never raises. The client gets an ERROR, and its ses
 understood. The other gateways have checked their frames.
 
 The fast path is `ClientIngress.receive`. The header bytes of a PUBLISH lead to a cached route, the lengths in the run are
-checked, the frame is copied out of its chunk once, and the same bytes object goes into the outbox of every target.
+checked, the frame is copied out of its chunk once, and the same bytes object goes into the outbox of every target. For a
+crowd, and while the publications for one are under way, `Publishing.deliver` takes the frame instead.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from majula.flow.operations import BROADCAST, SEND
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS, check_frame
 from majula.gateway.rates import Meter
 from majula.gateway.routes import Route
-from majula.gateway.session import Session
+from majula.gateway.session import Backpressure, Session
 from majula.messages.base import Role
 from majula.topics.versions import version_of
 from majula.wire.frames import (
@@ -69,6 +70,9 @@ from majula.wire.sizes import call_limit, too_large
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
 
+# While sessions wait to be written, a client that publishes this much in one read waits for them.
+_BULK_READ_BYTES = 16_384
+
 
 class ClientIngress:
     """Takes the frames of a gateway's clients."""
@@ -80,6 +84,7 @@ class ClientIngress:
         """Frames ever refused."""
         self._limits = switch.limits
         self._egress = switch.egress
+        self._budget = switch.budget
         self._close = switch.close
         self._leave = switch.leave
         self._mesh = switch.mesh
@@ -99,6 +104,9 @@ class ClientIngress:
         calls, publishing, mesh = self._calls, self._publishing, self._mesh
         limit = MESSAGE_PREFIX_BYTES + self._limits.message_bytes
         allowed = session.allowed
+        fanout = egress.fanout
+        published_before = publishing.messages
+        fanned_out_before = fanout.published
         fast = sent = receipts = controls = 0
         for span in spans:
             start, body, end = span
@@ -111,7 +119,13 @@ class ClientIngress:
                 header_bytes = chunk[start + PREFIX_BYTES : body]
                 route = routes.get(header_bytes)
                 size = end - body
-                if route is not None and route.is_plain and 0 < size <= limit and (allowed is None or header_bytes in allowed):
+                if (
+                    route is not None
+                    and route.is_plain
+                    and not fanout.is_pending
+                    and 0 < size <= limit
+                    and (allowed is None or header_bytes in allowed)
+                ):
                     if size >= MESSAGE_PREFIX_BYTES and unpack_length(chunk, body)[0] + MESSAGE_PREFIX_BYTES == size:
                         count = 1
                     else:
@@ -162,6 +176,10 @@ class ClientIngress:
         publishing.messages += fast
         sent += fast
         session.received_messages += sent
+        if fanout.published != fanned_out_before and fanout.is_congested():
+            session.backpressure = fanout.call_when_relieved
+        elif self._budget.backlog and publishing.messages != published_before and len(chunk) >= _BULK_READ_BYTES:
+            session.backpressure = self._budget.call_after_backlog
         meter = session.meter
         if controls or meter.counts_messages:
             size = spans[-1][2] - spans[0][0] if spans else 0
@@ -189,8 +207,11 @@ class ClientIngress:
         except MajulaError as error:
             self._refuse(session, header, error, now)
 
-    def publish_once(self, grants: Grants, meter: Meter, header: Publish, message: bytes, now: float) -> None:
+    def publish_once(self, grants: Grants, meter: Meter, header: Publish, message: bytes, now: float) -> Backpressure | None:
         """One message of a client without a session. It is checked, counted and charged like the PUBLISH of a session.
+
+        Returns:
+            What the answer to the client must wait for, if anything.
 
         Raises:
             MajulaError: the message is refused.
@@ -213,6 +234,9 @@ class ClientIngress:
             raise
         finally:
             meter.charge(messages=sent, size=size, controls=0, now=now)
+        if route.is_crowded and self._egress.fanout.is_congested():
+            return self._egress.fanout.call_when_relieved
+        return None
 
     # --- inside
 
@@ -334,6 +358,7 @@ class ClientIngress:
             case Request():
                 self._local_requests.request(session, header, body, now)
             case Ping():
+                self._egress.fanout.catch_up(session, now)  # A client takes PONG as proof that it has all earlier frames.
                 self._egress.answer(session, encode_frame(Pong(header.number)), now)
             case Pong():
                 session.answered()

@@ -16,7 +16,7 @@ One *large* frame, of more than half the queue, does not count. So any allowed m
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec import Struct
 
@@ -75,6 +75,7 @@ class Outbox:
         "given",
         "is_full",
         "messages",
+        "on_full",
         "on_taken",
         "overflow",
         "result_limit_bytes",
@@ -108,6 +109,8 @@ class Outbox:
         """Frames ever taken."""
         self.given = 0
         """Messages in the frames ever taken. A frame other than a publication counts as one."""
+        self.on_full: Callable[[], None] | None = None
+        """Called when `is_full` is set. It must not use the outbox."""
         self.on_taken: Callable[[], None] | None = None
         """Called by `take` after frames were taken. It must not use the outbox."""
         self._moved_at = now
@@ -147,6 +150,20 @@ class Outbox:
         self._counts.append(messages)
         return True
 
+    def try_put_all(self, frames: Sequence[bytes], counts: list[int], size: int, messages: int, now: float) -> bool:
+        """Put in several publications, whose totals are `size` and `messages`. False: not all have room, and nothing was done."""
+        if now >= self._next_mark_at:
+            self._mark(now)
+        size += self.bytes
+        messages += self.messages
+        if self.is_full or size > self._limit_bytes or messages > self._limit_messages:
+            return False
+        self.bytes = size
+        self.messages = messages
+        self._frames += frames
+        self._counts += counts
+        return True
+
     def fits(self, size: int) -> bool:
         """Whether a call of `size` bytes has room. Then use `put`."""
         if self.overflow is not None and self.overflow.lane_bytes[CALLS]:
@@ -176,9 +193,10 @@ class Outbox:
         self._backlog.append(frames)
         self.backlog += count
 
-    def count_dropped(self, messages: int) -> None:
+    def count_dropped(self, messages: int, size: int = 0) -> None:
         """Count messages that were dropped before they were put in. SLOW reports them like others."""
         self._dropped_messages += messages
+        self._dropped_bytes += size
 
     def take(self, limit_bytes: int, now: float) -> list[bytes]:
         """The next frames, at least `limit_bytes` if so much waits."""
@@ -267,10 +285,16 @@ class Outbox:
             self._large_bytes, self._large_until = size, self.taken + len(self._frames) + 1
 
     def _drop(self, frame: bytes, messages: int) -> bool:
-        self.is_full = True
+        if not self.is_full:
+            self._set_full()
         self._dropped_messages += messages
         self._dropped_bytes += len(frame)
         return False
+
+    def _set_full(self) -> None:
+        self.is_full = True
+        if self.on_full is not None:
+            self.on_full()
 
     def _fetch(self, limit_bytes: int) -> None:
         while self.bytes <= limit_bytes:
@@ -302,6 +326,6 @@ class Outbox:
             self._moved_at = now
             self._marks.clear()
         elif self._marks and now - self._marks[0][0] > self._age_s:
-            self.is_full = True
+            self._set_full()
             return  # no publications get in, so no new mark is needed
         self._marks.append((now, self.taken + len(self._frames)))

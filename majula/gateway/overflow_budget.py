@@ -147,6 +147,7 @@ class Overflows:
         return queue_bytes if 4 * self._bytes < BUDGET_QUEUES * queue_bytes else queue_bytes // BUDGET_QUEUES
 
     def _overflow_of(self, end: Endpoint, now: float) -> Overflow:
+        self._egress.keep_order(end, now)
         overflow = end.outbox.overflow
         if overflow is None:
             overflow = end.outbox.overflow = self._overflows[end] = Overflow(partial(self._removed, end), now)

@@ -7,6 +7,7 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from majula.errors import TooLarge
+from majula.gateway.fanout import SharedFrame
 from majula.topics.retained import RetainedCopy
 from majula.topics.versions import VersionClock
 from majula.wire.frames import encode_frame, encode_run, last_of_run, split_frame
@@ -15,7 +16,7 @@ from majula.wire.headers import OUTDATED, RETAINED, UNKNOWN_VERSION, Publish
 # Beyond this size of the cache, a stored value's frame is made for each session.
 MAX_CACHED_BYTES = 16 << 20
 # What an entry of the cache takes beside its frame.
-_ENTRY_BYTES = 256
+_ENTRY_BYTES = 768
 
 
 class LiveFrame:
@@ -31,7 +32,7 @@ class LiveFrame:
     @cached_property
     def outdated(self) -> bytes:
         """The frame with the flag OUTDATED."""
-        return _reframed(replace(self.header, flags=self.header.flags | OUTDATED), self._run, self.frame)
+        return SharedFrame(_reframed(replace(self.header, flags=self.header.flags | OUTDATED), self._run, self.frame))
 
     def digest(self) -> int:
         """The hash of the value's payload."""
@@ -68,6 +69,7 @@ class StoredFrames:
         header, run = _split(frame)
         frame = _reframed(replace(header, queue=queue, version=version), run, frame)
         if self._cached_bytes < MAX_CACHED_BYTES:
+            frame = SharedFrame(frame)
             self._cache.setdefault(topic, {})[queue] = (version, frame)
             self._cached_bytes += _ENTRY_BYTES + len(frame)
         return version, frame

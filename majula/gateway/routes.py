@@ -13,6 +13,7 @@ import msgspec
 from majula.auth.remote_policy import RemotePolicy
 from majula.errors import InvalidRequest, ProtocolError
 from majula.gateway.egress import Egress
+from majula.gateway.fanout import MAX_DIRECT_SESSIONS
 from majula.gateway.followers import Followers
 from majula.gateway.mesh.egress import MeshEgress
 from majula.gateway.mesh.peers import MeshRoute, Peer
@@ -20,7 +21,7 @@ from majula.gateway.session import Session
 from majula.messages.base import Role
 from majula.tables.mesh import split_far_role
 from majula.topics import interest
-from majula.topics.interest import Interests
+from majula.topics.interest import Interests, Subscribers
 from majula.topics.names import TOPIC_BYTES, check_publish
 from majula.topics.queue_groups import QueueGroups
 from majula.wire.frames import Span, count_run, cut_run, decode_header, encode_header, pack_frame
@@ -32,6 +33,8 @@ CACHE_LIMIT = 4_096
 _KEPT_HEADER_BYTES = 512
 # Parts of one run for a queue group, at most. Further members get theirs with the next run.
 _SHARES = 64
+
+_NOBODY: Subscribers[Session] = Subscribers((), (), ())
 
 
 class GroupRoute:
@@ -52,12 +55,12 @@ class GroupRoute:
 class Route:
     """The targets of all frames with one PUBLISH header."""
 
-    __slots__ = ("followers", "groups", "header", "is_plain", "mesh_routes", "peers", "sessions")
+    __slots__ = ("audiences", "followers", "groups", "header", "is_crowded", "is_plain", "mesh_routes", "peers", "sessions")
 
     def __init__(
         self,
         header: Publish,
-        sessions: tuple[Session, ...],
+        subscribers: Subscribers[Session],
         peers: tuple[Peer, ...],
         groups: tuple[GroupRoute, ...],
         mesh_routes: tuple[MeshRoute, ...] = (),
@@ -67,19 +70,22 @@ class Route:
         self.followers = followers if header.flags & RETAIN else None
         """Delivers to `sessions` if the frame has a value to retain."""
         self.header = header
-        self.sessions = sessions
+        self.audiences = subscribers.audiences
+        self.is_crowded = sum([len(audience.sessions) for audience in self.audiences]) > MAX_DIRECT_SESSIONS
+        """The subscribers get the frame from `fanout`, and `sessions` is empty."""
+        self.sessions = () if self.is_crowded else subscribers.sessions
         self.peers = peers
         self.groups = groups
         self.mesh_routes = mesh_routes
-        self.is_plain = not groups and not header.flags & RETAIN
+        self.is_plain = not self.is_crowded and not groups and not header.flags & RETAIN
         """The frame goes to `sessions`, `peers` and `mesh_routes` unchanged, and nothing else is to be done."""
 
 
 class Routes:
     """The routes of a gateway, cached by header bytes."""
 
-    def __init__(self, role: Role, mesh: MeshEgress) -> None:
-        self.interests: Interests[Session] = Interests(role)
+    def __init__(self, interests: Interests[Session], mesh: MeshEgress) -> None:
+        self.interests = interests
         self.policy = RemotePolicy()
         self.followers: Followers | None = None
         """The followers of retained values. `SessionChanges` sets them before the first route is made."""
@@ -158,9 +164,9 @@ class Routes:
             if group is not None:
                 # One share: the publisher's gateway has cut the run already.
                 groups = (GroupRoute(interest.Group(group.name, group.members, ()), header_bytes, shares=1),)
-            route = Route(header, (), (), groups)
+            route = Route(header, _NOBODY, (), groups)
         else:
-            route = Route(header, subscribers.sessions, (), (), followers=self.followers)
+            route = Route(header, subscribers, (), (), followers=self.followers)
         if header.headers is None and not header.version:
             self._refresh()
             _keep(self._by_peer_header, header_bytes, route)
@@ -180,7 +186,7 @@ class Routes:
             raise ProtocolError("a message for a queue group goes to the gateway of a member")
         subscribers = self.interests.subscribers(header.topic)
         peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
-        route = Route(header, subscribers.sessions, peers, (), followers=self.followers)
+        route = Route(header, subscribers, peers, (), followers=self.followers)
         if header.headers is None and not header.version:
             self._refresh()
             _keep(self._by_node_header, header_bytes, route)
@@ -196,7 +202,7 @@ class Routes:
         peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
         groups = tuple(self._group_route(group, header) for group in subscribers.groups)
         nodes = [node for node in subscribers.nodes if self._may_read(node, header.topic)]
-        return Route(header, subscribers.sessions, peers, groups, self._mesh.find_routes(nodes), followers=self.followers)
+        return Route(header, subscribers, peers, groups, self._mesh.find_routes(nodes), followers=self.followers)
 
     def _group_route(self, group: interest.Group[Session], header: Publish) -> GroupRoute:
         if group.far:
@@ -270,7 +276,14 @@ class Publishing:
         count = count_run(chunk, body, end)
         frame = chunk[start:end]
         publish = self._egress.publish
-        if route.followers is None:
+        fanout = self._egress.fanout
+        # A session that cannot catch up now gets this frame from `fanout` too, which keeps the order.
+        if route.is_crowded or (fanout.is_pending and not fanout.try_catch_up(route.sessions, now)):
+            if route.followers is None:
+                fanout.publish(route.audiences, frame, count)
+            else:
+                route.followers.deliver_to_crowd(route.audiences, frame, count, now)
+        elif route.followers is None:
             for session in route.sessions:
                 publish(session, frame, count, now)
         else:
@@ -294,6 +307,8 @@ class Publishing:
             end: Session | Peer | None
             if gateway == self._role:
                 end = self._queue_groups.pick_member(group.name, group.members, _load)
+                if end is not None:
+                    self._egress.fanout.catch_up(end, now)
             else:
                 end = self._peers.get(gateway)
             if end is None:

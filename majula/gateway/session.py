@@ -20,6 +20,9 @@ from majula.wire.headers import Register
 SubscriptionKey = tuple[str, bool, str]
 """(topic, pattern, queue): what SUBSCRIBE names and UNSUBSCRIBE repeats."""
 
+Backpressure = Callable[[Callable[[], None]], None]
+"""Tells a transport to stop reading a publisher. The transport calls it with the function that reads on."""
+
 
 class Connection(Protocol):
     """The transport's side of a session. The actor calls it at the end of a loop turn, never from within the switch."""
@@ -101,8 +104,10 @@ class Session:
         "agent",
         "allowed",
         "askable",
+        "backpressure",
         "client_id",
         "connection",
+        "cursor",
         "ended_by",
         "former_who",
         "functions",
@@ -162,6 +167,10 @@ class Session:
         self.meter = meter
         self.ready_at = 0.0
         """Loop time until which its connection is not read, because it has sent too much."""
+        self.backpressure: Backpressure | None = None
+        """Set when the client has published faster than the gateway delivers; see `take_backpressure`."""
+        self.cursor = 0
+        """The sequence of `fanout` up to which the outbox has got its frames."""
         # Whether the client itself numbers, acknowledges and orders private messages (`majula.flow`), or this gateway does it.
         # The transport sets it after the handshake.
         self.speaks_flows = False
@@ -196,6 +205,12 @@ class Session:
         self.allowed: set[bytes] | None = None if identity.grants.is_all else set()
         """Bytes of PUBLISH headers that were checked and are allowed; None: all are allowed."""
         self.plans: dict[bytes, CallPlan] = {}  # by the bytes of a CALL header after the number
+
+    def take_backpressure(self) -> Backpressure | None:
+        """Return what the transport must wait for before it reads on, and forget it."""
+        backpressure = self.backpressure
+        self.backpressure = None
+        return backpressure
 
     def answered(self) -> None:
         """The client has answered a ping."""

@@ -100,6 +100,7 @@ class SessionChanges:
         if header.queue:
             check_name(header.queue, what="queue group")
         self._check_confirmation(header)
+        self._egress.fanout.catch_up(session, now)  # Earlier publications are not for this subscription.
         key = (header.topic, header.pattern, header.queue)
         if key not in session.subscriptions:
             if len(session.subscriptions) >= self._limits.subscriptions:
@@ -118,6 +119,7 @@ class SessionChanges:
         key = (header.topic, header.pattern, header.queue)
         if key not in session.subscriptions:
             raise NotFound("this client has no such subscription", topic=header.topic)
+        self._egress.fanout.catch_up(session, now)  # Earlier publications are still for this subscription.
         del session.subscriptions[key]
         self._forget_subscription(session, key)
         if header.request:

@@ -22,7 +22,7 @@ from majula.gateway.mesh.ingress import MeshIngress
 from majula.gateway.mesh.peers import Peer, RemoteGateway
 from majula.gateway.rates import Meter
 from majula.gateway.rpc.calls import Calls
-from majula.gateway.session import Session
+from majula.gateway.session import Backpressure, Session
 from majula.rates import Bucket
 from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, count_run, frame_span, read_header
 from majula.wire.headers import AnyHeader, Call, Publish, Result
@@ -120,9 +120,9 @@ class TrafficLog:
         ClientIngress.submit(self._switch.client_ingress, session, header, body, now)
         self._note_providers()
 
-    def _publish_once(self, grants: Grants, meter: Meter, header: Publish, message: bytes, now: float) -> None:
+    def _publish_once(self, grants: Grants, meter: Meter, header: Publish, message: bytes, now: float) -> Backpressure | None:
         self._note_publication(header, "", 1, len(message), now)
-        ClientIngress.publish_once(self._switch.client_ingress, grants, meter, header, message, now)
+        return ClientIngress.publish_once(self._switch.client_ingress, grants, meter, header, message, now)
 
     def _serve_call(self, peer: RemoteGateway, rights: Rights, header: Call, body: bytes, now: float) -> None:
         self._watch(peer, header, now)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, Protocol
 
 from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.settings import GatewaySettings
+from majula.gateway.turn_budget import Step
 
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
@@ -61,6 +62,13 @@ class GatewayContext(Protocol):
 
     def waits_for(self) -> tuple[str, ...]:
         """What the node lacks to be ready, in words; empty: it has been ready since its start."""
+
+
+def run_steps(context: GatewayContext, steps: Iterable[Step], now: float) -> None:
+    """Carry out a step for each of many connections, such as a check of its deadlines, over as many turns as that takes."""
+    for step in steps:
+        context.switch.budget.run(step, now)
+        context.wake()
 
 
 class Transport(Protocol):

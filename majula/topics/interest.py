@@ -228,87 +228,88 @@ class Group(Generic[S]):
         self.far = far
 
 
+class Audience(Generic[S]):
+    """The sessions of this gateway that have the same subscription. It changes in place as they come and go."""
+
+    __slots__ = ("sessions",)
+
+    def __init__(self) -> None:
+        self.sessions: dict[S, None] = {}
+
+
 class Subscribers(Generic[S]):
     """Who gets a topic. A message from another node goes to sessions and gateways only, because the publisher's node has sent
     it to all other nodes.
 
     Attributes:
-        sessions: the subscribed sessions of this gateway, each once.
+        audiences: this gateway's plain subscribers, by the subjects that match.
         gateways: other gateways of this node with plain subscribers, each once.
         groups: queue groups. One member of each gets the message (`queue_groups`). Groups with the same name are one group,
             whatever the subjects and nodes of their members.
         nodes: other nodes with plain subscribers, each once.
     """
 
-    __slots__ = ("gateways", "groups", "nodes", "sessions")
+    __slots__ = ("audiences", "gateways", "groups", "nodes")
 
     def __init__(
         self,
-        sessions: tuple[S, ...],
+        audiences: tuple[Audience[S], ...],
         gateways: tuple[Role, ...],
         groups: tuple[Group[S], ...],
         nodes: tuple[str, ...] = (),
     ) -> None:
-        self.sessions = sessions
+        self.audiences = audiences
         self.gateways = gateways
         self.groups = groups
         self.nodes = nodes
+
+    @property
+    def sessions(self) -> tuple[S, ...]:
+        """The sessions of all audiences, each once."""
+        return _sessions_of(self.audiences)
 
     def group(self, name: str) -> Group[S] | None:
         """The queue group of this name, for a message that another gateway has sent to a member here."""
         return next((group for group in self.groups if group.name == name), None)
 
     def is_empty(self) -> bool:
-        return not (self.sessions or self.gateways or self.groups or self.nodes)
+        return not (self.audiences or self.gateways or self.groups or self.nodes)
+
+
+def _sessions_of(audiences: Iterable[Audience[S]]) -> tuple[S, ...]:
+    sessions: dict[S, None] = {}
+    for audience in audiences:
+        sessions |= audience.sessions
+    return tuple(sessions)
 
 
 class _Recipient(Generic[S]):
-    """A value in the matcher: a session, a gateway, or other nodes; as plain subscribers (`group` is empty) or as members of a
+    """A value in the matcher: sessions, a gateway, or other nodes; as plain subscribers (`group` is empty) or as members of a
     group. There is one object for each pair, so identity is enough. `nodes`: those with plain subscribers; with a group,
     the one node of the gateway."""
 
-    __slots__ = ("gateway", "group", "members", "nodes", "session")
+    __slots__ = ("audience", "gateway", "group", "members", "nodes")
 
     def __init__(
         self,
         *,
-        session: S | None = None,
+        audience: Audience[S] | None = None,
         gateway: Role = "",
         nodes: tuple[str, ...] = (),
         group: str = "",
         members: int = 0,
     ) -> None:
-        self.session = session
+        self.audience = audience
         self.gateway = gateway
         self.nodes = nodes
         self.group = group
         self.members = members
 
 
-class _LocalSubject(Generic[S]):
-    """This gateway's subscriptions to one subject. They are counted by kind, so that a change costs the same for any number."""
-
-    __slots__ = ("groups", "plain", "recipients")
-
-    def __init__(self) -> None:
-        self.recipients: dict[tuple[S, str], _Recipient[S]] = {}
-        self.plain = 0
-        self.groups: dict[str, int] = {}
-
-    def count(self, group: str, more: int) -> bool:
-        """Add or remove one. True: the entry in the local part has changed."""
-        if not group:
-            self.plain += more
-            return self.plain == (1 if more > 0 else 0)
-        members = self.groups.get(group, 0) + more
-        if members:
-            self.groups[group] = members
-        else:
-            del self.groups[group]
-        return True
-
-    def value(self) -> bytes:
-        return _encode(GatewayInterest(plain=self.plain > 0, groups=self.groups))
+def _local_value(recipients: Mapping[str, _Recipient[S]]) -> bytes:
+    """Return the entry in this gateway's local part for the recipients of one subject, which are given by queue group."""
+    groups = {group: len(one.audience.sessions) for group, one in recipients.items() if group and one.audience is not None}
+    return _encode(GatewayInterest(plain="" in recipients, groups=groups))
 
 
 class Interests(Generic[S]):
@@ -322,9 +323,13 @@ class Interests(Generic[S]):
         self._role = role
         self._matcher: Matcher[_Recipient[S]] = Matcher(cache_limit=1)  # its results become `Subscribers`, which are cached here
         self._subscribers: dict[str, Subscribers[S]] = {}
-        self._own: dict[str, _LocalSubject[S]] = {}
+        self._own: dict[str, dict[str, _Recipient[S]]] = {}  # by subject and queue group
         self._remote: dict[str, list[_Recipient[S]]] = {}
         self._subscriptions = 0  # kept as a number: `statistics` is called twice a second, and there may be a million
+        self.all_subscribers: Audience[S] = Audience()
+        """The sessions that have any subscription."""
+        self.audiences_of: dict[S, set[Audience[S]]] = {}
+        """The audiences of each of those sessions, `all_subscribers` included."""
         self.version = 0
         """Grows with each change. Whatever was derived from older subscribers is void."""
 
@@ -341,29 +346,38 @@ class Interests(Generic[S]):
                 gateway in any case.
         """
         key = subject_key(subject, pattern=pattern)
-        own = self._own.setdefault(key, _LocalSubject())
-        if (session, queue) in own.recipients:
+        own = self._own.setdefault(key, {})
+        if queue not in own:
+            own[queue] = _Recipient(audience=Audience(), group=queue)
+            self._matcher.add(subject, pattern, own[queue])
+        audience = own[queue].audience
+        assert audience is not None
+        if session in audience.sessions:
             return None
-        recipient = own.recipients[(session, queue)] = _Recipient(session=session, group=queue)
-        self._subscriptions += 1
-        self._matcher.add(subject, pattern, recipient)
+        self._join(session, audience)
         self._changed(subject, pattern)
-        return (key, own.value()) if own.count(queue, 1) else None
+        # The entry counts the members of groups, but says only whether there are plain subscribers.
+        if queue or len(audience.sessions) == 1:
+            return key, _local_value(own)
+        return None
 
     def unsubscribe(self, session: S, subject: str, *, pattern: bool, queue: str = "") -> tuple[str, bytes | None] | None:
         """The subscription ends. Returns the changed entry of the local part; with the value None it is to be removed."""
         key = subject_key(subject, pattern=pattern)
-        own = self._own.get(key)
-        if own is None or (session, queue) not in own.recipients:
+        own = self._own.get(key, {})
+        audience = own[queue].audience if queue in own else None
+        if audience is None or session not in audience.sessions:
             return None
-        self._matcher.remove(subject, pattern, own.recipients.pop((session, queue)))
-        self._subscriptions -= 1
+        self._leave(session, audience)
         self._changed(subject, pattern)
-        is_changed = own.count(queue, -1)
-        if not own.recipients:
+        if not audience.sessions:
+            self._matcher.remove(subject, pattern, own.pop(queue))
+        if not own:
             del self._own[key]
             return key, None
-        return (key, own.value()) if is_changed else None
+        if queue or not audience.sessions:
+            return key, _local_value(own)
+        return None
 
     def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
         """The table `interest` has changed."""
@@ -398,6 +412,20 @@ class Interests(Generic[S]):
             "routes": len(self._subscribers),
         }
 
+    def _join(self, session: S, audience: Audience[S]) -> None:
+        self._subscriptions += 1
+        audience.sessions[session] = None
+        self.all_subscribers.sessions[session] = None
+        self.audiences_of.setdefault(session, {self.all_subscribers}).add(audience)
+
+    def _leave(self, session: S, audience: Audience[S]) -> None:
+        self._subscriptions -= 1
+        del audience.sessions[session]
+        self.audiences_of[session].remove(audience)
+        if self.audiences_of[session] == {self.all_subscribers}:
+            del self.audiences_of[session]
+            del self.all_subscribers.sessions[session]
+
     def _forget(self, key: str) -> None:
         subject, pattern = from_key(key)
         for recipient in self._remote.pop(key, ()):
@@ -412,32 +440,32 @@ class Interests(Generic[S]):
             self._subscribers.pop(subject, None)
 
     def _make(self, topic: str) -> Subscribers[S]:
-        sessions: dict[S, None] = {}
+        audiences: list[Audience[S]] = []
         gateways: dict[Role, None] = {}
         nodes: dict[str, None] = {}
-        members: dict[str, dict[S, None]] = {}
+        members: dict[str, list[Audience[S]]] = {}
         remote: dict[str, dict[Role, int]] = {}
         far: dict[str, dict[Role, int]] = {}
         for recipient in self._matcher.match(topic):
             if recipient.group:
                 counts = remote.setdefault(recipient.group, {})
-                if recipient.session is not None:
-                    members.setdefault(recipient.group, {})[recipient.session] = None
+                if recipient.audience is not None:
+                    members.setdefault(recipient.group, []).append(recipient.audience)
                     continue
                 if recipient.nodes:
                     counts = far.setdefault(recipient.group, {})
                 counts[recipient.gateway] = counts.get(recipient.gateway, 0) + recipient.members
-            elif recipient.session is not None:
-                sessions[recipient.session] = None
+            elif recipient.audience is not None:
+                audiences.append(recipient.audience)
             elif recipient.nodes:
                 nodes |= dict.fromkeys(recipient.nodes)
             else:
                 gateways[recipient.gateway] = None
         groups = tuple(
-            Group(name, tuple(members.get(name, ())), tuple(counts.items()), tuple(far[name].items()) if name in far else ())
+            Group(name, _sessions_of(members.get(name, ())), tuple(counts.items()), tuple(far.get(name, {}).items()))
             for name, counts in remote.items()
         )
-        found = Subscribers(tuple(sessions), tuple(gateways), groups, tuple(nodes))
+        found = Subscribers(tuple(audiences), tuple(gateways), groups, tuple(nodes))
         if len(self._subscribers) >= ROUTES_LIMIT:
             del self._subscribers[next(iter(self._subscribers))]
         self._subscribers[topic] = found

@@ -51,6 +51,8 @@ _HEADERS_BYTES = 16_384
 _BROADCAST_CLIENTS = 256
 _BROADCAST_BYTES = 8 << 20
 _BROADCASTS = 64
+# Messages that all broadcasts together send in one turn of the loop.
+_MAX_BROADCAST_MESSAGES = 256
 # A broadcast without room tries again after this time.
 _RETRY_S = 0.05
 
@@ -170,6 +172,7 @@ class Sending:
         self._waits = 0
         self._waits_of: dict[Session, dict[_Waiting, None]] = {}
         self._broadcasts: list[_Broadcast] = []
+        self._broadcast_messages = 0  # in this turn
         self._retry_at = inf
         self._linking_until = -inf
         self._order = 0
@@ -250,6 +253,17 @@ class Sending:
             self._over(waiting)
 
     # --- once a turn
+
+    def begin_turn(self, now: float) -> None:
+        """Renew the budget of the broadcasts, and continue them if it was spent."""
+        was_spent = self.is_budget_spent()
+        self._broadcast_messages = 0
+        if was_spent:
+            self._advance(now)
+
+    def is_budget_spent(self) -> bool:
+        """Whether broadcasts wait for `begin_turn`."""
+        return self._broadcast_messages >= _MAX_BROADCAST_MESSAGES
 
     def frames(self, now: float) -> list[tuple[Send, bytes]]:
         """SEND frames to send, as headers and bodies."""
@@ -470,9 +484,12 @@ class Sending:
         while broadcast.under_way < _BROADCAST_CLIENTS and (
             not broadcast.under_way or broadcast.under_way * size < _BROADCAST_BYTES
         ):
+            if self.is_budget_spent():
+                return
             client = broadcast.clients.pop() if broadcast.clients else next(broadcast.left, None)
             if client is None:
                 return
+            self._broadcast_messages += 1
             ttl_s = broadcast.deadline - now
             if ttl_s <= 0:
                 self._count(broadcast, "expired")

@@ -30,12 +30,12 @@ class Gateway:
         return client
 
     def live(self, sequence: int, data: bytes) -> None:
-        self.switch.peer_ingress.receive("gateway:2", *join_frames([live_frame(sequence, data)]), self.node.now)
+        self.deliver(live_frame(sequence, data))
         self.node.settle()
 
-    def deliver(self, clients: list[Client], frame: bytes) -> None:
+    def deliver(self, frame: bytes) -> None:
         """Deliver a live frame to its subscribers. The loop does not turn."""
-        self.followers.deliver([client.session for client in clients], frame, 1, self.node.now)
+        self.switch.peer_ingress.receive("gateway:2", *join_frames([frame]), self.node.now)
 
     def store(self, sequence: int, data: bytes, headers: dict[str, str] | None = None, *, topics=("a",)) -> None:
         self.change_table(sequence, data, headers, topics=topics)

@@ -40,7 +40,8 @@ def test_stored_values_reach_a_crowd_in_short_turns(was_live):
     gateway, clients = crowd(300, queue_messages=125)  # each loses the last live values
     if was_live:
         for topic in names(150):
-            gateway.deliver(clients, live_frame(1, b"1", topic))
+            gateway.deliver(live_frame(1, b"1", topic))
+        gateway.node.settle()
     gateway.change_table(1, b"1", topics=names(150))
     assert longest_turn(gateway) < MAX_TURN_LINES
     assert all(len(got(client)) == 150 for client in clients)
@@ -59,7 +60,7 @@ def test_all_sessions_get_the_same_objects(sequence):
     gateway = Gateway()
     clients, frame = [gateway.follower(), gateway.follower("*")], live_frame(sequence, b"live")
     gateway.store(2, b"stored")
-    gateway.deliver(clients, frame)
+    gateway.deliver(frame)
     gateway.node.settle()
     assert [one is other for one, other in zip(clients[0].raw, clients[1].raw, strict=True)] == [True, True]
 
@@ -95,6 +96,16 @@ def test_an_outdated_value_is_corrected_by_a_removal_that_nobody_has_got_yet():
     assert got(newcomer) == [(b"1", RETAIN | OUTDATED), (b"", RETAINED)]
 
 
+def test_a_value_that_a_full_round_drops_comes_from_the_table(monkeypatch):
+    monkeypatch.setattr("majula.gateway.fanout._MAX_ROUND_BYTES", 1)
+    gateway, clients = crowd(10, queue_bytes=1_000)
+    gateway.deliver(live_frame(1, bytes(300)))
+    gateway.deliver(live_frame(2, b"2"))
+    gateway.store(2, b"2")
+    gateway.wait()
+    assert [got(client) for client in clients] == [[(bytes(300), RETAIN), (b"2", RETAINED)]] * 10
+
+
 def test_a_follower_that_ends_during_a_round_gets_nothing():
     gateway, clients = crowd(20)
     gateway.change_table(1, b"1", topics=names(200))
@@ -104,8 +115,12 @@ def test_a_follower_that_ends_during_a_round_gets_nothing():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("turn_steps", [2, 2_048])
-def test_in_any_order_of_events_each_follower_gets_ascending_values_and_ends_with_the_state(turn_steps, monkeypatch):
+@pytest.mark.parametrize(("turn_steps", "direct_sessions"), [(2, 0), (2, 100), (2_048, 0), (2_048, 4)])
+def test_in_any_order_of_events_each_follower_gets_ascending_values_and_ends_with_the_state(
+    turn_steps, direct_sessions, monkeypatch
+):
+    monkeypatch.setattr("majula.gateway.routes.MAX_DIRECT_SESSIONS", direct_sessions)
+    monkeypatch.setattr("majula.gateway.turn_budget.MAX_SLICE_STEPS", 1)
     monkeypatch.setattr("majula.gateway.followers._TURN_STEPS", turn_steps)
     for seed in range(400):
         random = Random(seed)
@@ -129,7 +144,7 @@ def play(random: Random, values: dict[int, bytes]):
         match random.randrange(8):
             case 0 | 1 if live:
                 sequence = live.pop(0)
-                gateway.deliver(followers, live_frame(sequence, values[sequence]))
+                gateway.deliver(live_frame(sequence, values[sequence]))
             case 2 if stored:
                 gateway.change_table(stored[0], values[stored.pop(0)])
             case 3:
