@@ -18,6 +18,7 @@ the gateway of the publisher chooses the gateway whose member gets the message, 
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Generic, TypeVar
 
@@ -105,6 +106,7 @@ class InterestMerge:
         """Entries that are malformed or out of range. They are ignored."""
 
     def apply(self, owner: Role, entries: Mapping[str, bytes], removed: Iterable[str]) -> Changes:
+        removed = list(removed)
         changes: Changes = {}
         for key, value in entries.items():
             try:
@@ -112,7 +114,7 @@ class InterestMerge:
             except DECODE_ERRORS:
                 # From another version of a gateway, or a bug there. It must not crash the topic manager again and again.
                 self.unreadable += 1
-                removed = (*removed, key)
+                removed.append(key)
                 continue
             self._subjects.put(key, owner, wanted)
             changes[key] = self._value(key)
@@ -125,13 +127,14 @@ class InterestMerge:
         return {key: self._value(key) for key in self._subjects.drop_owner(owner)}
 
     def apply_mesh(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> Changes:
+        removed = list(removed)
         changed: dict[str, None] = {}
         for mesh_key, value in entries.items():
             node, key = split_mesh_key(mesh_key)
             wanted = _checked(key, value)
             if wanted is None:
                 self.unreadable += 1
-                removed = (*removed, mesh_key)
+                removed.append(mesh_key)
                 continue
             self._mesh.put(key, node, wanted)
             changed[key] = None
@@ -322,7 +325,7 @@ class Interests(Generic[S]):
     def __init__(self, role: Role) -> None:
         self._role = role
         self._matcher: Matcher[_Recipient[S]] = Matcher(cache_limit=1)  # its results become `Subscribers`, which are cached here
-        self._subscribers: dict[str, Subscribers[S]] = {}
+        self._subscribers: OrderedDict[str, Subscribers[S]] = OrderedDict()
         self._own: dict[str, dict[str, _Recipient[S]]] = {}  # by subject and queue group
         self._remote: dict[str, list[_Recipient[S]]] = {}
         self._subscriptions = 0  # kept as a number: `statistics` is called twice a second, and there may be a million
@@ -467,6 +470,6 @@ class Interests(Generic[S]):
         )
         found = Subscribers(tuple(audiences), tuple(gateways), groups, tuple(nodes))
         if len(self._subscribers) >= ROUTES_LIMIT:
-            del self._subscribers[next(iter(self._subscribers))]
+            self._subscribers.popitem(last=False)
         self._subscribers[topic] = found
         return found
