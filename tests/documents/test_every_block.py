@@ -37,7 +37,7 @@ RUN_BY = {
     "docs/guides/middleware.md": ("documents/test_guides.py", "python text"),
     "docs/guides/nats.md": ("documents/test_from_nothing.py", "console yaml"),
     "cluster_configs/nats/README.md": ("documents/test_from_nothing.py", "console python"),
-    "docs/guides/operations.md": ("documents/test_operation.py", "console yaml"),
+    "docs/guides/operations.md": ("documents/test_operation.py", "console yaml nginx"),  # nginx: test_two_gateways.py
     "docs/guides/presence.md": ("documents/test_guides.py", "python text"),
     # cluster/proxy/test_behind.py and test_visitor_log.py give the last three kinds to Caddy, nginx and fail2ban.
     "docs/guides/proxies.md": ("documents/test_from_nothing.py", "console python text yaml caddyfile nginx ini"),
