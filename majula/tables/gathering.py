@@ -2,8 +2,8 @@
 
 *Start.* A control actor starts without any state. It holds the local part of each gateway (an *owner*) and publishes the
 merged table once it has heard all running owners. Until then the gateways use their copies of the last table. An owner that
-does not answer is hung; its supervisor ends it within 3 s, and then it no longer counts. The limit of 5 s is therefore only
-reached if supervision itself fails, and then a table without the silent owner is better than none.
+does not answer is held up or hung. If its supervisor ends it, it no longer counts. `GATHER_S` is longer than that takes, so it is
+only reached if supervision itself fails, and then a table without the silent owner is better than none.
 
 *End of an owner.* Its entries are removed at once. Its clients have lost their connections, so nothing that it published
 still holds, and calls or queue-group messages would go nowhere. Its next start publishes new entries.
@@ -29,6 +29,7 @@ from collections.abc import Iterable, Mapping
 from math import inf
 from typing import Protocol, TypeVar
 
+from majula.hangs import MAX_EXCUSED_S
 from majula.messages.base import Address, Message, Role
 from majula.messages.tables import Delta, Snapshot
 from majula.tables.effects import Effect, Send
@@ -37,7 +38,7 @@ from majula.tables.publisher import TablePublisher
 
 V = TypeVar("V")
 
-GATHER_S = 5.0
+GATHER_S = 5.0 + MAX_EXCUSED_S
 # Pairs of one owner that wait. One more replaces the last, which is then acknowledged with the newer version.
 RELAYED = 1_024
 
