@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import groupby
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -160,38 +160,6 @@ class Packages:
         self._incoming: dict[int, str] = {}  # calls to this client: number -> function
         self._payload_of: Callable[[bytes], tuple[Encoding, bytes]] = partial(_as_json, nesting)
         self._text_of: Callable[[Encoding, bytes], bytes] = RECENT.text_of
-        self._methods: dict[str, Callable[[Package, Taken], None]] = {
-            "PUBLISH": self._publish,
-            "RPC": self._call,
-            "RETURN_RESULT": self._result,
-            "SUBSCRIBE": self._subscribe,
-            "UNSUBSCRIBE": self._unsubscribe,
-            "REGISTER_RPC": self._register,
-            "UNREGISTER_RPC": self._unregister,
-            "CANCEL": self._cancel,
-            "SEND": self._send,
-            "BROADCAST": self._broadcast,
-            "RECEIPT": self._receipt,
-            "REQUEST": self._request,
-            "REGISTER_FRP": self._forward_port,
-            "REGISTER_FRP_WITH_ADDR": self._forward_port,
-            "START_FRP_LISTENER_WITH_REGISTRATION": self._forward_port,
-            "START_FRP_LISTENER_WITHOUT_REGISTRATION": self._forward_port,
-            "START_FRP_LISTENER_WITH_LOCAL_ADDR": self._forward_port,
-            "REGISTER_NGINX_FRP_AND_RUN": self._map_path,
-            "UNREGISTER_NGINX_FRP": self._map_path,
-            **dict.fromkeys((*raft.FUNCTIONS, *raft.LEARNERS), self._group),
-            "JOIN_ELECTION": self._election,
-            "GIVEUP_ELECTION": self._election,
-            "LEAVE_ELECTION": self._election,
-            "GET_ELECTION_STATUS": self._election_status,
-            "UPLOAD_FILE": self._copy_file,
-            "DOWNLOAD_FILE": self._copy_file,
-            "CONNECT_TO_NODE": self._connect,
-            "REGISTER_CLIENT": self._register_client,
-            "HEARTBEAT": self._heartbeat,
-            "QUIT": self._quit,
-        }
 
     # --- from the client -------------------------------------------------------------------------------------------------
 
@@ -275,7 +243,7 @@ class Packages:
             taken.answers.append(error_package(error, method="PUBLISH"))
 
     def _take(self, package: Package, taken: Taken) -> None:
-        take = self._methods.get(package.method)
+        take = self._METHODS.get(package.method)
         number = self._number
         id = b""
         try:
@@ -283,9 +251,9 @@ class Packages:
                 check_id(bytes(package.id))
                 id = bytes(package.id)
             if take is not None:
-                take(package, taken)
+                take(self, package, taken)
             else:
-                raise InvalidRequest(f"there is no method {package.method[:64]!r}; the methods are {', '.join(self._methods)}")
+                raise InvalidRequest(f"there is no method {package.method[:64]!r}; the methods are {', '.join(self._METHODS)}")
         except (MajulaError, msgspec.DecodeError, UnicodeDecodeError) as error:
             self._forget_after(number)
             refusal = error if isinstance(error, MajulaError) else InvalidRequest(f"args of {package.method}: {error}")
@@ -520,6 +488,39 @@ class Packages:
         self._heartbeat(package, taken)
         taken.frames.append(encode_frame(headers.Bye()))
         taken.quit = True
+
+    _METHODS: ClassVar[dict[str, Callable[[Packages, Package, Taken], None]]] = {
+        "PUBLISH": _publish,
+        "RPC": _call,
+        "RETURN_RESULT": _result,
+        "SUBSCRIBE": _subscribe,
+        "UNSUBSCRIBE": _unsubscribe,
+        "REGISTER_RPC": _register,
+        "UNREGISTER_RPC": _unregister,
+        "CANCEL": _cancel,
+        "SEND": _send,
+        "BROADCAST": _broadcast,
+        "RECEIPT": _receipt,
+        "REQUEST": _request,
+        "REGISTER_FRP": _forward_port,
+        "REGISTER_FRP_WITH_ADDR": _forward_port,
+        "START_FRP_LISTENER_WITH_REGISTRATION": _forward_port,
+        "START_FRP_LISTENER_WITHOUT_REGISTRATION": _forward_port,
+        "START_FRP_LISTENER_WITH_LOCAL_ADDR": _forward_port,
+        "REGISTER_NGINX_FRP_AND_RUN": _map_path,
+        "UNREGISTER_NGINX_FRP": _map_path,
+        **dict.fromkeys((*raft.FUNCTIONS, *raft.LEARNERS), _group),
+        "JOIN_ELECTION": _election,
+        "GIVEUP_ELECTION": _election,
+        "LEAVE_ELECTION": _election,
+        "GET_ELECTION_STATUS": _election_status,
+        "UPLOAD_FILE": _copy_file,
+        "DOWNLOAD_FILE": _copy_file,
+        "CONNECT_TO_NODE": _connect,
+        "REGISTER_CLIENT": _register_client,
+        "HEARTBEAT": _heartbeat,
+        "QUIT": _quit,
+    }
 
     # --- to the client ---------------------------------------------------------------------------------------------------
 

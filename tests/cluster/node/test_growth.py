@@ -63,7 +63,6 @@ BOUNDED = (
     "settings.TunnelSettings.own_ports",
     # Of one session, which may linger. `sessions.HttpSession` and `packages.Packages` count the sessions.
     "sessions.HttpSession._kept",  # `_KEPT_EVENTS`
-    "packages.Packages._methods",  # one entry for each method
     "majula.actors.nats.topics._check_subject",  # 4,096
     "majula.*.is_shut_out",  # 1,024
     # A machine that is switched off stays a member: `register.NODES`, `register.INVITES`, `mesh.max_nodes`.
