@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import islice
 from typing import Final
 
 from majula.auth import Grants
@@ -17,6 +18,9 @@ from majula.wire.headers import Call
 
 RETRY_AFTER_S: Final = 0.25
 """A provider that reads has taken some of its queue by then."""
+
+# Each client of a crowd may offer the function, so the hint compares only this many with the wanted provider.
+_MAX_COMPARED = 64
 
 
 class Unavailability:
@@ -69,7 +73,9 @@ class Unavailability:
         def difference(service: Service) -> tuple[bool, bool]:
             return service.provider != header.provider, self._node_of(service) != (header.node or self._node_id)
 
-        others = [service for service in self._services.providers(header.function).values() if self._is_reachable(service)]
+        providers = self._services.providers(header.function)
+        compared = [*providers.named(header.provider), *islice(providers.values(), _MAX_COMPARED)]
+        others = [service for service in compared if self._is_reachable(service)]
         listed = [service for service in others if grants.allows(SERVICES.scope, service.provider)]
         if listed:
             nearest = min(listed, key=difference)
