@@ -73,6 +73,8 @@ AFTER_PINGS_S = 0.01  # their answers bring the statistics
 SOON_S = 0.1
 # A status report is outdated after three missed ones.
 FRESH_S = 3.0
+# The interval at which the clients of a node without traffic are sampled.
+IDLE_SAMPLE_S = 10.0
 # The recording of a crash waits for a moment to include the consequences, and a series of crashes shares one.
 DUMP_AFTER_S = 1.0
 DUMP_EVERY_S = 10.0
@@ -103,6 +105,8 @@ class TelemetryActor(MajulaActor):
         self._role_states = RoleStates(fresh_s=FRESH_S)
         self._clients = ClientStatistics(self.node_id)
         self._client_collector = ClientCollector(self, self._clients)
+        self._sampled_at = -inf
+        self._sampled_traffic = 0
         self._publisher = EventPublisher(self)
         self._load = LoadMeter(os.cpu_count() or 1)
         self._links = LinkStatistics()
@@ -209,8 +213,16 @@ class TelemetryActor(MajulaActor):
         self._history.add(lines, time.time())
         self._report_load(lines, self._findings(lines), now)
         self._ask_supervisors()
-        # The gateways of a node without clients are not woken.
-        if len(self._clients) > 0 or _total(lines, roles.GATEWAYS, "clients") > 0:
+        self._sample_clients(lines, now)
+
+    def _sample_clients(self, lines: tuple[RoleLine, ...], now: float) -> None:
+        """Have the gateways check some clients. Without clients they are not woken, and without traffic seldom."""
+        if len(self._clients) == 0 and _total(lines, roles.GATEWAYS, "clients") == 0:
+            return
+        traffic = _total(lines, roles.GATEWAYS, "received_frames_total") + _total(lines, roles.GATEWAYS, "mesh_received_total")
+        if traffic != self._sampled_traffic or now >= self._sampled_at + IDLE_SAMPLE_S:
+            self._sampled_traffic = traffic
+            self._sampled_at = now
             self._client_collector.sample()
 
     def _ask_supervisors(self) -> int:

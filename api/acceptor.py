@@ -31,8 +31,13 @@ _log = logging.getLogger(__name__)
 
 MAX_ACCEPTS: Final = 256
 """Connections that a listener accepts in one turn of the loop."""
-MAX_STARTS: Final = 32
+MAX_STARTS: Final = 16
 """Connections that it starts in one turn. Each of the two batches is a few milliseconds of work."""
+_MIN_STARTS = 2  # the newest and the oldest
+
+MAX_WAITING_STRANGERS: Final = 32
+"""If more connections wait to have their handshake or token read, further ones would only delay them beyond their deadlines."""
+_WAITING_PAUSE_S = 0.02
 
 SPARE_S: Final = 2.0
 """How long the gateway waits for the client of a spare connection, in all."""
@@ -87,7 +92,7 @@ class Accepted(Meter):
 
     def tick(self, deadline_s: float) -> None:
         """Count a tick if this spare connection waits for its client, and close it at the deadline."""
-        if not self._is_connected or self._is_waiting or self.is_being_answered:
+        if not self._is_connected or self.is_waiting or self.is_being_answered:
             return
         self._ticks += 1
         if self._ticks * _TICK_S > deadline_s:
@@ -122,7 +127,7 @@ class Acceptor:
         kind: ListenerKind,
         urgent: tuple[bytes, ...] = (),
     ) -> None:
-        self.turns = Turns(loop)
+        self.turns = Turns(loop, urgent)
         self.is_closed = False
         self._loop = loop
         self._make = make
@@ -139,6 +144,7 @@ class Acceptor:
         self._queue: OrderedDict[socket.socket, Accepted] = OrderedDict()
         self._unseen: OrderedDict[socket.socket, None] = OrderedDict()  # those of them that may yet prove urgent
         self._is_start_scheduled = False
+        self._is_backlog_long = False  # the last batch of accepts was full
 
         self._placeholders: list[socket.socket] = []
         self._missing_placeholders = 0
@@ -214,6 +220,8 @@ class Acceptor:
         for _ in range(MAX_ACCEPTS):
             if not self._accept() or len(self._spares) >= max_spares:
                 break
+        else:
+            self._is_backlog_long = True
         self._open_placeholders()  # before another part of the process takes an unused descriptor
         if not self._is_start_scheduled:
             self._start_batch()
@@ -271,15 +279,33 @@ class Acceptor:
     # --- starting
 
     def _start_batch(self) -> None:
-        self._is_start_scheduled = len(self._queue) > MAX_STARTS
+        starts = len(self._queue)
+        self._is_start_scheduled = starts > MAX_STARTS
         if self._is_start_scheduled:
-            self._loop.call_soon(self._start_batch)
-            self._advance_urgent()
-        for _ in range(min(MAX_STARTS, len(self._queue))):
+            starts = self._plan_starts()
+        for _ in range(min(starts, len(self._queue))):
             sock, connection = self._queue.popitem(last=False)
             self._unseen.pop(sock, None)
             task = self._spawn(self._start(sock, connection), name="listener.start")
             task.add_done_callback(partial(_close_if_cancelled, sock))
+
+    def _plan_starts(self) -> int:
+        """Order a long queue, schedule the next batch, and return the size of this one."""
+        # TLS hides a probe, and a command looks like any client. But they mostly come after the crowd, so the newest goes ahead.
+        self._queue.move_to_end(next(reversed(self._queue)), last=False)
+        unseen_before = len(self._unseen)
+        self._advance_urgent()
+        is_searching = self._is_backlog_long or unseen_before - len(self._unseen) > MAX_ACCEPTS // 2
+        self._is_backlog_long = False
+        if is_searching:
+            # A probe may be further behind. Short turns find it sooner, and keep the backlog from overflowing.
+            self._loop.call_soon(self._start_batch)
+            return _MIN_STARTS
+        if self.turns.strangers.waiting_count > MAX_WAITING_STRANGERS:
+            self._loop.call_later(_WAITING_PAUSE_S, self._start_batch)
+            return _MIN_STARTS
+        self._loop.call_soon(self._start_batch)
+        return MAX_STARTS
 
     def _advance_urgent(self) -> None:
         """Peek at the input of some queued connections, and move the urgent ones to the front."""

@@ -14,6 +14,7 @@ import hashlib
 import secrets
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, assert_never
 
@@ -58,6 +59,8 @@ _SPEND_TIMEOUT_S = 5.0
 _PING_TIMEOUT_S = 3.0
 # Client ids that stand for the node itself.
 _RESERVED_IDS = frozenset((PROVIDER, RAFT))
+# All claims under way may be decided in one turn of the loop, which then opens their sessions.
+_MAX_OPEN_CLAIMS = 128
 
 
 AdmissionMessage = routing.Granted | routing.Refused | routing.CloseSession | routing.CheckSession
@@ -75,6 +78,7 @@ class SessionAdmission:
         # The claims that wait for a decision, by their number. The result is the session that holds the id, or None if the
         # claim is granted.
         self._decisions: dict[int, asyncio.Future[SessionRecord | None]] = {}
+        self._claim_window = asyncio.Semaphore(_MAX_OPEN_CLAIMS)
 
         # The open sessions that own their id, and the running pings of their clients. The key is the session's name.
         self._sessions: dict[str, Session] = {}
@@ -141,8 +145,10 @@ class SessionAdmission:
         self._switch.load.check(request.reserve)
 
         request = replace(request, client_id=client_id, secret=_session_secret(request), agent=_printable(request.agent))
-        claimant = self._new_record(request)
-        outcome = await self._claim(connection, request, claimant)
+        # The owner's commands and the node's roles do not wait behind a crowd.
+        async with nullcontext() if request.reserve in ("command", "role") else self._claim_window:
+            claimant = self._new_record(request)
+            outcome = await self._claim(connection, request, claimant)
         # This is a loop because another client that waited for the id may have got it, and have left since.
         while isinstance(outcome, SessionRecord):
             holder = outcome

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import time
 from collections.abc import Callable
 
@@ -21,6 +22,33 @@ from majula.system.process import container_bytes, resident_bytes
 _TOKEN_REPORT_S = 30.0
 # A process that uses less of a core than this cannot be overloaded, so its load is measured only once a second.
 _IDLE_SHARE = 0.05
+# A crowd is arriving if the sessions grow by this many between two ticks.
+_ARRIVING_SESSIONS = 32
+_NEVER = 1 << 30
+
+
+class FullCollections:
+    """Postpones Python's full garbage collections while a crowd arrives.
+
+    Each blocks the loop for a time that grows with the sessions. A growing heap causes several, and they free next to nothing.
+    Sessions cannot grow for long, as their number is limited.
+    """
+
+    def __init__(self) -> None:
+        self._sessions = 0
+        self._usual_thresholds: tuple[int, int, int] | None = None  # set while collections are postponed
+
+    def update(self, sessions: int) -> None:
+        """Note the number of sessions at a tick."""
+        is_arriving = sessions >= self._sessions + _ARRIVING_SESSIONS
+        self._sessions = sessions
+        young, middle, old = gc.get_threshold()
+        if is_arriving and old != _NEVER:  # Otherwise this gateway, or another one of its process, has postponed them.
+            self._usual_thresholds = (young, middle, old)
+            gc.set_threshold(young, middle, _NEVER)
+        elif not is_arriving and self._usual_thresholds is not None:
+            gc.set_threshold(*self._usual_thresholds)
+            self._usual_thresholds = None
 
 
 class Housekeeping:
@@ -37,6 +65,7 @@ class Housekeeping:
         self._actor = actor
         self._switch = switch
         self._wake = wake
+        self._full_collections = FullCollections()
         self._timer: asyncio.TimerHandle  # `start` sets it.
 
         # The loop time and the process's CPU time at the last sample.
@@ -54,6 +83,7 @@ class Housekeeping:
     def stop(self) -> None:
         """Cancel the next sample."""
         self._timer.cancel()
+        self._full_collections.update(0)
 
     async def read_container_limit(self) -> None:
         """Tell the switch how much memory the container may use."""
@@ -109,6 +139,7 @@ class Housekeeping:
     def _tick(self, now: float) -> None:
         """Run the checks that are due once a second."""
         switch = self._switch
+        self._full_collections.update(len(switch.sessions))
         expired_tokens = switch.accounts.over()
         switch.end_sessions(expired_tokens, now)
         switch.end_signed_sessions(now)

@@ -33,6 +33,7 @@ from majula.errors import InvalidRequest, MajulaError
 from majula.gateway.accounts import ANYBODY, Identity
 from majula.gateway.capacity import full_error
 from majula.gateway.mapped_paths import MappedTarget, forwarded_head
+from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
 from majula.wire.http_head import Head, RequestReader
 from majula.wire.signed_tokens import is_signed
@@ -109,6 +110,7 @@ class ConnectionOwner(Protocol):
     websocket_tally: Tally
     connections: set[HttpConnection]
     websockets: set[WebSocketConnection]
+    sweeps: Sweeps
     is_draining: bool
     answering: Callable[[], Answering]
 
@@ -142,8 +144,6 @@ class HttpConnection(asyncio.Protocol):
         self.address = ""
         self._authorization = b""  # the header that has proved `_identity`
         self._identity = ANYBODY
-        self.sweep_at = 0.0
-        """When `sweep` is due."""
         self.started = 0
         self.finished = 0
         self.stream: OpenStream | None = None
@@ -166,12 +166,14 @@ class HttpConnection(asyncio.Protocol):
         if self.meter.is_spare:
             self.meter.on_deadline = self._refuse_unanswered
         owner.connections.add(self)
+        owner.sweeps.wake(self.sweep)
         owner.tally.connections_opened += 1
         owner.tally.connections = len(owner.connections)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
         self._owner.connections.discard(self)
+        self._owner.sweeps.remove(self.sweep)
         self._owner.tally.connections = len(self._owner.connections)
         if self._mapped is not None:
             self._mapped.close()
@@ -386,10 +388,16 @@ class HttpConnection(asyncio.Protocol):
         self.meter.trust()
         transport, self._transport = self._transport, None
         owner.connections.discard(self)
+        owner.sweeps.remove(self.sweep)
         owner.tally.connections = len(owner.connections)
         self._detach()
         websocket = WebSocketConnection(
-            owner.context, opening, identity=identity, tally=owner.websocket_tally, on_lost=owner.websockets.discard
+            owner.context,
+            opening,
+            identity=identity,
+            tally=owner.websocket_tally,
+            sweeps=owner.sweeps,
+            on_lost=owner.websockets.discard,
         )
         owner.websockets.add(websocket)
         websocket.take_over(transport, self._reader.take_rest())
@@ -474,10 +482,11 @@ class HttpConnection(asyncio.Protocol):
             self._began_at = None if self._began_at is None else now
         owes_head = self._began_at is not None and now - self._began_at > self._limits.header_s
         owes_body = self._reader.owes_body and now - self._progress_at > self._limits.body_s
-        if owes_head or owes_body or self._is_not_reading(transport, now):
+        is_late = (owes_head or owes_body) and not self.meter.is_waiting
+        if is_late or self._is_not_reading(transport, now):
             self._late()
         elif self.stream is not None and not self._unsent_bytes:
-            self.sweep_at = now + _STREAM_SWEEP_S
+            self._owner.sweeps.sleep(self.sweep, now + _STREAM_SWEEP_S)
 
     def _late(self) -> None:
         self._owner.tally.late += 1

@@ -28,7 +28,9 @@ from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.errors import InvalidRequest, MajulaError, TooLarge, UnsupportedMedia
 from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
+from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext, run_steps
+from majula.rates import next_tick
 from majula.system.sockets import Server, stop_listening
 from majula.wire.http_head import Head
 
@@ -66,6 +68,7 @@ class HttpTransport:
         self.websocket_tally = Tally()
         self.connections: set[HttpConnection] = set()
         self.websockets: set[WebSocketConnection] = set()
+        self.sweeps = Sweeps()
         self.known_heads: dict[bytes, Head] = {}
         self.is_draining = False
         self._runner: web.AppRunner | None = None
@@ -207,15 +210,14 @@ class HttpTransport:
     def _sweep(self) -> None:
         now = self.context.loop.time()
         is_idle = not (self.connections or self.websockets or self._sessions or self._calls)
-        next_at = round(now) + 1 if is_idle else now + SWEEP_S  # on whole seconds the gateway wakes anyway
+        next_at = next_tick(now) if is_idle else next_tick(now, SWEEP_S)  # the gateway wakes then anyway
         self._sweep_timer = self.context.loop.call_at(next_at, self._sweep)
         self.known_heads.clear()  # they hold tokens
         WRITES.clear()
-        run_steps(self.context, [connection.sweep for connection in self.connections if connection.sweep_at <= now], now)
+        run_steps(self.context, self.sweeps.due(now), now)
         if self._sessions is not None and self._calls is not None:
             self._sessions.sweep(now)
             self._calls.sweep(now)
-        run_steps(self.context, [websocket.sweep for websocket in self.websockets if websocket.sweep_at <= now], now)
 
     async def _route(self, application: _Application, request: web.BaseRequest) -> web.StreamResponse:
         """Let the application serve a request. One without a route passes the middleware too."""

@@ -15,6 +15,7 @@ from majula.errors import ConnectionLost, InternalError, MajulaError, ProtocolEr
 from majula.gateway.accounts import Identity, local
 from majula.gateway.capacity import full_error, local_reserve
 from majula.gateway.session import ConnectRequest, Session
+from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
 from majula.inbound.meter import meter_of
 from majula.system.files import user_id
@@ -47,6 +48,8 @@ class ConnectionOwner(Protocol):
     """What a connection can use of the transport."""
 
     context: GatewayContext
+    sweeps: Sweeps
+    received_bytes: int
 
     def opened(self, connection: NativeConnection) -> None: ...
 
@@ -85,9 +88,7 @@ class NativeConnection(asyncio.Protocol):
         self._last_ping = 0
         self._unsent_bytes = 0
         self.opened_at = self.heard_at = self.moved_at = self._loop.time()
-        self.received_bytes = 0
-        self.check_at = 0.0
-        """When `check` is due. Each event that begins a deadline sets it to 0."""
+        self._is_asleep = False  # its next check may be as late as its next ping
 
     # --- asyncio.Protocol
 
@@ -114,8 +115,9 @@ class NativeConnection(asyncio.Protocol):
         if self._is_over:
             return
         self.heard_at = self._loop.time()
-        self.check_at = 0.0
-        self.received_bytes += len(data)
+        if self._is_asleep:
+            self._wake_check()
+        self._owner.received_bytes += len(data)
         if self._rest:
             self._serve_rest(len(self._rest))
         try:
@@ -141,6 +143,7 @@ class NativeConnection(asyncio.Protocol):
         if self._rest:
             self._serve_rest(len(self._rest))
         self._is_over = True
+        self._is_asleep = False
         self._owner.closed(self)
         if self._held is not None:
             self._held.cancel()
@@ -152,7 +155,7 @@ class NativeConnection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._is_paused = True
-        self.check_at = 0.0
+        self._wake_check()
         self.moved_at = self._loop.time()
         self._unsent_bytes = self._transport.get_write_buffer_size()
 
@@ -205,7 +208,7 @@ class NativeConnection(asyncio.Protocol):
             if now - self._closing_at > _CLOSE_S:
                 self._transport.abort()
             return
-        if self._held is not None:  # we do not read it
+        if self._held is not None or meter_of(self._transport).is_waiting:  # we do not read it
             if self._is_paused:
                 self._check_reading(now)
             return
@@ -227,13 +230,19 @@ class NativeConnection(asyncio.Protocol):
         if silent_s < _PING_S:
             self._last_ping = 0
             if not self._reader.held_bytes:
-                self.check_at = now + _PING_S - silent_s
+                self._is_asleep = True
+                self._owner.sweeps.sleep(self.check, now + _PING_S - silent_s)
         elif silent_s >= _PING_S * (_PINGS + 1):
             self._fail(ConnectionLost(f"{_PINGS} pings were not answered"))
             return
         elif silent_s >= _PING_S * (self._last_ping + 1):
             self._last_ping += 1
             self._transport.write(encode_frame(Ping(self._last_ping)))
+
+    def _wake_check(self) -> None:
+        if self._is_asleep:
+            self._is_asleep = False
+            self._owner.sweeps.wake(self.check)
 
     def _check_reading(self, now: float) -> None:
         """Disconnect a client that has read nothing for `silent_s`. Such a client cannot answer pings."""
@@ -406,5 +415,5 @@ class NativeConnection(asyncio.Protocol):
     def _close(self) -> None:
         self._is_over = True
         self._closing_at = self._loop.time()
-        self.check_at = 0.0
+        self._wake_check()
         self._transport.close()

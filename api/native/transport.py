@@ -11,10 +11,11 @@ from majula.api.acceptor import Acceptor
 from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.native.connection import NativeConnection
 from majula.gateway.settings import GatewaySettings
+from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext, run_steps
 from majula.system.sockets import Server, stop_listening
 
-# Limits are in seconds, so one check a second is exact enough. A timer for each connection would cost a heap entry for each read.
+# Limits are in seconds, so one check a second is exact enough.
 _SWEEP_S = 1.0
 # Seconds for the last frames when the gateway stops.
 _LAST_WORDS_S = 0.5
@@ -35,7 +36,8 @@ class NativeTransport:
         self._all_closed: asyncio.Event | None = None
         self._accepted = 0
         self._refused = 0
-        self._received_bytes = 0
+        self.received_bytes = 0
+        self.sweeps = Sweeps()
 
     async def start(self, context: GatewayContext, sockets: dict[str, socket.socket]) -> None:
         self.context = context
@@ -91,12 +93,11 @@ class NativeTransport:
             connection.abort()
 
     def statistics(self) -> dict[str, int | float | str]:
-        received = self._received_bytes + sum(connection.received_bytes for connection in self._connections)
         found: dict[str, int | float | str] = {
             "native_connections": len(self._connections),
             "native_accepted_total": self._accepted,
             "native_refused_total": self._refused,
-            "native_received_bytes_total": received,
+            "native_received_bytes_total": self.received_bytes,
         }
         if self._listener is not None:
             found |= self._listener.statistics("native")
@@ -107,6 +108,7 @@ class NativeTransport:
     def opened(self, connection: NativeConnection) -> None:
         self._accepted += 1
         self._connections.add(connection)
+        self.sweeps.wake(connection.check)
         if self._sweep is None:
             self._sweep = self.context.loop.call_later(_SWEEP_S, self._sweep_now)
 
@@ -116,13 +118,13 @@ class NativeTransport:
     def closed(self, connection: NativeConnection) -> None:
         if connection in self._connections:
             self._connections.discard(connection)
-            self._received_bytes += connection.received_bytes
+            self.sweeps.remove(connection.check)
             if self._all_closed is not None and not self._connections:
                 self._all_closed.set()
 
     def check(self, now: float) -> None:
         """Check the connections that are due."""
-        run_steps(self.context, [connection.check for connection in self._connections if connection.check_at <= now], now)
+        run_steps(self.context, self.sweeps.due(now), now)
 
     def _sweep_now(self) -> None:
         self._sweep = None

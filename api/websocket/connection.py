@@ -34,7 +34,9 @@ from majula.errors import (
 )
 from majula.gateway.accounts import Identity
 from majula.gateway.session import ConnectRequest, Session
+from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
+from majula.inbound.meter import meter_of
 from majula.system.sockets import keep_alive, limit_silence
 from majula.wire import websocket
 from majula.wire.frames import Span
@@ -55,6 +57,9 @@ PING_S = 20.0
 """Seconds of silence after which a client is pinged. Many proxies close a connection that is quiet for 60 s. A client of
 `majula.v1` is disconnected after two pings without an answer."""
 
+# A ping is up to a second late, and its answer begins the next interval. A sweep before that is over would have nothing to do.
+_PONG_S = 1.0
+
 FAREWELL_S = 1.0
 """Seconds for the client's close frame."""
 
@@ -63,6 +68,8 @@ CLOSE_S = 5.0
 
 SEED_USER_TIMEOUT_MS = 40_000
 """Keepalive of TCP for clients of the Go API, which need not answer pings."""
+
+_PING = websocket.encode(Opcode.PING, b"")
 
 _CLOSE_CODES: dict[type[MajulaError], int] = {
     Draining: CloseCode.GOING_AWAY,
@@ -106,6 +113,7 @@ class WebSocketConnection(asyncio.Protocol):
         opening: the accepted upgrade; this class writes its answer.
         identity: on whose behalf it was opened.
         tally: counters shared by all connections.
+        sweeps: calls `sweep`.
         on_lost: called once when the connection is lost.
     """
 
@@ -116,12 +124,15 @@ class WebSocketConnection(asyncio.Protocol):
         *,
         identity: Identity,
         tally: Tally,
+        sweeps: Sweeps,
         on_lost: Callable[[WebSocketConnection], None],
     ) -> None:
         self._context = context
         self._opening = opening
         self._identity = identity
         self._tally = tally
+        self._sweeps = sweeps
+        self._is_asleep = False  # its next sweep may be as late as its next ping
         self._on_lost = on_lost
         self._now = context.loop.time
         limits = context.settings.limits
@@ -138,14 +149,14 @@ class WebSocketConnection(asyncio.Protocol):
         self._pings = 0
         self._unsent_bytes = 0
         self._closing_at: float | None = None
-        self.sweep_at = 0.0
-        """When `sweep` is due. Each event that begins a deadline sets it to 0."""
 
     # --- the transport -----------------------------------------------------------------------------------------------------
 
     def take_over(self, transport: asyncio.Transport, rest: bytes) -> None:
         """Answer the upgrade and serve the client. `rest`: bytes after the request."""
         self._transport = transport
+        self._meter = meter_of(transport)
+        self._wake_sweep()
         transport.set_protocol(self)
         transport.set_write_buffer_limits(high=HIGH_WATER_BYTES)
         self._tally.websockets += 1
@@ -161,6 +172,7 @@ class WebSocketConnection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._tally.websockets -= 1
         self._transport = None
+        self._sweeps.remove(self.sweep)
         self._on_lost(self)
         if self._held is not None:
             self._held.cancel()
@@ -182,9 +194,10 @@ class WebSocketConnection(asyncio.Protocol):
     def _receive(self, data: bytes) -> None:
         now = self.heard_at = self._now()
         self._pings = 0
-        self.sweep_at = 0.0
         self._tally.received_bytes += len(data)
         events = self._reader.feed(data, now)
+        if self._is_asleep and self._reader.is_within_message:
+            self._wake_sweep()
         if self._admission is not None or self._waiting:
             self._waiting.extend(events)
             return
@@ -204,7 +217,7 @@ class WebSocketConnection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._is_paused = True
-        self.sweep_at = 0.0
+        self._wake_sweep()
 
     def resume_writing(self) -> None:
         self._is_paused = False
@@ -220,7 +233,7 @@ class WebSocketConnection(asyncio.Protocol):
         client_id = self._session.client_id if self._session is not None else self._opening.client_id
         log.exception("websocket.failed", extra={"trace_id": trace_id, "client_id": client_id})
         self._closing_at = self._now()
-        self.sweep_at = 0.0
+        self._wake_sweep()
         self._write(websocket.encode_close(CloseCode.INTERNAL, f"internal error; see {trace_id} in the node's log"))
         if self._transport is not None:
             self._transport.close()  # `connection_lost` ends the session
@@ -234,6 +247,9 @@ class WebSocketConnection(asyncio.Protocol):
 
     def _take(self, event: websocket.Event | _Rest, now: float) -> None:
         match event:
+            case Ponged():
+                if self._session is not None:
+                    self._session.answered()
             case _Rest():
                 self._serve(event.chunk, event.spans, event.first, event.is_goodbye, now)
             case Text() | Binary():
@@ -241,9 +257,6 @@ class WebSocketConnection(asyncio.Protocol):
             case Pinged(payload=payload):
                 if not self._is_paused:  # no pongs for a client that does not read, as they would pile up
                     self._write(websocket.encode(Opcode.PONG, payload))
-            case Ponged():
-                if self._session is not None:
-                    self._session.answered()
             case Closed(code=code):
                 self._close(code if code != 1005 else CloseCode.NORMAL, "", is_answer=True)
             case Violation(code=code, reason=reason):
@@ -406,7 +419,7 @@ class WebSocketConnection(asyncio.Protocol):
         if self._closing_at is not None or self._transport is None:
             return
         self._closing_at = self._now()
-        self.sweep_at = 0.0
+        self._wake_sweep()
         self._waiting.clear()
         if self._session is not None:
             self._context.switch.end(self._session, self._closing_at)
@@ -429,7 +442,7 @@ class WebSocketConnection(asyncio.Protocol):
     # --- time --------------------------------------------------------------------------------------------------------------
 
     def sweep(self, now: float) -> None:
-        """Check deadlines, send pings, and disconnect a client that does not read. Called twice a second from `sweep_at` on."""
+        """Check deadlines, send pings, and disconnect a client that does not read. Called up to twice a second."""
         try:
             self._sweep(now)
         except Exception:
@@ -446,7 +459,7 @@ class WebSocketConnection(asyncio.Protocol):
                 transport.close()
             return
         self._watch_reading(transport, now)
-        if self._held is not None:
+        if self._held is not None or self._meter.is_waiting:
             return  # we do not read it
         if self._session is None:
             if self._admission is None and now - self._began_at > self._limits.header_s:
@@ -459,12 +472,18 @@ class WebSocketConnection(asyncio.Protocol):
                 self._context.wake()
             else:
                 self._pings += 1
-                self._write(websocket.encode(Opcode.PING, b""))
+                self._write(_PING)
         if self._reader.is_within_message:
             if now - self.heard_at > self._limits.body_s:
                 self._fail(ProtocolError("a message was not completed in time"))
         elif self._session is not None and not self._unsent_bytes:
-            self.sweep_at = self.heard_at + PING_S * (self._pings + 1)
+            self._is_asleep = True
+            self._sweeps.sleep(self.sweep, self.heard_at + PING_S * (self._pings + 1) + _PONG_S * self._pings)
+
+    def _wake_sweep(self) -> None:
+        if self._transport is not None:
+            self._is_asleep = False
+            self._sweeps.wake(self.sweep)
 
     def drain(self) -> None:
         """The gateway stops: tell a client without a session. The switch tells the others."""
@@ -480,7 +499,7 @@ class WebSocketConnection(asyncio.Protocol):
         if self._held is not None and self._session is not None:
             self._session.answered()
         elif not self._is_paused and self._closing_at is None:
-            self._write(websocket.encode(Opcode.PING, b""))
+            self._write(_PING)
 
     def abort(self) -> None:
         """Close the connection at once."""

@@ -7,7 +7,7 @@ Read in this order:
 - `ingress`, `egress`: frames from and to the clients and gateways of this node. The package `mesh`: from and to other nodes.
 - `overflow`: results and calls that wait beside an outbox. `overflow_budget`: the limit that all of them share.
 - `routes`: the subscribers of a publication, by its header, and the delivery to them. `fanout`: that to a crowd.
-- `turn_budget`: how the work for many sessions is spread over the turns of the loop.
+- `turn_budget`: how the work for many sessions is spread over the turns of the loop. `sweeps`: checks of deadlines.
 - `session_changes`: subscriptions, functions, values to retain. `followers`: subscriptions with `retained`.
   `held_topics`: what they hold from earlier connections. `retained_frames`: the frames that they get.
 - The packages `rpc`, `private` and `raft`: calls, private messages, and requests to Raft groups.

@@ -46,15 +46,17 @@ class _Share:
         self.buffer = memoryview(bytearray(read_bytes))
         self.left_s = turn_s
         self.debt_s = 0.0  # for work after the reads; the next turns are shorter by it
-        self._waiting: OrderedDict[str, deque[Meter]] = OrderedDict()  # by address; a connection is there once at most
+        self._waiting: OrderedDict[str, deque[Meter]] = OrderedDict()  # by lane; a connection is there once at most
+        self.waiting_count = 0
         self._is_scheduled = False
 
     def charge(self, spent_s: float) -> None:
         self.debt_s += max(0.0, spent_s - max(0.0, self.left_s))
         self.left_s -= spent_s
 
-    def wait(self, meter: Meter) -> None:
-        self._waiting.setdefault(meter.network, deque()).append(meter)
+    def wait(self, meter: Meter, lane: str) -> None:
+        self._waiting.setdefault(lane, deque()).append(meter)
+        self.waiting_count += 1
         self._schedule()
 
     def _schedule(self) -> None:
@@ -69,10 +71,11 @@ class _Share:
             self.left_s = self._turn_s - paid_s
         try:
             while self._waiting and self.left_s > 0.0:
-                network, meters = self._waiting.popitem(last=False)
+                lane, meters = self._waiting.popitem(last=False)
                 meter = meters.popleft()
+                self.waiting_count -= 1
                 if meters:
-                    self._waiting[network] = meters
+                    self._waiting[lane] = meters
                 meter.take_turn()
         finally:
             self._is_scheduled = False
@@ -80,10 +83,15 @@ class _Share:
 
 
 class Turns:
-    """What the connections of one listener share."""
+    """What the connections of one listener share.
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    Args:
+        urgent: a read that begins with one of these does not wait behind the other reads of its address.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, urgent: tuple[bytes, ...] = ()) -> None:
         self.loop = loop
+        self.urgent = urgent
         self.strangers = _Share(loop, read_bytes=_STRANGER_READ_BYTES, turn_s=STRANGERS_TURN_S, rest_s=STRANGERS_TURN_S)
         self.trusted = _Share(loop, read_bytes=TRUSTED_READ_BYTES, turn_s=TRUSTED_TURN_S, rest_s=0.0)
         self.over_budget = 0
@@ -99,7 +107,9 @@ class Meter(Layer, asyncio.BufferedProtocol):
         self._share = turns.strangers
         self._buffer = self._share.buffer
         self._held = b""  # one read that waits for its turn; the socket is not read meanwhile
-        self._is_waiting = self._is_paused = False
+        self._is_paused = False
+        self.is_waiting = False
+        """Whether a read waits for its turn. Meanwhile the peer must not be blamed for a deadline."""
         self._dropping: asyncio.TimerHandle | None = None
         self.is_trusted = False
         self.network = ""
@@ -221,7 +231,7 @@ class Meter(Layer, asyncio.BufferedProtocol):
 
     def take_turn(self) -> None:
         """Pass on the read that has waited."""
-        self._is_waiting = False
+        self.is_waiting = False
         if self._is_paused or not self._held or self._below.is_closing():
             return
         data, self._held = self._held, b""
@@ -233,9 +243,11 @@ class Meter(Layer, asyncio.BufferedProtocol):
             raise
 
     def _wait(self) -> None:
-        if not self._is_waiting:
-            self._is_waiting = True
-            self._share.wait(self)
+        if not self.is_waiting:
+            self.is_waiting = True
+            # A probe often has the address of a crowd, that of the proxy in front. So each address has a second lane.
+            is_urgent = self._held.startswith(self._turns.urgent)
+            self._share.wait(self, f"{self.network} urgent" if is_urgent else self.network)
 
     def _pass_on(self, data: bytes) -> None:
         share = self._share

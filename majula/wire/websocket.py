@@ -93,6 +93,7 @@ CONTROL_PER_S = 50.0
 
 _WHOLE_BINARY = 0x80 | Opcode.BINARY
 _WHOLE = frozenset({0x80 | Opcode.TEXT, _WHOLE_BINARY})
+_EMPTY_PONG = b"\x8a\x80"  # its mask follows
 _TEXT_HEADS = tuple(bytes((0x80 | Opcode.TEXT, size)) for size in range(126))
 _CLOSE_CODES_ON_THE_WIRE = frozenset({1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014})
 
@@ -186,6 +187,9 @@ class WebSocketReader:
                     return [Binary(payload)]
                 if payload.isascii():
                     return [Text(payload)]
+        # An idle client sends only the answers to pings.
+        if len(data) == 6 and data.startswith(_EMPTY_PONG) and not self._parts and self._budget.try_take(now):
+            return [Ponged(b"")]
         if self._parts:
             self._parts.append(data)
             self._parts_bytes += len(data)

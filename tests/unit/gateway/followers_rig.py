@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable
-
 import msgspec
 
 from majula.gateway.settings import GatewayLimits
@@ -72,21 +69,3 @@ def live_frame(sequence: int, data: bytes, topic: str = "a") -> bytes:
 
 def names(count: int) -> tuple[str, ...]:
     return tuple(f"t.{number}" for number in range(count))
-
-
-def lines_run(function: Callable[[], object]) -> int:
-    """The lines of Python that a call runs: a measure of work that does not depend on the machine."""
-    lines = 0
-
-    def count(frame, event, argument):
-        nonlocal lines
-        lines += event == "line"
-        return count
-
-    former = sys.gettrace()
-    sys.settrace(count)
-    try:
-        function()
-    finally:
-        sys.settrace(former)
-    return lines

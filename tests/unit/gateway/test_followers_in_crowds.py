@@ -7,8 +7,9 @@ import pytest
 from majula.api.sdk.last_values import LastValues
 from majula.wire.frames import last_of_run
 from majula.wire.headers import OUTDATED, RETAIN, RETAINED, Publish, Subscribe, Unsubscribe
+from tests.unit.executed_lines import executed_lines
 
-from .followers_rig import Gateway, got, lines_run, live_frame, names
+from .followers_rig import Gateway, got, live_frame, names
 
 MAX_TURN_LINES = 30_000
 
@@ -19,9 +20,9 @@ def crowd(size: int, **limits: int):
 
 
 def longest_turn(gateway: Gateway) -> int:
-    turns = [lines_run(lambda: gateway.followers.tick(gateway.node.now + 1))]
+    turns = [executed_lines(lambda: gateway.followers.tick(gateway.node.now + 1))]
     while gateway.followers.has_lookups():
-        turns.append(lines_run(gateway.followers.look_up))
+        turns.append(executed_lines(gateway.followers.look_up))
     return max(turns)
 
 
@@ -29,7 +30,7 @@ def longest_turn(gateway: Gateway) -> int:
 def test_a_change_of_the_table_costs_the_same_for_any_number_of_followers(data):
     def work(size: int) -> int:
         gateway, _ = crowd(size)
-        return lines_run(lambda: gateway.change_table(1, data, topics=names(50)))
+        return executed_lines(lambda: gateway.change_table(1, data, topics=names(50)))
 
     assert work(200) < 1.5 * work(1)
 

@@ -4,8 +4,9 @@ import pytest
 
 from majula.wire.frames import last_of_run
 from majula.wire.headers import Subscribe, Unsubscribe
+from tests.unit.executed_lines import executed_lines
 
-from .followers_rig import Gateway, lines_run, names
+from .followers_rig import Gateway, names
 
 
 def removed(client) -> list[str]:
@@ -105,6 +106,6 @@ def test_the_work_for_a_reconnection_does_not_grow_with_old_removals():
     def work(removals: int) -> int:
         gateway = Gateway()
         gateway.store(1, b"", topics=names(removals))
-        return lines_run(lambda: gateway.follower(">", removals=True, held=("t.0",)))
+        return executed_lines(lambda: gateway.follower(">", removals=True, held=("t.0",)))
 
     assert work(2_000) < 1.5 * work(1)
