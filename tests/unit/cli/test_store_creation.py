@@ -59,3 +59,9 @@ async def test_wait_for_the_store_is_bounded(monkeypatch):
 async def test_late_change_that_is_not_stored_fails():
     with pytest.raises(DeadlineExceeded):
         await effects_after(LATE, changed("applied"))
+
+
+async def test_warnings_of_a_late_change_are_printed(capsys):
+    pending = ConfigChangeAnswer(2, changed("pending").items, warnings=("the disk is nearly full",))
+    await effects_after(pending, status("running"))
+    assert "the disk is nearly full" in capsys.readouterr().err

@@ -360,6 +360,16 @@ def test_relay_spares_only_the_busy_holder_and_a_flush_spares_none() -> None:
     assert [delta.version for delta in parts(publisher.flush(0.0), "busy")] == [20]
 
 
+def test_change_that_waited_for_a_busy_holder_is_still_urgent() -> None:
+    publisher = TablePublisher("t", epoch=5)
+    begin(publisher, "h")
+    for number in range(MAX_UNANSWERED + 1):
+        publisher.put(str(number), b"1", 0.0)
+        publisher.expedite(0.0)
+    (delta,) = parts(confirm(publisher, "h", MAX_UNANSWERED))
+    assert delta.is_urgent
+
+
 def test_acknowledged_token_does_not_time_out_behind_a_shorter_wait() -> None:
     publisher = TablePublisher("t", epoch=5, needs_holder=True)
     begin(publisher, "h")
