@@ -74,7 +74,7 @@ _PROXY_HINT = "; `majula proxies enable` starts it for proxies, and `majula expo
 KINDS: Final = {
     # Without it nobody could revoke a token or change the configuration. Its settings are the file itself, from the runner.
     CONFIG: Kind("majula.actors.config.actor.ConfigActor", supervisor=ROOT_SUPERVISOR, is_vital=True),
-    TELEMETRY: Kind("majula.actors.telemetry.TelemetryActor", "telemetry", ROOT_SUPERVISOR),
+    TELEMETRY: Kind("majula.actors.telemetry.actor.TelemetryActor", "telemetry", ROOT_SUPERVISOR),
     ROUTER: Kind("majula.actors.router.RouterActor", "router", CONTROL_SUPERVISOR, metrics="routing"),
     TOPIC_MANAGER: Kind("majula.actors.topic_manager.TopicManagerActor", "topic_manager", CONTROL_SUPERVISOR, metrics="topics"),
     RPC_BROKER: Kind("majula.actors.rpc_broker.RpcBrokerActor", supervisor=CONTROL_SUPERVISOR, metrics="rpc"),

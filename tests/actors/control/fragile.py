@@ -7,7 +7,7 @@ from majula.actors.election_group import ElectionGroupActor
 from majula.actors.raft.actor import RaftGroupActor
 from majula.actors.router import RouterActor
 from majula.actors.rpc_broker import RpcBrokerActor
-from majula.actors.telemetry import TelemetryActor
+from majula.actors.telemetry.actor import TelemetryActor
 from majula.actors.topic_manager import TopicManagerActor
 from tests.actors.fragile import Fragile
 

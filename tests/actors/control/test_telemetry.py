@@ -12,7 +12,7 @@ import msgspec
 import pytest
 import pytest_asyncio
 
-from majula.actors.telemetry import INSPECTIONS
+from majula.actors.telemetry.actor import INSPECTIONS
 from majula.errors import MajulaError, NotFound, Overloaded
 from majula.messages.link import Measured
 from majula.messages.operations import Caller, OperationRequest
@@ -55,7 +55,7 @@ async def rig(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Control
     folder = tmp_path_factory.mktemp("telemetry")
     (folder / "flight").write_text("")  # where the directory of its recordings should be made: none can be written
     config = msgspec.msgpack.encode(TelemetrySettings(version="1.2", data_dir=str(folder)))
-    actor = ChildSpec(role=ROLE, actor="majula.actors.telemetry.TelemetryActor", config=config)
+    actor = ChildSpec(role=ROLE, actor="majula.actors.telemetry.actor.TelemetryActor", config=config)
     async with ControlRig(folder / "r", actor, ChildSpec(role=LINK, actor=PROBE), heard=(LINK,), gateway=GATEWAY) as rig:
         await rig.ready()
         yield rig

@@ -9,13 +9,13 @@ from functools import partial
 from msgspec.structs import force_setattr
 
 from majula import findings
-from majula.actors import telemetry
 from majula.actors.identity import renewal
 from majula.actors.proxy import actor as proxy
 from majula.actors.proxy import reconciler
 from majula.actors.raft import member
 from majula.actors.store import actor as store
 from majula.actors.store import capture, functions, jetstream
+from majula.actors.telemetry import actor as telemetry
 from majula.actorsystem import sockets
 from majula.auth.retained_readers import RetainedReaders
 from majula.election import vacancy

@@ -8,7 +8,7 @@ from importlib import import_module
 
 from msgspec.structs import force_setattr
 
-from majula.actors import telemetry
+from majula.actors.telemetry import actor as telemetry
 from majula.actorsystem import inspector
 from majula.config.schema import signaling_server
 from majula.runner import plan

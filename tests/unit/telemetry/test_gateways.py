@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from majula import roles
-from majula.actors import telemetry_gateways
-from majula.actors.telemetry import IDLE_SAMPLE_S, TICK_S, TelemetryActor
+from majula.actors.telemetry import gateways as telemetry_gateways
+from majula.actors.telemetry.actor import IDLE_SAMPLE_S, TICK_S, TelemetryActor
 from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.errors import Unavailable

@@ -2,7 +2,7 @@
 
 Once a second, and for each reader, it asks the supervisors for the statistics and findings of all roles. It keeps the changes for
 the flight recorder. Links report their peers by themselves. Requests about a single role (stacks, tasks, queues, tap) are passed
-on to it. It tells the gateways when the node is ready; `telemetry_gateways` publishes events through them and fetches their
+on to it. It tells the gateways when the node is ready; `gateways` publishes events through them and fetches their
 clients. The rules are in `majula.telemetry`.
 """
 
@@ -20,7 +20,7 @@ from typing import TypeVar
 import msgspec
 
 from majula import roles
-from majula.actors.telemetry_gateways import ClientCollector, EventPublisher
+from majula.actors.telemetry.gateways import ClientCollector, EventPublisher
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.errors import DeadlineExceeded, NotFound, Unavailable
