@@ -65,7 +65,7 @@ class Operations(Requests):
         return found
 
     async def clients(
-        self, client: str = "", *, node: str = "", offset: int = 0, limit: int = 1024, timeout_s: float = ASK_S
+        self, client: str = "", *, node: str = "", offset: int = 0, limit: int = 1024, after: str = "", timeout_s: float = ASK_S
     ) -> ClientsAnswer:
         """List the connected clients with their queues, rates and slowness.
 
@@ -74,13 +74,15 @@ class Operations(Requests):
             node: the node whose clients are listed; empty: those of the node that is asked.
             offset: lines to leave out first.
             limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
+            after: begin after this client id, the last one of the previous page. Unlike `offset`, it skips no client when
+                others leave.
             timeout_s: seconds to wait for the answer.
         Returns:
             The connected clients, ordered by client id; `of` is how many there are.
         """
         found: ClientsAnswer = await self.ask(
             routing_operations.CLIENTS,
-            routing_operations.ClientsRequest(client=client, node=node, offset=offset, limit=limit),
+            routing_operations.ClientsRequest(client=client, node=node, offset=offset, limit=limit, after=after),
             node=node,
             timeout_s=timeout_s,
         )

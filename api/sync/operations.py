@@ -46,7 +46,7 @@ class Operations(Requests):
         return self._thread.wait(self._async.topics(pattern, offset=offset, limit=limit, node=node, timeout_s=timeout_s))
 
     def clients(
-        self, client: str = "", *, node: str = "", offset: int = 0, limit: int = 1024, timeout_s: float = ASK_S
+        self, client: str = "", *, node: str = "", offset: int = 0, limit: int = 1024, after: str = "", timeout_s: float = ASK_S
     ) -> ClientsAnswer:
         """List the connected clients with their queues, rates and slowness.
 
@@ -55,11 +55,15 @@ class Operations(Requests):
             node: the node whose clients are listed; empty: those of the node that is asked.
             offset: lines to leave out first.
             limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
+            after: begin after this client id, the last one of the previous page. Unlike `offset`, it skips no client when
+                others leave.
             timeout_s: seconds to wait for the answer.
         Returns:
             The connected clients, ordered by client id; `of` is how many there are.
         """
-        return self._thread.wait(self._async.clients(client, node=node, offset=offset, limit=limit, timeout_s=timeout_s))
+        return self._thread.wait(
+            self._async.clients(client, node=node, offset=offset, limit=limit, after=after, timeout_s=timeout_s)
+        )
 
     def disconnect(self, client: str, *, node: str = "", timeout_s: float = ASK_S) -> None:
         """End the session of a client.

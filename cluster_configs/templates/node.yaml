@@ -79,7 +79,7 @@ majula_servers:
 #  registrations_per_client: 1000
 ##   Most calls of one client that wait for a result. Whole number, 1 to 1000000.
 #  pending_calls_per_client: 4096
-##   Most connections of one gateway. Whole number, 1 to 1000000.
+##   Most connections of one gateway, at all its listeners. Whole number, 1 to 1000000.
 #  connections: 10000
 ##   Largest header of an HTTP request. Size, 1 KiB to 1 MiB.
 #  header_bytes: 32 KiB

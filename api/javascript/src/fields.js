@@ -5,7 +5,7 @@ export const REQUEST_FIELDS = {
   "topics.list": ["pattern", "offset", "limit"],
   "rpc.services": ["provider", "node", "function", "offset", "limit"],
   "messages.broadcast": ["message", "node", "ttl_s", "wait_s", "headers"],
-  "clients.list": ["client", "node", "offset", "limit"],
+  "clients.list": ["client", "node", "offset", "limit", "after"],
   "clients.disconnect": ["client"],
   "nodes.list": ["all", "measure"],
   "links.list": ["peer"],

@@ -61,6 +61,11 @@ interface Operations {
       readonly offset?: number;
       /** Lines at most, 1,024 or fewer; `of` in the answer is how many there are. Default: 1024. */
       readonly limit?: number;
+      /**
+       * Begin after this client id, the last one of the previous page. Unlike `offset`, it skips no client when others
+       * leave.
+       */
+      readonly after?: string;
     };
     readonly answer: ClientsAnswer;
   };
@@ -1570,7 +1575,8 @@ interface ConfigItem {
   readonly new: unknown;
   /**
    * `applied`; `restart` if it needs one; `pending` if it is stored, but a role has not confirmed the change in
-   * time; `unusable` if it is stored, but its certificate cannot be used, as a warning explains.
+   * time; `unusable` if it is stored, but its certificate cannot be used; `limited` if the system allows only a
+   * lower value. A warning explains the last three.
    */
   readonly effect: string;
 }
