@@ -9,6 +9,7 @@ import pytest
 from majula.actors.router import RouterActor
 from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.mailbox import ActorMailbox
+from majula.hangs import MAX_EXCUSED_S
 from majula.messages.link import Received, Up
 from majula.messages.supervision import RoleEntry, Roles, Start
 from majula.routing.backlog import LIMIT_BYTES, TURN_BYTES, Backlog
@@ -23,6 +24,11 @@ UP = Up("b", 1, is_dialed=True, boot_epoch=1, key=bytes(32), sealing_key=bytes(3
 def burst(count):
     """Each message fills a turn. A router counts them as unreadable."""
     return [Received("b", number, bytes(TURN_BYTES)) for number in range(count)]
+
+
+def new_core(*, is_restarted):
+    identity = {"introduction": b"", "key": b"", "sign": lambda _: bytes(64), "verify": None, "recognise": None}
+    return RouterCore(RouterSettings(node_id="a"), epoch=1, random=Random(1), now=0.0, is_restarted=is_restarted, **identity)
 
 
 def rest_of(backlog):
@@ -74,11 +80,31 @@ def test_ended_link_frees_its_room_and_other_links_keep_their_messages():
     ],
 )
 def test_tables_of_a_predecessor_stay_for_a_while_if_messages_wait(is_restarted, has_backlog, age_s, opens):
-    identity = {"introduction": b"", "key": b"", "sign": lambda _: bytes(64), "verify": None, "recognise": None}
-    core = RouterCore(RouterSettings(node_id="a"), epoch=1, random=Random(1), now=0.0, is_restarted=is_restarted, **identity)
+    core = new_core(is_restarted=is_restarted)
     core.has_backlog = has_backlog
     core.timer(age_s)
     assert (OpenTables() in core.take_effects(age_s)) == opens
+
+
+@pytest.mark.parametrize("is_restarted", [True, False])
+def test_only_a_restarted_router_waits_for_the_table_of_a_role_that_is_held_up(is_restarted):
+    core = new_core(is_restarted=is_restarted)
+    core.timer(MAX_EXCUSED_S)
+    assert core.announcer.is_complete != is_restarted
+    core.timer(2 * MAX_EXCUSED_S)
+    assert core.announcer.is_complete
+
+
+def test_a_restarted_router_waits_for_a_link_that_is_held_up_and_then_for_its_neighbours():
+    core = new_core(is_restarted=True)
+    core.neighbours.role_changed(LINK, 1, is_here=True)
+    core.timer(MAX_EXCUSED_S)
+    assert core.announcer.is_silent
+    core.neighbours.role_changed(LINK, 1, is_here=False)
+    for later_s, opens in ((0.2, False), (OPEN_AT_LAST_S, True)):
+        core.timer(MAX_EXCUSED_S + later_s)
+        assert not core.announcer.is_silent
+        assert (OpenTables() in core.take_effects(MAX_EXCUSED_S + later_s)) == opens
 
 
 class Process:

@@ -90,7 +90,9 @@ def test_gateway_that_stays_silent_is_waited_for_no_longer_than_the_limit() -> N
     assert node.actors["gateway:1"].is_current("merged")
 
 
-def test_copy_that_arrives_slowly_is_recovered_whole() -> None:
+def test_copy_that_arrives_slowly_is_recovered_whole(monkeypatch) -> None:
+    gather_s = 5.0
+    monkeypatch.setattr("majula.tables.exchange.GATHER_S", gather_s)
     node = office()
     for number in range(20):
         node.kept.put(str(number), bytes(1_000_000), node.now)
@@ -106,7 +108,7 @@ def test_copy_that_arrives_slowly_is_recovered_whole() -> None:
         node.tick(0.2)
     node.held = set()
     node.tick(1.0)
-    assert node.now - began > GATHER_S + 1.0
+    assert node.now - began > gather_s + 1.0
     assert len(node.actors["gateway:1"].held("kept")) == 20
 
 
