@@ -47,7 +47,7 @@ _BATCH_SIZE = 1_000
 # The router sends the values of other nodes at once. If it is down, the start goes on without them after this time.
 _MESH_TIMEOUT_S = 2.0
 
-# A gateway that does not acknowledge a value hangs. Its supervisor ends it within 4 s, and then nobody waits for it.
+# A gateway that hangs is ended sooner, and then nobody waits for it. One that is held up for longer makes the request fail.
 _ACKNOWLEDGE_TIMEOUT_S = 10.0
 
 

@@ -38,8 +38,8 @@ class Revocations:
         return auth.RevokedToken(**asdict(line), kept=kept, unconfirmed=unconfirmed, not_stored=not_stored)
 
     async def _end_revoked(self) -> tuple[Role, ...]:
-        await self._tokens.end_sessions()
-        return await self._end_withdrawn()
+        silent_gateways = await self._tokens.end_sessions()
+        return (*sorted(silent_gateways), *await self._end_withdrawn())
 
     async def trust_changed(self, change: TrustChanged, sender: Address) -> None:
         """End what removed nodes have started, and confirm it."""

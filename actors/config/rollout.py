@@ -27,8 +27,8 @@ from majula.messages.config import (
     SettingsApplied,
 )
 
-# How long a change waits for roles and for the runner. A role that hangs is ended by its supervisor within 4 s, so one that is
-# only slow has answered by then.
+# How long a change waits for roles and for the runner. A role that hangs is ended by its supervisor within 4 s. One that is
+# held up for longer makes the change `pending`.
 APPLY_S = 5.0
 
 # The same if a process must start or stop. A first channel starts several, and an operation has 10 s.

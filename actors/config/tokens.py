@@ -47,7 +47,7 @@ _log = logging.getLogger(__name__)
 # a disk that hangs.
 WAITING = 1_024
 
-# A gateway that does not acknowledge hangs, and its supervisor ends it within 4 s.
+# A gateway that does not acknowledge in this time hangs or is held up.
 ACKNOWLEDGE_S = 2.0
 
 # How often expired tokens leave the table. Gateways check the time themselves.
@@ -217,12 +217,15 @@ class TokenWriter:
         self._on_unstored()
         return line, reason_of(failure)
 
-    async def end_sessions(self) -> None:
-        """Return when no gateway has a revoked token any more."""
+    async def end_sessions(self) -> set[Role]:
+        """Wait until no gateway has a revoked token any more. Return those that did not confirm that in time."""
         for record in self.registry:
             if record.revoked_at and self._table.get(record.digest) is not None:
                 self._table.remove(record.digest, self._actor.loop.time())
+        version = self._table.version
         await self._until_acknowledged()
+        behind = self._table.holders_behind(version)
+        return {role for role, address in self._actor.roles().items() if address in behind}
 
     def declare(self, tokens: Iterable[Declared]) -> bool:
         """Take the tokens of the configuration. Returns whether they differ; then call `publish_declared`."""
@@ -523,7 +526,7 @@ class TokenWriter:
     def _carry_out(self, effects: list[Effect]) -> None:
         for news in self._tables.carry_out(effects, self._actor.send, self._actor.loop.time()):
             if isinstance(news, Acknowledged | Unacknowledged):
-                # Unacknowledged: a gateway hangs. The next gateway gets the new table at its start.
+                # Unacknowledged: a gateway is silent. It gets the new table when it is back, or its successor does.
                 for answer, result in self._unacknowledged.pop(news.token):
                     self._answer(answer, result)
         self._arm()

@@ -328,7 +328,7 @@ class TelemetryActor(MajulaActor):
         except DeadlineExceeded:
             raise Unavailable(
                 f"{role} did not respond within {INSPECTION_S:g} s: its event loop is blocked."
-                " The supervisor kills a role that hangs within 5 s; then `majula status` shows it",
+                " The supervisor kills a role that hangs within 5 s, or later on a busy machine; then `majula status` shows it",
                 retry_after_s=1.0,
                 role=role,
             ) from None

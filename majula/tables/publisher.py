@@ -288,6 +288,10 @@ class TablePublisher:
             return -1 if self._needs_holder else self.version
         return min(holder.acknowledged for holder in self._holders.values())
 
+    def holders_behind(self, version: int) -> set[Address]:
+        """The holders that have not acknowledged this version."""
+        return {address for address, holder in self._holders.items() if holder.acknowledged < version}
+
     # --- time
 
     def next_deadline(self) -> float:
