@@ -453,6 +453,8 @@ class Followers:
             if self._subjects_of(topic) and version_of(sequence, node) != self._stored.version(topic):
                 had_value = self._vanished.pop(topic, None) is not None or topic in self.values
                 is_for_holders = topic != key and not had_value
+                if is_for_holders and topic in self._removals:
+                    self._lose_track(topic)  # A client may hold a value from between the two removals.
                 self._announce(topic, _Recipients(live.number if live else 0, self._last_number, is_for_holders), now)
         self.values.apply(entries, ())
         self._removals.apply({key.removeprefix(REMOVAL): value for key, value in entries.items() if key.startswith(REMOVAL)}, ())

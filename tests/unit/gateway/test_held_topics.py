@@ -109,3 +109,12 @@ def test_the_work_for_a_reconnection_does_not_grow_with_old_removals():
         return executed_lines(lambda: gateway.follower(">", removals=True, held=("t.0",)))
 
     assert work(2_000) < 1.5 * work(1)
+
+
+def test_a_client_that_is_ahead_of_its_node_gets_the_second_removal_too():
+    gateway = Gateway()
+    gateway.store(1, b"old")
+    client = gateway.follower(removals=True, held=("a",))  # Its value is newer than the first removal.
+    gateway.store(2, b"")
+    gateway.store(6, b"")
+    assert client.messages() == [b"old", b"", b""]
