@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
+from typing import TypeVar
 
 import click
 from msgspec.structs import replace
@@ -12,12 +14,14 @@ from msgspec.structs import replace
 from majula import findings, roles
 from majula.api.cli.config import print_warnings
 from majula.api.cli.requests import is_change_pending
-from majula.errors import DeadlineExceeded, MajulaError
+from majula.errors import DeadlineExceeded, MajulaError, Unavailable
 from majula.operations import ConfigChangeAnswer, ConfigItem
 from majula.telemetry.operations import StatusAnswer
 
 MAX_START_S = 70.0  # After this time a supervisor gives an import up.
 POLL_S = 0.5
+
+T = TypeVar("T")
 
 
 async def create_patiently(
@@ -30,8 +34,12 @@ async def create_patiently(
     """
     try:
         answer = await change()
-    except DeadlineExceeded:
-        remaining = await change(dry_run=True)
+    except DeadlineExceeded as late:
+        try:
+            async with asyncio.timeout(MAX_START_S):
+                remaining = await _until_answered(partial(change, dry_run=True))
+        except TimeoutError:
+            raise late from None
         if remaining.items:
             raise  # The node has not stored the change.
         item = ConfigItem(path="stores", old=None, new={"name": name}, effect="pending")
@@ -51,7 +59,7 @@ async def _has_started(name: str, status: Callable[[], Awaitable[StatusAnswer]])
     with suppress(TimeoutError, MajulaError):
         async with asyncio.timeout(MAX_START_S):
             while True:
-                node = await status()
+                node = await _until_answered(status)
                 states = {line.role: line.state for line in node.roles}
                 if "quarantined" in states.values():
                     return False
@@ -60,3 +68,11 @@ async def _has_started(name: str, status: Callable[[], Awaitable[StatusAnswer]])
                     return True
                 await asyncio.sleep(POLL_S)
     return False
+
+
+async def _until_answered(ask: Callable[[], Awaitable[T]]) -> T:
+    """Repeat a request that changes nothing. With `compact` and `single`, the import holds up the gateway too."""
+    while True:
+        with suppress(DeadlineExceeded, Unavailable):
+            return await ask()
+        await asyncio.sleep(POLL_S)

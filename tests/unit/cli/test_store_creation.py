@@ -38,7 +38,7 @@ async def test_change_that_is_confirmed_takes_no_further_request():
     assert await effects_after(changed("applied")) == ["applied"]
 
 
-@pytest.mark.parametrize("first", [[changed("pending")], [LATE, changed()]])
+@pytest.mark.parametrize("first", [[changed("pending")], [LATE, changed()], [LATE, LATE, changed(), LATE]])
 async def test_late_change_is_applied_once_the_store_runs_and_all_roles_answer(first, monkeypatch):
     monkeypatch.setattr(store_creation, "POLL_S", 0)
     silent = findings.ROLE_SILENT("router does not answer", role="router")
