@@ -33,11 +33,14 @@ def raise_descriptor_limit(wanted: int) -> int:
     if soft == resource.RLIM_INFINITY or soft >= wanted:
         return wanted if soft == resource.RLIM_INFINITY else soft
     allowed = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
-    try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
-    except ValueError:
-        allowed = max(soft, min(allowed, _OPEN_MAX))
-        resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
+    while allowed > max(soft, _OPEN_MAX):
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
+        except ValueError:
+            allowed = max(allowed * 7 // 8, soft, _OPEN_MAX)
+        else:
+            return allowed
+    resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
     return allowed
 
 

@@ -14,6 +14,7 @@ from majula.gateway.capacity import (
     possible_connections,
 )
 from majula.gateway.settings import GatewayLimits, GatewaySettings
+from majula.system.process import raise_descriptor_limit
 
 
 def settings(limit, others=()):
@@ -95,3 +96,14 @@ def test_a_raised_limit_ends_the_finding_at_once():
 
 def test_sessions_without_connections_cause_the_finding_too():
     assert finding(capacity_of(2, sessions="ab"), 0.0)
+
+
+def test_a_system_that_refuses_its_own_hard_limit_gives_nearly_all_that_it_has(monkeypatch):
+    def refuse_as_macos_does(kind, limits):
+        if limits[0] > 61_440:
+            raise ValueError("not allowed to raise maximum limit")
+
+    resource = pytest.importorskip("resource")
+    monkeypatch.setattr(resource, "getrlimit", lambda kind: (256, resource.RLIM_INFINITY))
+    monkeypatch.setattr(resource, "setrlimit", refuse_as_macos_does)
+    assert 50_000 < raise_descriptor_limit(1 << 20) <= 61_440
