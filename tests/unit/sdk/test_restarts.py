@@ -228,7 +228,7 @@ class Stopping:
         gateway = self.served.gateway
         gateway.switch.drain(gateway.loop.time(), deadline=gateway.loop.time() + seconds)
         for connection in list(self.served.transport.connections):
-            connection.drain()
+            connection.drain(self.served.gateway.loop.time())
         gateway.wake()
         await asyncio.gather(*(client.flush() for client in self.clients), return_exceptions=True)
 

@@ -26,7 +26,7 @@ def test_every_method_of_the_reference_is_known() -> None:
 
 
 def test_every_method_that_is_served_is_in_the_reference() -> None:
-    served = set(re.findall(r'"([A-Z_]+)": self\._', SOURCE))
+    served = set(re.findall(r'"([A-Z_]+)": _', SOURCE))
     assert len(served) > 10 and served | {"BATCH"} == methods(FROM_CLIENT)
 
 
