@@ -16,7 +16,7 @@ class Bench:
 
     def __init__(self):
         self.loop = asyncio.get_running_loop()
-        self.turns = Turns(self.loop)
+        self.turns = Turns(self.loop, urgent=(b"probe",))
         self.now, self.turn, self.reads, self.ends = 0.0, 0, [], []
 
     async def connect(self, name, *, cost_s, is_trusted=False):
@@ -127,3 +127,30 @@ async def test_verification_after_a_read_takes_the_next_turns_of_strangers_and_n
     await bench.turn_until(lambda: len(bench.reads) == 2)
     assert [name for name, _, _ in bench.reads] == ["trusted", "stranger"]
     assert bench.turns.strangers.left_s == pytest.approx(0.5 * STRANGERS_TURN_S)
+
+
+def receive(meter, data):
+    meter.get_buffer(-1)[: len(data)] = data
+    meter.buffer_updated(len(data))
+
+
+async def test_urgent_reads_take_turns_with_the_other_reads_of_their_address(bench):
+    sent = [b"1", b"2", b"no probe", b"probe 1", b"probe 2"]
+    ends = [await bench.connect("proxy", cost_s=0.0) for _ in sent]
+    bench.turns.strangers.left_s = 0.0
+    for (meter, _), data in zip(ends, sent, strict=True):
+        receive(meter, data)
+    await bench.turn_until(lambda: len(bench.reads) == len(sent))
+    assert [data for _, _, data in bench.reads] == [b"1", b"probe 1", b"2", b"probe 2", b"no probe"]
+
+
+async def test_connection_counts_as_waiting_once_and_only_until_its_turn(bench):
+    meter, _ = await bench.connect("a", cost_s=0.0)
+    strangers = bench.turns.strangers
+    strangers.left_s = 0.0
+    receive(meter, b"x")
+    meter.pause_reading()
+    meter.resume_reading()
+    assert (meter.is_waiting, strangers.waiting_count) == (True, 1)
+    await bench.turn_until(lambda: bench.reads)
+    assert (meter.is_waiting, strangers.waiting_count) == (False, 0)

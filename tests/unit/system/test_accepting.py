@@ -100,13 +100,14 @@ def test_a_turn_starts_a_bounded_batch(run):
 @pytest.mark.parametrize("sent", [b"", b"page"])
 def test_a_probe_overtakes_the_queue_even_if_it_speaks_after_its_accept(run, monkeypatch, sent):
     async def scenario(port):
-        *pages, probe = port.dial(60)
+        pages = port.dial(60)
+        probe = pages.pop(30)  # The oldest and the newest go ahead anyway.
         for page in pages:
             page.sendall(sent)
         await port.turn_until(lambda: port.connections)
         probe.sendall(b"probe")
         await port.turn_until(lambda: len(port.connections) == 60)
-        assert probe.getsockname() in [one.get_extra_info("peername") for one in port.connections[:30]]
+        assert probe.getsockname() in [one.get_extra_info("peername") for one in port.connections[:20]]
 
     monkeypatch.setattr(acceptor, "MAX_STARTS", 1)
     run(scenario)
@@ -172,4 +173,38 @@ def test_connections_that_were_accepted_just_before_the_stop_are_closed(run, mon
         assert await asyncio.to_thread(queued.recv, 1) == b""
 
     monkeypatch.setattr(acceptor, "MAX_STARTS", 1)
+    run(scenario)
+
+
+def test_while_many_strangers_wait_to_be_read_only_the_newest_and_the_oldest_start(run, monkeypatch):
+    async def scenario(port):
+        port.acceptor.turns.strangers.waiting_count = acceptor.MAX_WAITING_STRANGERS + 1
+        oldest, *_, newest = port.dial(2 * acceptor.MAX_STARTS)
+        await port.turn_until(lambda: port.connections)
+        last_turn = port.turn + 20
+        await port.turn_until(lambda: port.turn == last_turn)
+        assert [one.get_extra_info("peername") for one in port.connections] == [newest.getsockname(), oldest.getsockname()]
+
+    monkeypatch.setattr(acceptor, "_WAITING_PAUSE_S", 10 * PATIENCE_S)
+    run(scenario)
+
+
+def test_all_connections_start_even_if_strangers_keep_waiting(run):
+    async def scenario(port):
+        port.acceptor.turns.strangers.waiting_count = acceptor.MAX_WAITING_STRANGERS + 1
+        pages = port.dial(acceptor.MAX_STARTS + 4)
+        await until(lambda: len(port.connections) == len(pages))
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("max_accepts", "sent"), [(40, b""), (50, b"page")], ids=["in the backlog", "in the queue"])
+def test_few_connections_start_while_a_probe_may_be_further_behind(run, monkeypatch, max_accepts, sent):
+    async def scenario(port):
+        for page in port.dial(40):
+            page.sendall(sent)
+        await port.turn_until(lambda: len(port.connections) == 40)
+        assert list(port.starts.values()) == [2, 16, 16, 6]
+
+    monkeypatch.setattr(acceptor, "MAX_ACCEPTS", max_accepts)
     run(scenario)

@@ -192,3 +192,24 @@ def test_a_frame_that_says_64_bits_of_length_for_little_is_read_as_it_says() -> 
     payload = b"y" * 127
     frame = b"\x82\xff" + (127).to_bytes(8, "big") + b"\0\0\0\0" + payload
     assert read(frame) == [Binary(payload)]
+
+
+EMPTY_PONG = client_frame(Opcode.PONG, b"")
+
+
+def test_an_empty_pong_is_read_alone_and_before_other_frames() -> None:
+    assert read(EMPTY_PONG, EMPTY_PONG + client_frame(Opcode.TEXT, b"a")) == [Ponged(b""), Ponged(b""), Text(b"a")]
+
+
+def test_an_empty_ping_is_no_pong() -> None:
+    assert read(client_frame(Opcode.PING, b"")) == [Pinged(b"")]
+
+
+def test_a_part_of_a_payload_that_looks_like_an_empty_pong_stays_payload() -> None:
+    frame = client_frame(Opcode.BINARY, EMPTY_PONG, mask=bytes(4))
+    assert read(frame.removesuffix(EMPTY_PONG), EMPTY_PONG) == [Binary(EMPTY_PONG)]
+
+
+def test_empty_pongs_in_reads_of_their_own_count_as_control_frames() -> None:
+    *pongs, last = read(*[EMPTY_PONG] * (int(CONTROL_BURST) + 1))
+    assert (len(pongs), type(last)) == (CONTROL_BURST, Violation)

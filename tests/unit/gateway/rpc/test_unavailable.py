@@ -53,3 +53,13 @@ def test_provider_is_named_only_to_a_caller_who_may_list_it(scope, hint):
     shop.client("p").send(Register(0, "f"))
     caller = shop.tab(shop.stored("ann", "call:f", scope), "ann")
     assert refusal(caller, "f", provider="q") == f"'q' does not offer 'f'; {hint}"
+
+
+@pytest.mark.parametrize(("named", "hinted"), [("nobody", "'far0' at node 'b'"), ("far2", "'far2' at node 'b'")])
+def test_hint_compares_only_the_first_providers_of_a_crowd_and_the_named_one(monkeypatch, named, hinted):
+    monkeypatch.setattr("majula.gateway.rpc.unavailable._MAX_COMPARED", 2)
+    mesh = Mesh(2)
+    for number in range(3):
+        mesh["b"].client(f"far{number}").send(Register(0, "f"))
+    mesh["a"].client("near").send(Register(0, "f"))
+    assert refusal(mesh["a"].client(), "f", provider=named, node="a").endswith(f"{hinted} does")
