@@ -218,3 +218,14 @@ def test_a_publisher_that_fills_the_next_round_waits_until_that_begins(limits, p
     assert received_by_last == [1]
     backpressure(lambda: received_by_last.append("at once"))
     assert received_by_last == [1, "at once"]
+
+
+def test_a_publisher_that_has_waited_is_resumed_only_once():
+    node = Node()
+    publisher, *_ = crowd(node)
+    publish(publisher, "news", bytes(300_000))
+    resumed = []
+    publisher.session.take_backpressure()(lambda: resumed.append(True))
+    node.settle()
+    publisher.publish("news", b"in a later round")
+    assert resumed == [True]

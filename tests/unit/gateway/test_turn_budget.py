@@ -127,3 +127,14 @@ def test_all_private_broadcasts_share_one_budget(monkeypatch):
     assert sum(len(page.session.outbox) for page in pages) == 5
     node.settle()
     assert {len(page.frames()) for page in pages} == {3}
+
+
+def test_connections_that_are_left_to_close_ask_for_another_turn():
+    node = Node()
+    (switch,) = node.switches
+    pages = [node.client() for _ in range(4 * SLICE)]
+    for page in pages:
+        switch.leave(page.session, node.now)
+    while switch.has_waiting():
+        node.turn()
+    assert all(page.was_ended for page in pages)

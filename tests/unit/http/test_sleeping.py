@@ -104,3 +104,16 @@ async def test_a_head_is_not_late_while_its_read_waits_for_the_gateway(served):
         tick(served, served.gateway.settings.limits.header_s + 1)
         assert served.transport.tally.late == late
     writer.close()
+
+
+async def test_a_stream_with_unsent_bytes_stays_awake_and_is_cut_off_only_if_none_leave(served, monkeypatch):
+    silent_s = served.gateway.settings.limits.silent_s
+    async with aiohttp.ClientSession(served.url) as web, web.get("/majula/v1/topics/news/messages"):
+        (connection,) = served.transport.connections
+        monkeypatch.setattr(connection.meter, "get_write_buffer_size", lambda: 2)
+        assert [tick(served), tick(served)] == [1, 1]
+        monkeypatch.setattr(connection.meter, "get_write_buffer_size", lambda: 1)
+        tick(served, 2 * silent_s)
+        assert served.transport.tally.late == 0
+        tick(served, 4 * silent_s)
+        assert served.transport.tally.late == 1

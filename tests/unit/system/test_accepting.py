@@ -208,3 +208,17 @@ def test_few_connections_start_while_a_probe_may_be_further_behind(run, monkeypa
 
     monkeypatch.setattr(acceptor, "MAX_ACCEPTS", max_accepts)
     run(scenario)
+
+
+def test_a_silent_spare_connection_gets_its_refusal_before_it_is_closed(run, monkeypatch):
+    async def scenario(port):
+        port.dial(2)
+        await port.turn_until(lambda: len(port.connections) == 2)
+        spare = port.connections[1]
+        was_closing = []
+        spare.on_deadline = lambda: was_closing.append(spare.is_closing())
+        await until(spare.is_closing)
+        assert was_closing == [False]
+
+    monkeypatch.setattr(acceptor, "SPARE_S", 0.2)
+    run(scenario, limit=1)

@@ -71,3 +71,11 @@ def test_the_oldest_write_is_forgotten(bound, value, monkeypatch):
     lists = [[publication(), publication()] for _ in range(3)]
     first = [writes.render(frames, "", b"".join) for frames in lists]
     assert [writes.render(lists[at], "", b"".join) is first[at] for at in (2, 1, 0)] == [True, True, False]
+
+
+def test_a_write_that_only_begins_alike_does_not_replace_the_shared_one():
+    writes = RecentWrites()
+    frames = [publication(), publication()]
+    first = writes.render(frames, "", b"".join)
+    writes.render([*frames, publication(b"2")], "", b"".join)
+    assert writes.render(frames, "", b"".join) is first
