@@ -44,6 +44,9 @@ from majula.wire.signed_tokens import is_signed
 _log = logging.getLogger("majula.sdk")
 
 CLOSE_S = 2.0  # for writing all bytes, before `close` aborts the connection
+# A gateway with many subscribers reads a burst slowly. `close` waits this long for a burst that is at most this old.
+BURST_S = 30.0
+_BURST_BYTES = 16_384  # in one write
 
 
 class Session:
@@ -91,6 +94,7 @@ class Session:
             client_id=client_id, token=self._token, agent=agent, random=self._random, held_topics=self._interests.held_topics
         )
         self._encode = encoder(codec)
+        self._burst_at = -inf
         self._outbox = Outbox(limit_bytes=buffer_bytes, encode=self._encode)
         # For a client that is dropped without having been connected. The outbox does not refer to the client before `_connect`.
         self._unconnected = weakref.finalize(self, report_lost, self._outbox, was_connected=False)
@@ -166,7 +170,8 @@ class Session:
         """End the session for good: write published messages and results, fail open calls with ConnectionLost, cancel handlers.
 
         An async callback may finish the message that it works on, for 2 s at most. Workers of stores hand their messages back,
-        as at their `stop`. The log says what is cut off. `drain` finishes everything before.
+        as at their `stop`. After a burst of publications, it waits up to 30 s until the gateway has read them.
+        The log says what is cut off. `drain` finishes everything before.
         """
         with contextlib.suppress(ConnectionLost):
             self._running_loop()
@@ -179,6 +184,7 @@ class Session:
             if self._answers:
                 await self._answers.close(CLOSE_S)
             self._flush()
+            await self._finish_burst()
             if self._is_open and self._outbox.waiting_bytes:
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._wait_for_room(), CLOSE_S)
@@ -192,6 +198,17 @@ class Session:
                 except TimeoutError:
                     connection.abort()
             await self._tasks.wait(timeout_s=CLOSE_S)
+
+    async def _finish_burst(self) -> None:
+        """Wait until the gateway has read a recent burst. Closing the socket earlier could discard its rest."""
+        if not self._is_open or self._connection is None or not self._outbox.published:
+            return
+        if not self._connection.paused and time.monotonic() > self._burst_at + BURST_S:
+            return
+        try:
+            await self.flush(timeout_s=BURST_S)
+        except MajulaError as error:
+            _log.warning("publish.unconfirmed reason=%s", error.message)
 
     def _end_callbacks(self) -> list[asyncio.Task[None]]:
         """Call no callback again; returns the tasks of those that finish a message.
@@ -498,6 +515,8 @@ class Session:
             self._set_timer()
         if data:
             self._sent_bytes += len(data)
+            if len(data) >= _BURST_BYTES:
+                self._burst_at = time.monotonic()
             connection.write(data)
         if self._room is not None:
             self._release_publishers()
