@@ -33,11 +33,21 @@ def with_shortages(answer: ConfigChangeAnswer, config: NodeConfig, descriptors: 
         return answer
     shortages = list(descriptor_shortages(config, descriptors))
     unreachable = {limit for limit, _ in shortages}
+    warnings = [warning for _, warning in shortages]
+    if any(item.path == "limits.connections" for item in answer.items):
+        warnings += _own_limits(config)
     items = tuple(
         replace(item, effect="limited") if _is_applied_limit(item) and item.new in unreachable else item for item in answer.items
     )
-    warnings = (warning for _, warning in shortages)
     return replace(answer, items=items, warnings=(*answer.warnings, *warnings))
+
+
+def _own_limits(config: NodeConfig) -> Iterator[str]:
+    """Yield a warning for each gateway whose own limit is below that of the node."""
+    for at, entry in enumerate(config.majula_servers):
+        if entry.limits.connections < config.limits.connections:
+            key = f"majula_servers[{at}].limits.connections"
+            yield f"{gateway_role(entry)} still accepts only {entry.limits.connections} connections: raise {key}"
 
 
 def _is_applied_limit(item: ConfigItem) -> bool:

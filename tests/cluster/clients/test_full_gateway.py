@@ -88,3 +88,10 @@ async def test_probes_and_commands_get_in_when_the_process_has_no_descriptor_lef
             await check_monitoring(node, "no file descriptor left")
             async with background.connect(node.address()) as command:
                 assert await command.nodes()
+
+
+async def test_a_raised_limit_names_the_gateway_that_keeps_its_own():
+    async with Node(extra="processes: single") as node:
+        await change(node, majula_servers=[{"port": node.ports[0], "limits": {"connections": 30}}])
+        answer = await change(node, limits={"connections": 500})
+        assert any("only 30 connections: raise majula_servers[0].limits.connections" in warning for warning in answer.warnings)
