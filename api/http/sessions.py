@@ -141,7 +141,7 @@ class HttpSession:
 
     def again(self, last_seen: int) -> bytes:
         """The kept events after `last_seen`. SLOW reports a gap."""
-        events = [event for number, event in self._kept if number > last_seen]
+        events = [_event(number, package) for number, package in self._kept if number > last_seen]
         missing = self._last - last_seen - len(events)
         if missing > 0:
             fields = {"method": "SLOW", "dropped_messages": missing, "dropped_bytes": 0}
@@ -159,12 +159,12 @@ class HttpSession:
 
     def _number(self, package: bytes) -> bytes:
         self._last += 1
-        event = b"id: %d\ndata: %b\n\n" % (self._last, one_line(package))
-        self._kept.append((self._last, event))
-        self._kept_bytes += len(event)
+        # Unlike the event, the package of a publication is shared with the other subscribers.
+        self._kept.append((self._last, package))
+        self._kept_bytes += len(package)
         while len(self._kept) > _KEPT_EVENTS or (self._kept_bytes > _KEPT_BYTES and len(self._kept) > 1):
             self._kept_bytes -= len(self._kept.popleft()[1])
-        return event
+        return _event(self._last, package)
 
     # --- Connection
 
@@ -213,6 +213,10 @@ class HttpSession:
             self._context.wake()
         if self._stream is not None:
             self._stream.finish()
+
+
+def _event(number: int, package: bytes) -> bytes:
+    return b"id: %d\ndata: %b\n\n" % (number, one_line(package))
 
 
 class SessionStream:
