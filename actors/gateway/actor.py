@@ -232,7 +232,7 @@ class GatewayActor(MajulaActor):
         self.switch.apply_settings(config)
         self._apply_connection_limit()
         self.findings_changed()
-        self.switch.end_signed_sessions(self.loop.time())
+        self.switch.tokens.end_signed_sessions(self.loop.time())
         for transport in self._transports:
             transport.apply_settings(config)
         self.wake()
@@ -573,7 +573,7 @@ class GatewayActor(MajulaActor):
             self.mapped_paths.apply(entries, removed)
         elif change.table == TOKENS:
             token_changes = switch.accounts.update(entries, removed)
-            switch.end_sessions(token_changes.ended, self.loop.time())
+            switch.tokens.end_sessions(token_changes.ended, self.loop.time())
 
     # --- writing
 

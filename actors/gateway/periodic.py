@@ -141,8 +141,8 @@ class Housekeeping:
         switch = self._switch
         self._full_collections.update(len(switch.sessions))
         expired_tokens = switch.accounts.over()
-        switch.end_sessions(expired_tokens, now)
-        switch.end_signed_sessions(now)
+        switch.tokens.end_sessions(expired_tokens, now)
+        switch.tokens.end_signed_sessions(now)
         switch.session_changes.followers.tick(now)
         if switch.traffic_log is not None:
             switch.traffic_log.tick(now)

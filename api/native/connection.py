@@ -196,8 +196,9 @@ class NativeConnection(asyncio.Protocol):
     def end(self, error: MajulaError | None) -> None:
         if self._is_over:
             return
-        self._is_paused = False  # write the last frames however full the transport's buffer is
-        self.flush()
+        # The last frames are written however full the transport's buffer is.
+        while self._session is not None and (frames := self._session.outbox.take(_TAKE_BYTES, self._loop.time())):
+            self._transport.write(b"".join(frames))
         self._close()
 
     # --- checks by the transport

@@ -32,8 +32,8 @@ MAX_DIRECT_SESSIONS = 4
 # Publishers wait if the next round has this many bytes. Larger writes would not be cheaper.
 _BACKPRESSURE_BYTES = 256 << 10
 # They also wait if it would fill this part of a client's queue, so that a client that reads loses nothing.
-_BACKPRESSURE_QUEUE_PART = 4
-# A round is full at this much memory, but not before it has that part of a client's queue.
+_QUEUE_PART = 4
+# A round is full at this much memory, or at the size of a client's queue if that is more.
 _MAX_ROUND_BYTES = 32 << 20
 _FRAME_OVERHEAD_BYTES = 512
 # An outbox that lacks room for a whole bundle takes its frames one by one, so bundles are short.
@@ -95,6 +95,10 @@ class _Round:
         self.audiences: set[Audience[Session]] = set()  # the keys of `logs`; sets intersect at the cost of the smaller one
         self.size = 0
         self.messages = 0
+        self.pass_ends: list[int] = []
+        """A round that would fill a client's queue is delivered in several passes. All but the last end at these frames."""
+        self._size_before_pass = 0
+        self._messages_before_pass = 0
         self._bundles: dict[tuple[frozenset[Audience[Session]], int, int], list[_Bundle]] = {}
 
     def append(self, audiences: Audiences, frame: bytes, messages: int, delivery: Delivery | None) -> None:
@@ -112,26 +116,33 @@ class _Round:
                 self.audiences.add(audience)
             log.append(shared)
 
-    def bundles(self, subscribed: set[Audience[Session]], cursor: int) -> list[_Bundle]:
-        """Return the frames after `cursor` for a session in these audiences, each once and in order."""
+    def limit_pass(self, size: int, messages: int) -> None:
+        """Begin another pass if the last one has reached either amount."""
+        if self.size - self._size_before_pass > size or self.messages - self._messages_before_pass > messages:
+            self.pass_ends.append(self.end)
+            self._size_before_pass = self.size
+            self._messages_before_pass = self.messages
+
+    def bundles(self, subscribed: set[Audience[Session]], cursor: int, end: int) -> list[_Bundle]:
+        """Return the frames after `cursor` up to `end` for a session in these audiences, each once and in order."""
         if cursor < self.begin:  # noqa: PLR1730 - this runs for each session, and `max` is a call
             cursor = self.begin
         audiences = frozenset(subscribed & self.audiences)
-        key = (audiences, cursor, self.end)
+        key = (audiences, cursor, end)
         bundles = self._bundles.get(key)
         if bundles is None:
-            frames = self._merge(audiences, cursor)
+            frames = self._merge(audiences, cursor, end)
             bundles = [_Bundle(frames[at : at + _MAX_BUNDLE_FRAMES]) for at in range(0, len(frames), _MAX_BUNDLE_FRAMES)]
             if len(self._bundles) >= _MAX_CACHED_BUNDLES:
                 self._bundles.clear()
             self._bundles[key] = bundles
         return bundles
 
-    def _merge(self, audiences: frozenset[Audience[Session]], cursor: int) -> list[SharedFrame]:
+    def _merge(self, audiences: frozenset[Audience[Session]], cursor: int, end: int) -> list[SharedFrame]:
         frames: list[SharedFrame] = []
         for audience in audiences:
             log = self.logs[audience]
-            frames += log[bisect_right(log, cursor, key=_sequence_of) :]
+            frames += log[bisect_right(log, cursor, key=_sequence_of) : bisect_right(log, end, key=_sequence_of)]
         if len(audiences) == 1:
             return frames
         # A frame is in several logs if subscriptions overlap.
@@ -163,7 +174,7 @@ class Fanout:
         self._all_subscribers = (interests.all_subscribers,)
         self._limits = limits
         self._current = self._next = _Round(0)  # They are the same while no round is being delivered.
-        self._unvisited: Iterator[Session | None] = iter(())
+        self._unvisited: Iterator[tuple[Session | None, int]] = iter(())
         self._gaps: dict[Audiences, _Gap] = {}
         self._waiting_publishers: list[Callable[[], None]] = []
         self._early_frames = 0
@@ -175,17 +186,25 @@ class Fanout:
         self.is_pending = True
         self.published += 1
         if self.has_room():
+            self._next.limit_pass(self._limits.queue_bytes // _QUEUE_PART, self._limits.queue_messages // _QUEUE_PART)
             self._next.append(audiences, frame, messages, delivery)
         else:
             self._egress.dropped_messages += messages * sum(len(audience.sessions) for audience in audiences)
             self.report_loss(audiences, messages, len(frame))
 
     def report_loss(self, audiences: Audiences, messages: int, size: int = 0) -> None:
-        """Send SLOW to these audiences at the end of the next round. Losses add up, so any number of them has room."""
+        """Send SLOW to these audiences. While the next round is full, losses add up until it begins."""
         self.is_pending = True
         gap = self._gaps.setdefault(audiences, _Gap())
         gap.messages += messages
         gap.size += size
+        if self.has_room():
+            self._append_gaps()
+
+    def _append_gaps(self) -> None:
+        for audiences, gap in self._gaps.items():
+            self._next.append(audiences, b"", 0, Delivery(gap.deliver))
+        self._gaps.clear()
 
     def notify(self, frame: bytes) -> None:
         """Send a control frame to every session that has a subscription."""
@@ -210,13 +229,13 @@ class Fanout:
         """Return whether the next round takes another publication."""
         filling = self._next
         memory_bytes = filling.size + _FRAME_OVERHEAD_BYTES * (filling.end - filling.begin)
-        return memory_bytes < _MAX_ROUND_BYTES or filling.size < self._limits.queue_bytes // _BACKPRESSURE_QUEUE_PART
+        return memory_bytes < max(_MAX_ROUND_BYTES, self._limits.queue_bytes)
 
     def is_congested(self) -> bool:
         """Return whether those who add to the next round should wait."""
-        if self._next.size > min(_BACKPRESSURE_BYTES, self._limits.queue_bytes // _BACKPRESSURE_QUEUE_PART):
+        if self._next.size > min(_BACKPRESSURE_BYTES, self._limits.queue_bytes // _QUEUE_PART):
             return True
-        return self._next.messages > self._limits.queue_messages // _BACKPRESSURE_QUEUE_PART
+        return not self.has_room() or self._next.messages > self._limits.queue_messages // _QUEUE_PART
 
     def call_when_relieved(self, resume: Callable[[], None]) -> None:
         """Call `resume` when the congested round has begun. If it has begun already, call it now."""
@@ -231,7 +250,8 @@ class Fanout:
         """Put all frames that wait for a session into its outbox."""
         if not self.is_pending:
             return
-        frames = self._deliver(self._current, session, now) + self._deliver(self._next, session, now)
+        frames = self._deliver(self._current, self._current.end, session, now)
+        frames += self._deliver(self._next, self._next.end, session, now)
         self._early_frames += frames
         if frames and not session.is_dirty:
             self._egress.mark(session)
@@ -256,9 +276,7 @@ class Fanout:
         self._early_frames = 0
         if self._current is not self._next:
             return []
-        for audiences, gap in self._gaps.items():
-            self._current.append(audiences, b"", 0, Delivery(gap.deliver))
-        self._gaps.clear()
+        self._append_gaps()
         self._next = _Round(self._current.end)
         self._unvisited = _sessions_of(self._current)
         publishers = self._waiting_publishers
@@ -268,26 +286,26 @@ class Fanout:
     def advance(self, now: float) -> Iterator[Session | None]:
         """Deliver the current round, and yield each session to be written. The caller may stop at any yield, also of None."""
         current = self._current
-        for session in self._unvisited:
-            if session is not None and self._deliver(current, session, now):
+        for session, end in self._unvisited:
+            if session is not None and self._deliver(current, end, session, now):
                 yield session
             else:
                 yield None
         self._current = self._next
-        self.is_pending = bool(self._next.logs or self._gaps)
+        self.is_pending = self._next.end > self._next.begin
 
-    def _deliver(self, source: _Round, session: Session, now: float) -> int:
-        """Put a session's frames of one round into its outbox, and return their number."""
+    def _deliver(self, source: _Round, end: int, session: Session, now: float) -> int:
+        """Put a session's frames of one round, up to `end`, into its outbox, and return their number."""
         cursor = session.cursor
-        if cursor >= source.end:
+        if cursor >= end:
             return 0
-        session.cursor = source.end
+        session.cursor = end
         subscribed = self._audiences_of.get(session)
         if not subscribed:
             return 0
         outbox = session.outbox
         frames = 0
-        for bundle in source.bundles(subscribed, cursor):
+        for bundle in source.bundles(subscribed, cursor, end):
             frames += len(bundle.frames)
             is_uniform = bundle.is_plain or (bundle.is_uniform and not outbox.backlog)
             if is_uniform and outbox.try_put_all(bundle.frames, bundle.counts, bundle.size, bundle.messages, now):
@@ -304,9 +322,11 @@ class Fanout:
         return frames
 
 
-def _sessions_of(current: _Round) -> Iterator[Session | None]:
-    """Yield the sessions that lack frames of a round. None follows each audience, because all its sessions may be skipped."""
-    for audience in current.logs:
-        # The audience changes between turns, so this makes a copy.
-        yield from [session for session in audience.sessions if session.cursor < current.end]
-        yield None
+def _sessions_of(current: _Round) -> Iterator[tuple[Session | None, int]]:
+    """Yield the sessions that lack frames of a round, each with the end of its pass."""
+    for end in (*current.pass_ends, current.end):
+        for audience in current.logs:
+            # The audience changes between turns, so this makes a copy.
+            for session in [session for session in audience.sessions if session.cursor < end]:
+                yield session, end
+            yield None, end  # The caller must be able to stop also if all sessions are skipped.

@@ -6,7 +6,9 @@ from collections.abc import Callable
 from typing import Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from majula.auth import grants_of
 from majula.errors import MajulaError
 from majula.gateway.accounts import Identity
 from majula.gateway.capacity import Reserve
@@ -22,6 +24,9 @@ SubscriptionKey = tuple[str, bool, str]
 
 Backpressure = Callable[[Callable[[], None]], None]
 """Tells a transport to stop reading a publisher. The transport calls it with the function that reads on."""
+
+_NO_GRANTS = grants_of(())
+_AFTER_ALL_ROUNDS = 1 << 63
 
 
 class Connection(Protocol):
@@ -205,6 +210,11 @@ class Session:
         self.allowed: set[bytes] | None = None if identity.grants.is_all else set()
         """Bytes of PUBLISH headers that were checked and are allowed; None: all are allowed."""
         self.plans: dict[bytes, CallPlan] = {}  # by the bytes of a CALL header after the number
+
+    def withdraw_rights(self) -> None:
+        """Refuse the frames of a session that waits to be closed, and leave it out of the rounds of `fanout`."""
+        self.set_identity(replace(self.identity, grants=_NO_GRANTS))
+        self.cursor = _AFTER_ALL_ROUNDS
 
     def take_backpressure(self) -> Backpressure | None:
         """Return what the transport must wait for before it reads on, and forget it."""

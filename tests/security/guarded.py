@@ -70,7 +70,7 @@ class Guarded:
     def revoke(self, token: str) -> None:
         """As the table says it."""
         switch = self.gateway.switch
-        switch.end_sessions(switch.accounts.update({}, [digest_of(token)]).ended, self.gateway.loop.time())
+        switch.tokens.end_sessions(switch.accounts.update({}, [digest_of(token)]).ended, self.gateway.loop.time())
         self.gateway.wake()
 
     async def peer(self, *, context: ssl.SSLContext | None = None, source: str | None = None) -> Peer:

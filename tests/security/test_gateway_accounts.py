@@ -381,7 +381,7 @@ async def test_a21_token_whose_time_is_over_is_looked_for_and_its_sessions_end(g
     await peer.hello("c", token=token)
     guarded.token("*:*", expires_at=WALL - LEEWAY_S)  # the same token's entry, whose time is over now
     switch = guarded.gateway.switch
-    switch.end_sessions(switch.accounts.over(), guarded.gateway.loop.time())
+    switch.tokens.end_sessions(switch.accounts.over(), guarded.gateway.loop.time())
     guarded.gateway.wake()
     header, _ = await peer.read()
     assert isinstance(header, Error) and header.code == "unauthorized"

@@ -198,6 +198,9 @@ class Sending:
         held = self._held.get(source, 0)
         if held and held + size > _SOURCE_BYTES:
             raise Overloaded(f"{held} bytes of this client's messages are not acknowledged yet", retry_after_s=_RETRY_S)
+        for broadcast in self._broadcasts:
+            if broadcast.source == source:  # The budget must not let this message overtake them.
+                self._send_part(broadcast, now, heeds_budget=False)
         ticket = _Ticket(source, size)
         self._chores.are_due = True
         flow, sequence = self._sender.send(
@@ -479,12 +482,12 @@ class Sending:
         if len(broadcast.unreachable) < _NAMED:
             broadcast.unreachable.append(node)
 
-    def _send_part(self, broadcast: _Broadcast, now: float) -> None:
+    def _send_part(self, broadcast: _Broadcast, now: float, *, heeds_budget: bool = True) -> None:
         size = len(broadcast.data)
         while broadcast.under_way < _BROADCAST_CLIENTS and (
             not broadcast.under_way or broadcast.under_way * size < _BROADCAST_BYTES
         ):
-            if self.is_budget_spent():
+            if heeds_budget and self.is_budget_spent():
                 return
             client = broadcast.clients.pop() if broadcast.clients else next(broadcast.left, None)
             if client is None:

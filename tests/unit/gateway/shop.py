@@ -21,7 +21,7 @@ class Shop(Node):
 
     def list(self, *issuers):
         self.switch.apply_settings(replace(self.settings(1), token_issuers=issuers))
-        self.switch.end_signed_sessions(self.now)
+        self.switch.tokens.end_signed_sessions(self.now)
 
     def identify(self, token):
         return self.switch.accounts.identify(token, "127.0.0.1", self.now)

@@ -9,7 +9,7 @@ from majula.gateway import fanout, routes, turn_budget
 from majula.gateway.accounts import ANYBODY
 from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import encode_frame
-from majula.wire.headers import RETAIN, Bye, Call, Ping, Publish, Register, Result, Slow, Subscribe, Unsubscribe
+from majula.wire.headers import RETAIN, Bye, Call, Ping, Publish, Reconnect, Register, Result, Slow, Subscribe, Unsubscribe
 from tests.unit.gateway.clients import call_header, message, provider, read, subscriber
 from tests.unit.gateway.mesh_world import Mesh
 from tests.unit.gateway.world import Node
@@ -166,7 +166,7 @@ def test_a_member_whose_oldest_frame_is_too_old_gets_no_more():
 
 def test_a_full_round_drops_the_newest_and_tells_only_their_subscribers(monkeypatch):
     monkeypatch.setattr(fanout, "_MAX_ROUND_BYTES", 1)
-    node = Node(limits=GatewayLimits(queue_bytes=4_000))
+    node = Node(limits=GatewayLimits(queue_bytes=2_000))
     pages, others = crowd(node), crowd(node, "other")
     publisher = node.client()
     for _ in range(5):
@@ -229,3 +229,29 @@ def test_a_publisher_that_has_waited_is_resumed_only_once():
     node.settle()
     publisher.publish("news", b"in a later round")
     assert resumed == [True]
+
+
+@pytest.mark.parametrize("limits", [{"queue_bytes": 4_000}, {"queue_messages": 4}])
+def test_clients_that_read_get_all_of_a_round_that_is_larger_than_their_queue(limits):
+    node = Node(gateways=2, limits=GatewayLimits(slow_policy="disconnect", **limits))
+    pages = crowd(node)
+    read(node.client(gateway=2), *[Publish("news")] * 12, body=message(bytes(900)))
+    node.settle()
+    assert {len(page.messages()) for page in pages} == {12}
+
+
+def test_the_advice_to_reconnect_follows_the_accepted_publications(monkeypatch):
+    monkeypatch.setattr(fanout, "_MAX_EARLY_FRAMES", 0)
+    node = Node()
+    pages = crowd(node)
+    publish(pages[0], "news", b"1")
+    node.switches[0].drain(node.now)
+    node.settle()
+    assert [kinds(page) for page in pages] == [[Publish, Reconnect]] * len(pages)
+
+
+def test_a_client_that_leaves_is_told_of_an_earlier_loss():
+    page = crowd(Node())[-1]
+    page.switch.event_gaps.notify("news", 3)
+    page.send(Bye())
+    assert page.headers() == [Slow(3)]

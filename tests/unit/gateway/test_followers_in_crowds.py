@@ -99,7 +99,7 @@ def test_an_outdated_value_is_corrected_by_a_removal_that_nobody_has_got_yet():
 
 def test_a_value_that_a_full_round_drops_comes_from_the_table(monkeypatch):
     monkeypatch.setattr("majula.gateway.fanout._MAX_ROUND_BYTES", 1)
-    gateway, clients = crowd(10, queue_bytes=1_000)
+    gateway, clients = crowd(10, queue_bytes=800)
     gateway.deliver(live_frame(1, bytes(300)))
     gateway.deliver(live_frame(2, b"2"))
     gateway.store(2, b"2")

@@ -161,7 +161,7 @@ def test_private_message_without_its_scope_does_not_reach_its_target() -> None:
 def test_ended_token_ends_its_sessions_and_no_others() -> None:
     node = Node()
     found, other, anybody = client_with_scopes("*:*", node=node), node.client("o", identity=Identity("tok-2")), node.client("a")
-    node.switches[0].end_sessions(["tok-1"], node.now)
+    node.switches[0].tokens.end_sessions(["tok-1"], node.now)
     node.settle()
     assert found.was_ended and found.end_error is not None and found.end_error.code == "unauthorized"
     assert not other.was_ended and not anybody.was_ended

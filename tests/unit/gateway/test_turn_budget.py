@@ -6,9 +6,9 @@ import pytest
 from majula.gateway import turn_budget
 from majula.gateway.private import sending
 from majula.gateway.turn_budget import SLICE_S, TurnBudget
-from majula.wire.headers import MSGPACK, Ping, Pong, Publish, Request
+from majula.wire.headers import MSGPACK, Ping, Pong, Publish, Request, Subscribe
 from tests.signing import signed
-from tests.unit.gateway.clients import message, read, subscriber
+from tests.unit.gateway.clients import message, provider, read, subscriber
 from tests.unit.gateway.shop import Shop
 from tests.unit.gateway.world import WALL, Node
 
@@ -99,15 +99,15 @@ def test_sessions_that_are_lost_together_end_in_slices():
 
 
 @pytest.mark.parametrize("cause", ["revoked", "expired", "issuer removed"])
-def test_sessions_whose_tokens_end_together_are_closed_in_slices_unless_they_renew(cause, monkeypatch):
+def test_sessions_whose_tokens_end_together_are_closed_in_slices(cause, monkeypatch):
     shop = Shop()
     token = shop.stored("old", "subscribe:*") if cause == "revoked" else signed()
     *pages, renewing = [shop.tab(token, f"shop.ann.{number}" if cause != "revoked" else f"c{number}") for number in range(12)]
     if cause == "revoked":
-        shop.switch.end_sessions(["old"], shop.now)
+        shop.switch.tokens.end_sessions(["old"], shop.now)
     elif cause == "expired":
         monkeypatch.setattr("tests.unit.gateway.world.WALL", WALL + 1_000)
-        shop.switch.end_signed_sessions(shop.now)
+        shop.switch.tokens.end_signed_sessions(shop.now)
     else:
         shop.list()
     shop.switch.replace_identity(renewing.session, shop.identify(shop.stored("new", "subscribe:*")))
@@ -116,7 +116,7 @@ def test_sessions_whose_tokens_end_together_are_closed_in_slices_unless_they_ren
     assert 0 < sum(page.was_ended for page in pages) <= SLICE
     shop.settle()
     assert {page.end_error.code for page in pages} == {"unauthorized"}
-    assert renewing.session.is_open
+    assert renewing.session.is_open == (cause != "revoked")
 
 
 def test_all_private_broadcasts_share_one_budget(monkeypatch):
@@ -138,3 +138,35 @@ def test_connections_that_are_left_to_close_ask_for_another_turn():
     while switch.has_waiting():
         node.turn()
     assert all(page.was_ended for page in pages)
+
+
+def test_a_private_message_does_not_overtake_the_broadcast_of_its_sender(monkeypatch):
+    monkeypatch.setattr(sending, "_MAX_BROADCAST_MESSAGES", 1)
+    node = Node()
+    sender, *_, last = [node.client(f"c{number}") for number in range(5)]
+    read(sender, Request(0, "messages.broadcast", MSGPACK), body=msgspec.msgpack.encode({"message": 1}))
+    read(sender, Request(0, "messages.send", MSGPACK), body=msgspec.msgpack.encode({"client": "c4", "message": 2}))
+    node.settle()
+    assert b"".join(body for _, body in last.frames()) == message(b"\x01", b"\x02")
+
+
+def test_providers_and_members_of_groups_end_at_once_among_many():
+    node = Node()
+    clients = [*(subscriber(node, "t") for _ in range(PROMPT + 1)), provider(node), subscriber(node, "t", queue="workers")]
+    for client in clients:
+        client.switch.connection_lost(client.session, node.now)
+    assert [client.session.is_open for client in clients[PROMPT:]] == [True, False, False]
+
+
+def test_a_revoked_session_neither_publishes_nor_hears_the_crowd_while_it_waits_for_its_end():
+    shop = Shop()
+    token = shop.stored("old", "subscribe:*", "publish:*")
+    pages = [shop.tab(token, f"c{number}") for number in range(12)]
+    for page in pages:
+        page.send(Subscribe(0, "secret"))
+        page.publish("orders", b"1")
+    other = subscriber(shop, "orders")
+    shop.switch.tokens.end_sessions(["old"], shop.now)
+    read(other, Publish("secret"), body=message(b"1"))
+    pages[-1].publish("orders", b"2")
+    assert not any(isinstance(header, Publish) for client in (*pages, other) for header in client.headers())

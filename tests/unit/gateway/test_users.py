@@ -80,7 +80,7 @@ def test_session_ends_a_minute_after_its_own_token_unless_it_is_renewed(monkeypa
     assert renew(renewed, signed(exp=WALL + 900)).expires_in_s == 900
     for seconds, expected in ((659, [True, True]), (660, [True, False]), (960, [False, False])):
         monkeypatch.setattr("tests.unit.gateway.world.WALL", WALL + seconds)
-        shop.switch.end_signed_sessions(shop.now)
+        shop.switch.tokens.end_signed_sessions(shop.now)
         assert [renewed.session.is_open, idle.session.is_open] == expected
 
 

@@ -7,13 +7,15 @@ from contextlib import AsyncExitStack
 import aiohttp
 import pytest
 
+import majula
+from majula.errors import Draining
 from majula.gateway import turn_budget
 from majula.gateway.accounts import ANYBODY
 from majula.gateway.exchange import Exchange
 from majula.gateway.session import ConnectRequest
 from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import encode_run
-from majula.wire.headers import JSON, Publish, Subscribe
+from majula.wire.headers import JSON, Error, Publish, Subscribe
 from tests.local_gateway import RawWebSocket, serve_http
 from tests.patience import until
 from tests.unit.http.clients import HttpClient
@@ -87,3 +89,33 @@ async def test_streams_that_end_with_a_drain_get_what_the_round_still_had_for_th
         await served.transport.drain(gateway.loop.time() + 60)
         texts = await asyncio.gather(*(stream.text() for stream in streams))
         assert [json.loads(text.partition("data: ")[2])["args"] for text in texts] == [7, {"message": 7}, 7]
+
+
+async def test_a_native_client_that_is_closed_before_its_turn_gets_its_whole_outbox(tmp_path):
+    async with serve(tmp_path) as native:
+        switch, now = native.gateway.switch, native.gateway.loop.time()
+        peer = await native.client("last")
+        await peer.subscribe("large")
+        attach_crowd(native.gateway)
+        for session in reversed(switch.sessions.values()):
+            switch.writable(session)
+        for _ in range(30):
+            switch.publish_once(ANYBODY, Publish("large"), bytes(100_000), now)
+        switch.close(switch.session_of("last"), Draining(), now)
+        native.gateway.wake()
+        assert [type((await peer.read())[0]) for _ in range(31)] == [Publish] * 30 + [Error]
+
+
+@pytest.mark.parametrize("has_time", [True, False])
+async def test_the_python_client_closes_after_its_burst_or_says_so(has_time, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("majula.api.sdk.session.CLOSE_S", 0.0)
+    if not has_time:
+        monkeypatch.setattr("majula.api.sdk.session.BURST_S", 0.01)
+        monkeypatch.setattr("majula.gateway.fanout.Fanout.call_when_relieved", lambda self, resume: None)
+    async with serve(tmp_path, LIMITS) as native:
+        attach_crowd(native.gateway)
+        async with majula.connect(f"unix:{native.path}") as client:
+            for _ in range(40):
+                await client.publish("news", TEXT)
+        assert (native.gateway.switch.publishing.messages == 40) == has_time
+        assert ("publish.unconfirmed" in caplog.text) != has_time
