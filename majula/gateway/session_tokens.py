@@ -24,10 +24,7 @@ class SessionTokens:
     """
 
     def __init__(self, switch: Switch, wall_clock: Callable[[], float]) -> None:
-        self._accounts = switch.accounts
-        self._budget = switch.budget
-        self._sessions = switch.sessions
-        self._close = switch.close
+        self._switch = switch
         self._wall_clock = wall_clock
         # The number of open sessions of each user of signed tokens, by `Identity.who`.
         self._sessions_per_user: Counter[str] = Counter()
@@ -43,7 +40,7 @@ class SessionTokens:
 
         Seconds may pass between the upgrade of a WebSocket, which shows the token, and the beginning of its session.
         """
-        if self._accounts.has_ended(identity):
+        if self._switch.accounts.has_ended(identity):
             raise _token_ended_error()
 
     def check_user_limit(self, identity: Identity) -> None:
@@ -74,8 +71,8 @@ class SessionTokens:
         token_ids = frozenset(tokens)
         if not token_ids:
             return
-        for session in [session for session in self._sessions.values() if session.who in token_ids]:
-            self._budget.run(partial(self._close, session, _token_ended_error()), now)
+        for session in [session for session in self._switch.sessions.values() if session.who in token_ids]:
+            self._switch.budget.run(partial(self._switch.close, session, _token_ended_error()), now)
             if session.is_open:
                 session.withdraw_rights()
 
@@ -84,11 +81,11 @@ class SessionTokens:
         wall_s = self._wall_clock()
         for session in [session for session, expires_at in self._expiries.items() if expires_at <= wall_s]:
             del self._expiries[session]
-            self._budget.run(partial(self._check_signed_session, session), now)
+            self._switch.budget.run(partial(self._check_signed_session, session), now)
 
     def _check_signed_session(self, session: Session, now: float) -> None:
-        if self._accounts.has_ended(session.identity):
-            self._close(session, _token_ended_error(), now)
+        if self._switch.accounts.has_ended(session.identity):
+            self._switch.close(session, _token_ended_error(), now)
         elif session.is_open and session.identity.issuer is not None:
             self._expiries[session] = _expiry_of(session.identity)
 
