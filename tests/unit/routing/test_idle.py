@@ -79,6 +79,7 @@ def test_restarted_router_soon_knows_the_health_of_an_idle_node():
     up = core(made.nodes["n0"]).neighbours.get("n1").up
     made.nodes["n0"].start(is_new_boot=False)
     core(made.nodes["n0"]).link_message(ROLE, up, made.now)
+    core(made.nodes["n0"]).link_message(ROLE, link.ChannelState(link.Channel("sim", "listening", "n0")), made.now)
     idle(made, 9)
     assert health(made) == "healthy"
 
