@@ -606,7 +606,7 @@ MATRIX: dict[str, dict[str, Cell]] = {
         ),
         "slow consumer": Cell(
             "drops events, never blocks",
-            f"{_TELEMETRY}::test_flood_of_events_is_kept_within_bounds_and_published_at_a_bounded_rate",
+            f"{_TELEMETRY}::test_flood_of_events_is_kept_within_bounds_and_published_in_order",
         ),
         "disk full": Cell(
             "no recording; an event says so",
