@@ -1,6 +1,6 @@
 // The JavaScript clients of a crowd, each with its own signed token: `node player.mjs ADDRESS SECRET_FILE CLIENTS`.
 //
-// For each line on its standard input, it prints the `Count` (counts.py) of each client. The clients connect after the first line.
+// For each line on its standard input, it prints the `Count` (counts.py) of each client. They connect after the first line.
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setImmediate } from "node:timers/promises";
@@ -12,7 +12,9 @@ import { sign } from "../signed_token.mjs";
 const JOINS_PER_TURN = 100;
 
 const [address, secret, clients] = [process.argv[2], readFileSync(process.argv[3]), Number(process.argv[4])];
-const counts = Array.from({ length: clients }, () => ({ subscribedAt: 0, receivedAt: 0, first: null, received: 0, dropped: 0, cutOff: 0 }));
+const counts = Array.from({
+  length: clients }, () => ({ subscribedAt: 0, receivedAt: 0, first: null, received: 0, dropped: 0, cutOff: 0,
+}));
 
 function monotonicS() {
   const [seconds, nanoseconds] = process.hrtime();
