@@ -555,7 +555,7 @@ class GatewayActor(MajulaActor):
         entries = change.entries
         removed = change.removed
         if change.table == INTEREST:
-            switch.routes.interests.apply(entries, removed)
+            switch.apply_interest(entries, removed, self.loop.time())
         elif change.table == SERVICES:
             switch.calls.apply_services(entries, removed, self.loop.time())
         elif change.table == GROUPS:

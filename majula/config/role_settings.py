@@ -180,6 +180,8 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             is_metered=config.mesh.metered,
             local_stores=tuple(store.name for store in with_dead_letters(config.stores) if store.local),
             other_connections=other_connections(config, entry),
+            catch_up_s=config.mesh.catch_up_s,
+            has_links=has_links(config),
         )
         sockets = [name for name in (settings.http_socket, settings.native_socket, settings.native_tcp_socket) if name]
         hosts_links = role == names[0] and config.mesh.links_in == "gateway"

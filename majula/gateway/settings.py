@@ -12,6 +12,8 @@ from majula.auth.remote_policy import RemoteRule
 LISTEN_BACKLOG = 16_384
 """Connections that may wait at a listener, if the system allows so many. All clients return at once after a restart, and one that
 finds the backlog full tries again only after a second."""
+CATCH_UP_S = 120.0
+"""The default of `mesh.catch_up_s`. A home router reboots within this time."""
 
 
 class GatewayLimits(msgspec.Struct):
@@ -83,6 +85,8 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     token_issuers: whose signed tokens it accepts.
     other_connections: `limits.connections` of the other gateways in its process, with which it shares the descriptors.
     unstored: from the supervisor; not empty: a predecessor has heard that the node is ready.
+    catch_up_s: the longest outage after which another node still gets the publications that it has missed.
+    has_links: the node is configured to link with other nodes.
     """
 
     port: int
@@ -111,3 +115,5 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     local_stores: tuple[str, ...] = ()
     other_connections: tuple[int, ...] = ()
     unstored: bytes = b""
+    catch_up_s: float = CATCH_UP_S
+    has_links: bool = False

@@ -31,6 +31,7 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
         is_stalled: every path to the node has a stalled link. Frames for it wait there.
         moves: grows each time that the path takes other links. Frames on the former path may come late, or never.
         resends: the node's gateways repair that together with ours (`majula.gateway.mesh.resending`).
+        is_syncing: the node has just become reachable, and the gateways here may not have all of its subscriptions yet.
     """
 
     peer: str
@@ -48,6 +49,7 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
     is_stalled: bool = False
     moves: int = 0
     resends: bool = False
+    is_syncing: bool = False
 
     def incarnation(self, role: Role) -> int:
         """Which start of a role with streams; 0: it does not run."""

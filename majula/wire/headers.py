@@ -316,10 +316,16 @@ class Pong(Header, frozen=True, array_like=True, tag=16):
 
 
 class Slow(Header, frozen=True, array_like=True, tag=17):
-    """G>C, at the place of the gap: so many messages were dropped here, because this client read too slowly."""
+    """G>C, at the place of the gap: so many messages were dropped here, usually because this client read too slowly.
+
+    between_nodes: they were lost on the way from another node instead. Their topics are not known, so every subscriber is told.
+    count_unknown: any number of messages may be lost, also none. `dropped_messages` is at least 1, for older clients.
+    """
 
     dropped_messages: int
     dropped_bytes: int = 0
+    between_nodes: bool = False
+    count_unknown: bool = False
 
 
 class Reconnect(Header, frozen=True, array_like=True, tag=18):

@@ -20,6 +20,7 @@ from majula.config.schema.stores import Store
 from majula.config.schema.tokens import DeclaredToken
 from majula.config.schema.tunnel import Tunnel
 from majula.config.values import GIB, KIB, MIB, meta, split_address
+from majula.gateway.settings import CATCH_UP_S
 from majula.identity.settings import NODE_S
 from majula.link.settings import DEAD_AFTER_S
 from majula.system import CAN_FORK_ROLES
@@ -395,6 +396,16 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     ] = ()
     heartbeat_s: Annotated[float, meta("Default of `heartbeat_s` of channels.", "duration", ge=0.01, le=60)] = 0.33
     dead_after_s: Annotated[float, meta("Default of `dead_after_s` of channels; 0: not set.", "duration", ge=0, le=600)] = 0.0
+    catch_up_s: Annotated[
+        float,
+        meta(
+            "Longest outage after which another node still gets the publications of this one that it has missed. With 0, they"
+            " are lost when its link ends. Subscribers are told of a loss in either case.",
+            "duration",
+            ge=0,
+            le=3_600,
+        ),
+    ] = CATCH_UP_S
     metered: Annotated[
         bool,
         meta(
