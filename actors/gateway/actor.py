@@ -402,6 +402,8 @@ class GatewayActor(MajulaActor):
         if not self.switch.accounts.is_known and is_current(TOKENS):
             # The table has arrived without causing a change, so it is empty.
             self.switch.accounts.update({}, ())
+        if not self.switch.mesh_updates.has_interest and is_current(INTEREST):
+            self.switch.apply_interest({}, (), self.loop.time())
         if is_current(RETAINED):
             self.switch.session_changes.clock.table_arrived()
 
@@ -612,11 +614,11 @@ class GatewayActor(MajulaActor):
 
         for peer in dirty_peers:
             self._flush_peer(peer, now)
-        if mesh.dirty_links:
+        if mesh.links.dirty:
             for role in mesh.take_links():
                 self._flush_link(role, now)
 
-        if mesh.slow or switch.egress.slow:
+        if mesh.topics.slow or switch.egress.slow:
             self._report_slow_consumers()
         if switch.chores.are_due:
             self._run_chores(now)

@@ -87,7 +87,7 @@ class ClientIngress:
         self._budget = switch.budget
         self._close = switch.close
         self._leave = switch.leave
-        self._mesh = switch.mesh
+        self._mesh = switch.mesh.topics
         self._routes = switch.routes
         self._publishing = switch.publishing
         self._calls = switch.calls

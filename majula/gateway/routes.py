@@ -6,7 +6,7 @@ subscription or the table `interest` changes. A hit costs one dict lookup: the h
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -15,6 +15,7 @@ from majula.errors import InvalidRequest, ProtocolError
 from majula.gateway.egress import Egress
 from majula.gateway.fanout import MAX_DIRECT_SESSIONS
 from majula.gateway.followers import Followers
+from majula.gateway.mesh.early import EarlyPublications
 from majula.gateway.mesh.egress import MeshEgress
 from majula.gateway.mesh.peers import MeshRoute, Peer
 from majula.gateway.session import Session
@@ -55,7 +56,18 @@ class GroupRoute:
 class Route:
     """The targets of all frames with one PUBLISH header."""
 
-    __slots__ = ("audiences", "followers", "groups", "header", "is_crowded", "is_plain", "mesh_routes", "peers", "sessions")
+    __slots__ = (
+        "audiences",
+        "early",
+        "followers",
+        "groups",
+        "header",
+        "is_crowded",
+        "is_plain",
+        "mesh_routes",
+        "peers",
+        "sessions",
+    )
 
     def __init__(
         self,
@@ -66,7 +78,10 @@ class Route:
         mesh_routes: tuple[MeshRoute, ...] = (),
         *,
         followers: Followers | None = None,
+        early: EarlyPublications | None = None,
     ) -> None:
+        self.early = early
+        """Keeps the frame for nodes that are not known yet."""
         self.followers = followers if header.flags & RETAIN else None
         """Delivers to `sessions` if the frame has a value to retain."""
         self.header = header
@@ -77,7 +92,7 @@ class Route:
         self.peers = peers
         self.groups = groups
         self.mesh_routes = mesh_routes
-        self.is_plain = not self.is_crowded and not groups and not header.flags & RETAIN
+        self.is_plain = not self.is_crowded and not groups and not header.flags & RETAIN and early is None
         """The frame goes to `sessions`, `peers` and `mesh_routes` unchanged, and nothing else is to be done."""
 
 
@@ -89,7 +104,9 @@ class Routes:
         self.policy = RemotePolicy()
         self.followers: Followers | None = None
         """The followers of retained values. `SessionChanges` sets them before the first route is made."""
-        self._mesh = mesh
+        self.early = EarlyPublications(self.forget)
+        self._mesh = mesh.topics
+        self._mesh.on_rerouted = self.forget
         self._peers: dict[Role, Peer] = {}
         self._by_header: dict[bytes, Route] = {}
         self._by_peer_header: dict[bytes, Route] = {}
@@ -115,6 +132,7 @@ class Routes:
     def set_policy(self, policy: RemotePolicy) -> None:
         """Apply changed rights of the clients of other nodes."""
         self.policy = policy
+        self._mesh.set_policy(policy)
         self.forget()
 
     def set_peer(self, role: Role, peer: Peer | None) -> None:
@@ -140,7 +158,7 @@ class Routes:
         if header.request:
             # Subscribers get the header without the number. It concerns the publisher only, and equal headers are cheap.
             header = msgspec.structs.replace(header, request=0)
-        route = self._make(header)
+        route = self._make_early(header) if self.early.is_open else self._make(header, self.interests.subscribers(header.topic))
         if asked is header and header.headers is None:
             self._refresh()
             _keep(self._by_header, header_bytes, route)
@@ -148,7 +166,18 @@ class Routes:
 
     def find_own(self, header: Publish) -> Route:
         """The route of an event of the node, on a topic that is closed to clients."""
-        return self._make(header)
+        return self._make(header, self.interests.subscribers(header.topic))
+
+    def find_far(self, header: Publish, nodes: Collection[str]) -> tuple[tuple[MeshRoute, ...], tuple[GroupRoute, ...]]:
+        """The routes of a publication to the subscribers and to the members of queue groups at some other nodes only."""
+        route = self._make(header, self._far_subscribers(header.topic, nodes))
+        return route.mesh_routes, route.groups
+
+    def readers(self, topic: str, nodes: Collection[str]) -> set[str]:
+        """Those of these nodes that subscribe to a topic in any way, and may read it."""
+        subscribers = self._far_subscribers(topic, nodes)
+        with_members = {split_far_role(role)[0] for group in subscribers.groups for role, _ in group.far}
+        return {node for node in with_members.union(subscribers.nodes) if self._may_read(node, topic)}
 
     def find_for_peer(self, header_bytes: bytes) -> Route:
         """The route of a PUBLISH from another gateway of this node: to sessions of this gateway only.
@@ -197,12 +226,24 @@ class Routes:
         own = {"headers": sum(map(len, known)), "header_misses_total": self._misses}
         return self.interests.statistics() | own
 
-    def _make(self, header: Publish) -> Route:
-        subscribers = self.interests.subscribers(header.topic)
+    def _make_early(self, header: Publish) -> Route:
+        """The route of a publication while the gateway starts. Unknown nodes must first get what is kept for them."""
+        subscribers = self.interests.subscribers(header.topic).at_nodes(self.early.known_nodes)
+        if self.early.is_full:
+            self.early.add_missed(header.topic)
+            return self._make(header, subscribers)
+        return self._make(header, subscribers, self.early)
+
+    def _far_subscribers(self, topic: str, nodes: Collection[str]) -> Subscribers[Session]:
+        subscribers = self.interests.subscribers(topic).at_nodes(nodes)
+        groups = tuple(interest.Group[Session](group.name, (), (), group.far) for group in subscribers.groups)
+        return Subscribers((), (), groups, subscribers.nodes)
+
+    def _make(self, header: Publish, subscribers: Subscribers[Session], early: EarlyPublications | None = None) -> Route:
         peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
-        groups = tuple(self._group_route(group, header) for group in subscribers.groups)
+        groups = tuple(route for group in subscribers.groups if (route := self._group_route(group, header)).shares)
         nodes = [node for node in subscribers.nodes if self._may_read(node, header.topic)]
-        return Route(header, subscribers, peers, groups, self._mesh.find_routes(nodes), followers=self.followers)
+        return Route(header, subscribers, peers, groups, self._mesh.find_routes(nodes), followers=self.followers, early=early)
 
     def _group_route(self, group: interest.Group[Session], header: Publish) -> GroupRoute:
         if group.far:
@@ -263,7 +304,7 @@ class Publishing:
         self._role = role
         self._egress = egress
         self._peers = peers
-        self._mesh = mesh
+        self._mesh = mesh.topics
         self._queue_groups: QueueGroups[Session] = QueueGroups(role, mesh.cost)
 
     def deliver(self, route: Route, chunk: bytes, span: Span, now: float) -> int:
@@ -293,10 +334,12 @@ class Publishing:
         for mesh_route in route.mesh_routes:
             self._mesh.publish(mesh_route, frame, count, now)
         for group in route.groups:
-            self._share(group, chunk[body:end], count, now)
+            self.share(group, chunk[body:end], count, now)
+        if route.early is not None:
+            route.early.add(route.header, frame, count, tuple(group.group.name for group in route.groups))
         return count
 
-    def _share(self, route: GroupRoute, run: bytes, count: int, now: float) -> None:
+    def share(self, route: GroupRoute, run: bytes, count: int, now: float) -> None:
         """Give each message to one member. A run is cut into as many parts as there are members."""
         group = route.group
         parts = (run,) if count == 1 or route.shares == 1 else cut_run(run, min(route.shares, _SHARES))

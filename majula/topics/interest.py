@@ -19,7 +19,7 @@ the gateway of the publisher chooses the gateway whose member gets the message, 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Container, Hashable, Iterable, Mapping
 from typing import Generic, TypeVar
 
 import msgspec
@@ -275,6 +275,14 @@ class Subscribers(Generic[S]):
         """The queue group of this name, for a message that another gateway has sent to a member here."""
         return next((group for group in self.groups if group.name == name), None)
 
+    def at_nodes(self, nodes: Container[str]) -> Subscribers[S]:
+        """These subscribers, without those at other nodes than this one and `nodes`."""
+        groups = []
+        for group in self.groups:
+            far = tuple((role, members) for role, members in group.far if split_far_role(role)[0] in nodes)
+            groups.append(Group(group.name, group.members, group.remote, far))
+        return Subscribers(self.audiences, self.gateways, tuple(groups), tuple(node for node in self.nodes if node in nodes))
+
     def is_empty(self) -> bool:
         return not (self.audiences or self.gateways or self.groups or self.nodes)
 
@@ -328,6 +336,8 @@ class Interests(Generic[S]):
         self._subscribers: OrderedDict[str, Subscribers[S]] = OrderedDict()
         self._own: dict[str, dict[str, _Recipient[S]]] = {}  # by subject and queue group
         self._remote: dict[str, list[_Recipient[S]]] = {}
+        self._remembered: dict[str, dict[str, _Recipient[S]]] = {}  # by node and subject
+        self.remembered_count = 0
         self._subscriptions = 0  # kept as a number: `statistics` is called twice a second, and there may be a million
         self.all_subscribers: Audience[S] = Audience()
         """The sessions that have any subscription."""
@@ -382,14 +392,15 @@ class Interests(Generic[S]):
             return key, _local_value(own)
         return None
 
-    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> None:
-        """The table `interest` has changed."""
+    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> list[tuple[str, str]]:
+        """Apply a change of the table `interest`. Return the plain subscriptions of other nodes that it ends, as node and key."""
+        ended: list[tuple[str, str]] = []
         for key in removed:
-            self._forget(key)
+            ended += [(node, key) for node in self._forget(key)]
         for key, value in entries.items():
-            self._forget(key)
             subject, pattern = from_key(key)
             interest = _decode_merged(value)
+            ended += [(node, key) for node in set(self._forget(key)).difference(interest.nodes)]
             recipients = [_Recipient[S](gateway=gateway) for gateway in interest.plain if gateway != self._role]
             for group, gateways in interest.groups.items():
                 recipients += [
@@ -406,6 +417,29 @@ class Interests(Generic[S]):
             if recipients:
                 self._remote[key] = recipients
                 self._changed(subject, pattern)
+        return ended
+
+    def remember(self, node: str, key: str) -> None:
+        """Go on treating another node as a plain subscriber of a subject, whatever the table says."""
+        remembered = self._remembered.setdefault(node, {})
+        if key not in remembered:
+            subject, pattern = from_key(key)
+            remembered[key] = _Recipient(nodes=(node,))
+            self.remembered_count += 1
+            self._matcher.add(subject, pattern, remembered[key])
+            self._changed(subject, pattern)
+
+    def forget_remembered(self, node: str) -> None:
+        """Let the table alone decide again what a node subscribes to."""
+        for key, recipient in self._remembered.pop(node, {}).items():
+            subject, pattern = from_key(key)
+            self.remembered_count -= 1
+            self._matcher.remove(subject, pattern, recipient)
+            self._changed(subject, pattern)
+
+    def longest_remembered(self) -> str:
+        """Return the node whose subscriptions have been remembered for the longest time."""
+        return next(iter(self._remembered))
 
     def statistics(self) -> dict[str, int]:
         return {
@@ -429,11 +463,16 @@ class Interests(Generic[S]):
             del self.audiences_of[session]
             del self.all_subscribers.sessions[session]
 
-    def _forget(self, key: str) -> None:
+    def _forget(self, key: str) -> tuple[str, ...]:
+        """Remove an entry of the table, and return its nodes with plain subscribers."""
         subject, pattern = from_key(key)
+        nodes: tuple[str, ...] = ()
         for recipient in self._remote.pop(key, ()):
             self._matcher.remove(subject, pattern, recipient)
             self._changed(subject, pattern)
+            if not recipient.group:
+                nodes += recipient.nodes
+        return nodes
 
     def _changed(self, subject: str, pattern: bool) -> None:
         self.version += 1

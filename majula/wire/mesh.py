@@ -224,17 +224,20 @@ class Moved(Header, frozen=True, array_like=True, tag=MOVED_TYPE):
     publication: int
 
 
-class Received(Header, frozen=True, array_like=True, tag=RECEIVED_TYPE):
+class Received(Header, frozen=True, array_like=True, omit_defaults=True, tag=RECEIVED_TYPE):
     """The answer to MOVED: which FORWARDs of its sender have arrived.
 
     move: the value of the MOVED. publication: the sequence of the last delivered one with TOPIC.
     newest: the highest sequence of the others. seen: bit n, in little-endian order, says that `newest - n` has arrived.
+    earlier_messages: only to an ingress gateway: how many of the messages that the answerer's MARKs count were meant for its
+        predecessors. It has missed the others that came before its first MARK.
     """
 
     move: int
     publication: int
     newest: int
     seen: bytes
+    earlier_messages: Annotated[int, msgspec.Meta(ge=0)] | None = None
 
     def lacks(self, sequence: int) -> bool:
         """Whether the gateway would still take the FORWARD without TOPIC that has this sequence."""

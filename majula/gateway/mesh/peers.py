@@ -4,15 +4,15 @@
     LinkQueue           for one link actor: FORWARDs that it refused, and the queues with frames for it
     NeighbourQueue      publications to all nodes behind one neighbour, in the order in which they were published
     MeshRoute           a neighbour queue, and which of the nodes behind it get the publication
-    PublicationCounts   how many messages were published to each node, so that losses are noticed
+    LinkQueues          all link queues and neighbour queues of a gateway
 
 Publications to other nodes wait in neighbour queues, all other frames in the outbox of a peer.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container
-from math import inf
+from bisect import bisect_right
+from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
@@ -21,15 +21,14 @@ from majula.gateway.outbox import Outbox
 from majula.gateway.overflow import BULK_BYTES, LARGE_CALL_BYTES
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
+from majula.routing.forwarding import Hop
 from majula.tables.mesh import far_role
-from majula.wire.frames import encode_frame
-from majula.wire.mesh import BULK, INTERACTIVE, Mark
+from majula.wire.mesh import BULK, INTERACTIVE, TOPIC
 
+RUN_BYTES = 1 << 16
+"""The size of a FORWARD's body. A larger one would delay urgent frames on a slow link, and a smaller one costs more headers."""
 # A gateway stands for many clients and reads as fast as it can: its queue has four times the size of a client's.
 _PEER_QUEUE_FACTOR = 4
-_MARK_S, _METERED_MARK_S = 1.0, 60.0
-# Unreachable nodes whose totals are kept. The oldest is forgotten.
-_NODES_AWAY = 16_384
 
 
 class Peer:
@@ -79,13 +78,16 @@ class RemoteOutbox(Outbox):
         """Bytes sent since the windows were last checked."""
         self.is_paused = False
         """A result has come back, so the overflow waits for a moment."""
-        self._is_congested = self._is_bulk_congested = False
-        self.result_limit_bytes = self._open_limit_bytes = min(self.result_limit_bytes, BULK_BYTES)
+        self._is_congested = False
+        self._is_bulk_congested = False
+        self._open_limit_bytes = min(self.result_limit_bytes, BULK_BYTES)
+        self.result_limit_bytes = self._open_limit_bytes
 
     def congest(self, lanes: Collection[int]) -> None:
         """Record which lanes to the next hop are congested now."""
-        self._is_congested = self.is_full = INTERACTIVE in lanes
+        self._is_congested = INTERACTIVE in lanes
         self._is_bulk_congested = BULK in lanes
+        self.is_full = self._is_congested
         self.admit_results()
 
     def admit_results(self) -> None:
@@ -118,7 +120,7 @@ class RemoteGateway(Peer):
         rest: the constant part of the header of FORWARDs to it.
     """
 
-    __slots__ = ("far_outbox", "gateway", "last_resent", "life", "move", "publications_from", "rest")
+    __slots__ = ("far_outbox", "gateway", "last_resent", "life", "move", "rest")
 
     def __init__(
         self, node: str, gateway: Role, incarnation: int, *, life: int, rest: bytes, limits: GatewayLimits, now: float
@@ -130,15 +132,19 @@ class RemoteGateway(Peer):
         self.rest = rest
         self.outbox = self.far_outbox = RemoteOutbox(peer_limits(limits), now)
         """One queue; `far_outbox` has its exact type."""
-        self.move = self.last_resent = 0
-        """The numbers of the newest MOVED to it, and of the newest FORWARD that it was sent twice."""
-        self.publications_from = 0
-        """Publications up to this number went to another gateway of its node, so they are never sent again."""
+        self.move = 0
+        """The number of the newest MOVED to it."""
+        self.last_resent = 0
+        """The number of the newest FORWARD that it was sent twice."""
 
 
 class LinkQueue:
-    """What waits for one link actor. `held`: FORWARDs that it refused; they go first. `remotes`, `queues`: those with frames for
-    it."""
+    """What waits for one link actor.
+
+    Attributes:
+        held: FORWARDs that are packed already, and go first.
+        remotes, queues: the gateways and neighbours that have frames for the link, in the order in which they are served.
+    """
 
     __slots__ = ("held", "is_dirty", "queues", "remotes", "role")
 
@@ -154,9 +160,15 @@ class LinkQueue:
 
 
 class NeighbourQueue:
-    """Publications to one neighbour. `waiting`: in order, each with its route. `is_congested`: the link's queue for this
-    neighbour is full enough, so the publications wait here. `large_bytes`: of one frame that does not count in the limit.
-    `has_copies`: copies of earlier publications go first."""
+    """The publications that wait for one neighbour.
+
+    Attributes:
+        waiting: the frames in order, each with its route.
+        large_bytes: the size of one very large frame, which does not count against the limit.
+        is_congested: the link's own queue for this neighbour is full enough.
+        has_copies: copies of earlier publications go first.
+        was_slow: its first dropped publication has been reported.
+    """
 
     __slots__ = ("bytes", "has_copies", "is_congested", "large_bytes", "link", "peer", "waiting", "was_slow")
 
@@ -164,97 +176,117 @@ class NeighbourQueue:
         self.link = link
         self.peer = peer
         self.waiting: list[tuple[MeshRoute, bytes]] = []
-        self.bytes = self.large_bytes = 0
-        self.is_congested = self.has_copies = False
-        self.was_slow = False  # the log has named it
+        self.bytes = 0
+        self.large_bytes = 0
+        self.is_congested = False
+        self.has_copies = False
+        self.was_slow = False
+
+    def append(self, route: MeshRoute, frame: bytes) -> None:
+        self.waiting.append((route, frame))
+        self.bytes += len(frame)
+
+    def take_all(self) -> list[tuple[MeshRoute, bytes]]:
+        waiting = self.waiting
+        self.waiting = []
+        self.bytes = 0
+        self.large_bytes = 0
+        return waiting
 
 
 class MeshRoute:
-    """A route through a neighbour queue to some nodes. `uncounted`: messages that no MARK has counted. `is_new`: a MARK goes
-    first. `queue`: None if the nodes cannot be reached; then their messages are only counted. `knows_after`: the nodes
-    understand AFTER."""
+    """A route through a neighbour's queue to some nodes.
 
-    __slots__ = ("destinations", "is_new", "knows_after", "queue", "rest", "uncounted")
+    Args:
+        queue: None if the nodes cannot be reached. Their messages are only counted then.
+        destinations: the nodes, sorted.
+        rest: the constant part of the header of FORWARDs to them.
+        knows_after: the nodes understand AFTER.
+
+    Attributes:
+        uncounted: the messages that are not in the totals of the nodes yet.
+        needs_mark: a MARK goes ahead of the next message.
+    """
+
+    __slots__ = ("destinations", "knows_after", "needs_mark", "queue", "rest", "uncounted")
 
     def __init__(self, queue: NeighbourQueue | None, destinations: tuple[str, ...], rest: bytes, *, knows_after: bool) -> None:
-        self.knows_after = knows_after
         self.queue = queue
         self.destinations = destinations
         self.rest = rest
+        self.knows_after = knows_after
         self.uncounted = 0
-        self.is_new = True
+        self.needs_mark = True
+
+    def among(self, nodes: Collection[str]) -> list[str]:
+        """Return the destinations that are among these nodes. The cost is that of the smaller of the two."""
+        destinations = self.destinations
+        if len(destinations) <= len(nodes):
+            return [node for node in destinations if node in nodes]
+        return [node for node in nodes if destinations[bisect_right(destinations, node) - 1] == node]
 
 
-class PublicationCounts:
-    """Counts the messages that this gateway publishes to each other node, so that the node can tell its subscribers how many were
-    lost.
-
-    A publication can be lost between nodes: a queue is full, a link breaks, no path is known. Therefore each node is told once a
-    second how many messages it was sent (MARK). The MARK follows the last of them, precedes the first message on a new route, and
-    is repeated after the path has lost a link. A node that got fewer tells its subscribers.
-
-    While a node cannot be reached, messages for it are counted as long as the router remembers its subscriptions.
+class LinkQueues:
+    """The queues of all links and neighbours. Each is made at its first use, which also drops those that no path uses.
 
     Args:
-        is_metered: a MARK is worth no packet of its own. It goes with the next message, or alone after a minute.
+        hops: the forwarding table, which `MeshEgress` updates.
+
+    Attributes:
+        dirty: the links that have got frames in this loop turn.
+        congested: the congested lanes, by link and neighbour.
     """
 
-    def __init__(self, *, is_metered: bool = False) -> None:
-        self._is_metered = is_metered
-        self._postponed: dict[str, float] = {}  # node -> when its MARK goes alone
-        self.mark_at = inf
-        """When to call `take_due`; inf: never."""
-        self._totals: dict[str, int] = {}  # by node, without the uncounted messages of the routes
-        self._uncounted: dict[MeshRoute, None] = {}
-        self._unmarked: dict[MeshRoute, None] = {}  # with messages since the last `take_due`
-        self._lost: set[str] = set()  # nodes whose path has lost a link since their last MARK
+    def __init__(self, hops: Mapping[str, Hop]) -> None:
+        self.by_role: dict[Role, LinkQueue] = {}
+        self.dirty: list[LinkQueue] = []
+        self.congested: dict[tuple[Role, str], set[int]] = {}
+        self._hops = hops
+        self._neighbours: dict[tuple[Role, str], NeighbourQueue] = {}
 
-    def add(self, route: MeshRoute, now: float) -> None:
-        """This route has got its first message since the last call of `add_totals`."""
-        self._uncounted[route] = self._unmarked[route] = None
-        self.mark_at = min(self.mark_at, now + _MARK_S)
+    def link(self, role: Role) -> LinkQueue:
+        if role not in self.by_role:
+            used = {hop.link for hop in self._hops.values()} | {name for name, _ in self._neighbours}
+            self.by_role = {name: link for name, link in self.by_role.items() if link.has_waiting() or name in used}
+            self.by_role[role] = LinkQueue(role)
+        return self.by_role[role]
 
-    def add_totals(self) -> None:
-        """Add the published messages to the totals of the nodes."""
-        for route in self._uncounted:
-            for node in route.destinations:
-                self._totals[node] = self._totals.get(node, 0) + route.uncounted
-            route.uncounted = 0
-        self._uncounted.clear()
+    def neighbour(self, hop: Hop) -> NeighbourQueue:
+        """Return the queue for the first link of a path."""
+        queue = self._neighbours.get((hop.link, hop.peer))
+        if queue is None:
+            used = {(row.link, row.peer) for row in self._hops.values()}
+            self._neighbours = {key: other for key, other in self._neighbours.items() if other.waiting or key in used}
+            queue = NeighbourQueue(self.link(hop.link), hop.peer)
+            queue.is_congested = TOPIC in self.congested_lanes(hop)
+            self._neighbours[hop.link, hop.peer] = queue
+        return queue
 
-    def path_lost(self, node: str, now: float) -> None:
-        """The path to this node has lost a link, and the last MARK with it. Perhaps nothing more is published."""
-        if self._totals.get(node):
-            self._lost.add(node)
-            self.mark_at = min(self.mark_at, now + _MARK_S)
+    def find_neighbour(self, link: Role, peer: str) -> NeighbourQueue | None:
+        return self._neighbours.get((link, peer))
 
-    def node_gone(self, node: str, reachable: Container[str], count: int) -> None:
-        """This node cannot be reached any more. Keep its total until it is back. reachable, count: the other nodes."""
-        self._totals[node] = self._totals.pop(node, 0)
-        if len(self._totals) > _NODES_AWAY + count:
-            del self._totals[next(known for known in self._totals if known not in reachable)]
+    def neighbours(self) -> Collection[NeighbourQueue]:
+        return self._neighbours.values()
 
-    def take_due(self, now: float) -> set[str]:
-        """The nodes that get a MARK now."""
-        if now < self.mark_at:
-            return set()
-        nodes, self._lost = self._lost, set()
-        for route in self._unmarked:
-            if self._is_metered:
-                route.is_new = True
-                for node in route.destinations:
-                    self._postponed.setdefault(node, now + _METERED_MARK_S)
-            else:
-                nodes.update(route.destinations)
-        self._unmarked.clear()
-        nodes.update(node for node, due_at in self._postponed.items() if now >= due_at)
-        self._postponed = {node: due_at for node, due_at in self._postponed.items() if node not in nodes}
-        self.mark_at = min(self._postponed.values(), default=inf)
-        self.add_totals()
-        return nodes
+    def mark_dirty(self, link: LinkQueue) -> None:
+        if not link.is_dirty:
+            link.is_dirty = True
+            self.dirty.append(link)
 
-    def mark(self, destinations: tuple[str, ...]) -> bytes:
-        """The MARK frame for these nodes."""
-        for node in destinations if self._postponed else ():
-            self._postponed.pop(node, None)
-        return encode_frame(Mark({node: self._totals.get(node, 0) for node in destinations}))
+    def send_first(self, hop: Hop, forwards: list[bytes]) -> None:
+        """Queue FORWARDs for the first link of a path, ahead of all frames that are not packed yet."""
+        link = self.link(hop.link)
+        link.held += forwards
+        self.mark_dirty(link)
+
+    def congested_lanes(self, hop: Hop) -> Collection[int]:
+        return self.congested.get((hop.link, hop.peer), ())
+
+    def set_congested(self, link: Role, peer: str, lane: int, *, is_congested: bool) -> None:
+        lanes = self.congested.setdefault((link, peer), set())
+        if is_congested:
+            lanes.add(lane)
+        else:
+            lanes.discard(lane)
+        if not lanes:
+            del self.congested[link, peer]

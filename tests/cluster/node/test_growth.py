@@ -102,7 +102,7 @@ class Machine(Node):
             "log": {"format": "json"},
             "majula_servers": [{"port": self.ports[0]}, {"port": self.ports[1], "auth": "token"}],
             "token_issuers": [{"name": "shop", "algorithm": "HS256", "key": SECRET, "scopes": ["subscribe:user.{sub}"]}],
-            "mesh": {"auth": "authority", "dead_after_s": 600},
+            "mesh": {"auth": "authority", "dead_after_s": 600, "catch_up_s": 0.5},
             "tunnel": {"expose": [{"address": "127.0.0.1", "ports": ["1024-65535"]}]},
             "files": [{"path": str(self.folder / "files"), "write": True}],
             **self._settings,

@@ -34,7 +34,8 @@ class Mesh:
 
     Args:
         via: the next hop that all nodes have to all others, empty: each is a neighbour of each.
-        policy: of all nodes.
+        policy, settings: of all nodes.
+        resends: the nodes are of version 0.4.0 or later.
     """
 
     def __init__(
@@ -45,14 +46,14 @@ class Mesh:
         via: str = "",
         limits: GatewayLimits | None = None,
         policy: tuple[RemoteRule, ...] = (),
-        is_metered: bool = False,
+        resends: bool = False,
+        **settings: object,
     ) -> None:
         names = "abcdefgh"[:nodes]
         self.via = via
+        self.resends = resends
         self.nodes = {
-            name: Node(
-                gateways, limits or GatewayLimits(), node_id=name, policy=policy, settle_all=self.settle, is_metered=is_metered
-            )
+            name: Node(gateways, limits or GatewayLimits(), node_id=name, policy=policy, settle_all=self.settle, **settings)
             for name in names
         }
         for name, node in self.nodes.items():
@@ -77,7 +78,7 @@ class Mesh:
         row = self.hops.get((name, other))
         if row is None:
             roles = {switch.role: 1 for switch in self.nodes[other].switches}
-            row = Hop(self.via or other, LINK, 1.0, 1, b"key", b"sealing key", 1, roles)
+            row = Hop(self.via or other, LINK, 1.0, 1, b"key", b"sealing key", 1, roles, resends=self.resends)
         row = self.hops[name, other] = msgspec.structs.replace(row, **more)
         for switch in self.nodes[name].switches:
             switch.apply_forwarding({other: encode_hop(row)}, [], self.nodes[name].now)

@@ -19,4 +19,4 @@ def test_channels_that_go_while_publications_wait_for_them_leave_no_queues() -> 
     assert reads.messages() == [b"waits"] * 20 + [b"last"]
     (switch,) = mesh["a"].switches
     assert not switch.mesh.under_way()
-    assert sizes_of(switch)["egress.MeshEgress._links"] == 1
+    assert sizes_of(switch)["peers.LinkQueues.by_role"] == 1

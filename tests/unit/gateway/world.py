@@ -17,7 +17,7 @@ from majula.auth.remote_policy import RemoteRule
 from majula.errors import MajulaError
 from majula.gateway.accounts import ANYBODY, Identity
 from majula.gateway.session import ConnectRequest, Session
-from majula.gateway.settings import GatewayLimits, GatewaySettings
+from majula.gateway.settings import CATCH_UP_S, GatewayLimits, GatewaySettings
 from majula.gateway.switch import Switch
 from majula.messages.operations import OperationRequest
 from majula.rpc.services import REGISTRATIONS, ServiceMerge
@@ -41,6 +41,8 @@ class Node:
     boot_epoch: int = 1
     policy: tuple[RemoteRule, ...] = ()
     is_metered: bool = False
+    catch_up_s: float = CATCH_UP_S
+    has_links: bool = False
     settle_all: Callable[[], None] | None = None  # of a mesh that this node is part of
     changed: Callable[[str, dict[str, bytes | None]], None] | None = None  # likewise: a slice's keys, for the other nodes
 
@@ -119,7 +121,13 @@ class Node:
     def settings(self, number: int, *, policy: tuple[RemoteRule, ...] = ()) -> GatewaySettings:
         """Of a gateway."""
         return GatewaySettings(
-            port=number, limits=self.limits, boot_epoch=self.boot_epoch, remote_policy=policy, is_metered=self.is_metered
+            port=number,
+            limits=self.limits,
+            boot_epoch=self.boot_epoch,
+            remote_policy=policy,
+            is_metered=self.is_metered,
+            catch_up_s=self.catch_up_s,
+            has_links=self.has_links,
         )
 
     # --- Slices, one object for all: the role tells whose
@@ -177,7 +185,7 @@ class Node:
         removed = [key for key, value in changes.items() if value is None]
         for switch in self.switches:
             if table == SUBSCRIPTIONS:
-                switch.routes.interests.apply(entries, removed)
+                switch.apply_interest(entries, removed, self.now)
             else:
                 switch.calls.apply_services(entries, removed, self.now)
 

@@ -13,12 +13,8 @@ class Paths(Mesh):
     """Frames of `a` for `b` take the numbered `path`, which keeps them while it is `stalled`. `c` is behind `b`."""
 
     def __init__(self, gateways=1):
-        super().__init__(3, gateways)
+        super().__init__(3, gateways, resends=True)
         self.path, self.stalled, self.under_way = 0, set(), defaultdict(deque)
-        for one, other in ("ab", "ac", "bc"):
-            self.cut(one, other)
-            self.connect(one, other, resends=True)
-            self.connect(other, one, resends=True)
         self.connect("a", "c", peer="b", link=self.hops["a", "b"].link)
         self.carries = self._take
         self.near, self.far = self["a"].client("near"), self["b"].client("far", gateways)
@@ -70,9 +66,7 @@ class Fleet(Mesh):
     """`a` publishes to members behind one hub. What it publishes in `stall` is lost with its path, and answers are `held`."""
 
     def __init__(self):
-        super().__init__(8, via="hub")
-        for pair in list(self.hops):
-            self.connect(*pair, resends=True)
+        super().__init__(8, via="hub", resends=True)
         self.near, self.egress, self.held = self["a"].client("near"), self["a"].switches[0].mesh, []
         self.members = {name: self[name].client("member") for name in "bcdefgh"}
         for member in self.members.values():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from majula.gateway.mesh.egress import RUN_BYTES
+from majula.gateway.mesh.peers import RUN_BYTES
 from majula.wire.frames import FrameReader, encode_run
 from majula.wire.headers import Call, Send
 from majula.wire.mesh import TOPIC, read_forward

@@ -111,7 +111,7 @@ def test_long_headers_are_kept_up_to_a_bound_of_bytes() -> None:
     filler = tuple(f"n{number:060}" for number in range(900))
     for number in range(300):
         give(mesh, encode_frame(Publish("t"), RUN), 1, flags=INTERACTIVE | TOPIC, destinations=("b", f"m{number}", *filler))
-    assert sum(map(len, arrivals._known)) <= 5 << 20
+    assert sum(map(len, arrivals._origins)) <= 5 << 20
 
 
 def test_a_sender_with_an_endless_name_is_none() -> None:
@@ -125,9 +125,9 @@ def test_a_node_that_speaks_of_gaps_all_the_time_has_subscribers_told_now_and_th
     mesh = Mesh(2)
     reads = subscriber(mesh["b"], "t")
     give(mesh, encode_frame(Slow(2, 10)) * 1_000)
-    assert reads.headers() == [Slow(2, 10)]
+    assert reads.headers() == [Slow(2, 10, between_nodes=True)]
     mesh.advance(1.0)
-    assert reads.headers() == [Slow(1_998, 9_990)]
+    assert reads.headers() == [Slow(1_998, 9_990, between_nodes=True)]
 
 
 def test_a_message_whose_refusal_cannot_be_written_costs_nobody_else_a_frame() -> None:

@@ -21,7 +21,7 @@ def test_loss_is_told_although_another_route_begins_before_the_mark():
     lose(mesh, writes, "t")
     writes.publish("u", b"2")
     mesh.advance(1.1)
-    assert reads.headers() == [Publish("t"), Slow(1)]
+    assert reads.headers() == [Publish("t"), Slow(1, between_nodes=True)]
 
 
 def test_readings_of_a_metered_node_take_one_forward_each_and_the_next_one_tells_of_a_loss():
@@ -35,7 +35,7 @@ def test_readings_of_a_metered_node_take_one_forward_each_and_the_next_one_tells
     lose(mesh, writes, "t")
     mesh.advance(10.0)
     writes.publish("t", b"2")
-    assert reads.headers() == [Slow(1), Publish("t")]
+    assert reads.headers() == [Slow(1, between_nodes=True), Publish("t")]
 
 
 def test_last_loss_of_a_metered_node_is_told_after_a_minute_whatever_it_publishes_to_others():
@@ -47,4 +47,4 @@ def test_last_loss_of_a_metered_node_is_told_after_a_minute_whatever_it_publishe
     for _ in range(7):
         writes.publish("u", b"2")
         mesh.advance(9.0)
-    assert reads.headers() == [Publish("t"), Slow(1)]
+    assert reads.headers() == [Publish("t"), Slow(1, between_nodes=True)]

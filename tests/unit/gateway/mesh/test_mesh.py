@@ -141,8 +141,8 @@ class TestGaps:
         writes.publish("t", b"2", b"3")
         mesh.carries = lambda sent: True
         mesh.advance(1.1)
-        assert reads.headers() == [Publish("t"), Slow(2)]
-        assert also.headers() == [Slow(2)]
+        assert reads.headers() == [Publish("t"), Slow(2, between_nodes=True)]
+        assert also.headers() == [Slow(2, between_nodes=True)]
 
     def test_what_is_lost_with_the_only_link_to_a_node_is_told_when_the_node_is_back(self) -> None:
         mesh = Mesh(2)
@@ -160,7 +160,7 @@ class TestGaps:
         mesh.connect("a", "b")
         mesh.connect("b", "a")
         mesh.advance(1.1)
-        assert reads.headers() == [Publish("t"), Slow(6)]
+        assert reads.headers() == [Publish("t"), Slow(6, between_nodes=True)]
         writes.publish("t", b"5")
         mesh.advance(1.1)
         assert reads.messages() == [b"5"]
@@ -175,7 +175,7 @@ class TestGaps:
         mesh.carries = lambda sent: True
         mesh.connect("a", "b", losses=1)
         mesh.advance(1.1)
-        assert reads.headers() == [Publish("t"), Slow(1)]
+        assert reads.headers() == [Publish("t"), Slow(1, between_nodes=True)]
 
     def test_nothing_is_told_where_nothing_was_lost(self) -> None:
         mesh = Mesh(2)
@@ -206,7 +206,7 @@ class TestGaps:
         writes.publish("t", b"3")
         mesh.deliver(late, "b")
         mesh.advance(1.1)
-        assert reads.headers() == [Publish("t"), Publish("t"), Slow(1)]
+        assert reads.headers() == [Publish("t"), Publish("t"), Slow(1, between_nodes=True)]
         assert total(mesh, "b", "mesh_late_total") == 1
 
     def test_what_waits_goes_by_the_new_way_in_order(self) -> None:

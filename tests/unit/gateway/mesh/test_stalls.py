@@ -9,7 +9,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from majula.gateway.mesh import ingress, reordering, resending
+from majula.gateway.mesh import kept, reordering, topic_ingress
 from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering
 from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import TYPE_AT, frame_body, pack_frame, split_run
@@ -148,7 +148,7 @@ def test_gap_before_the_last_copy_is_given_up_soon(paths):
 
 @pytest.mark.parametrize("does_resume", [True, False])
 def test_copies_wait_a_moment_for_originals_that_are_no_longer_kept(paths, monkeypatch, does_resume):
-    monkeypatch.setattr(resending, "KEPT_BYTES", 2_000)
+    monkeypatch.setattr(kept, "MAX_KEPT_BYTES", 2_000)
     paths.publish(*range(1, 30))
     paths.move(1)
     if does_resume:
@@ -216,7 +216,7 @@ def test_older_node_gets_no_frame_that_it_would_refuse(paths):
     paths.near.publish("both", b"1")
     paths.connect("a", "c", resends=False)
     paths.connect("a", "c", losses=1)
-    paths.connect("a", "b", losses=1)
+    paths.connect("a", "b", boot_epoch=2)
     paths.forwards()
     paths.near.publish("both", b"2")
     has_after = {header.destinations: frame_body(frame)[TYPE_AT] == AFTER_TYPE for _, _, header, frame in paths.forwards()}
@@ -244,7 +244,7 @@ def test_wait_for_copies_that_never_come_is_bounded_and_the_loss_is_told(paths, 
     paths.publish(2)
     assert paths.received() == []
     if bound == "bytes":
-        monkeypatch.setattr(ingress, "_REORDERED_BYTES", 1)
+        monkeypatch.setattr(topic_ingress, "_MAX_REORDERED_BYTES", 1)
     elif bound == "link":
         paths.connect("b", "a", losses=1)
     paths.advance(MISSING_S if bound == "time" else 1.0)
@@ -326,7 +326,7 @@ def test_traffic_to_others_takes_no_numbers_of_a_node_and_its_numbers_never_repe
 def test_move_onto_a_stalled_path_piles_up_few_questions(paths):
     paths.stalled.add(1)
     paths.move(1)
-    paths.advance(resending.KEPT_S)
+    paths.advance(kept.KEPT_S)
     assert 5 < len(paths.under_way[1]) < 15
 
 
@@ -334,7 +334,7 @@ def test_unanswered_move_is_given_up(paths):
     paths.move(0)
     for _ in range(3):
         paths.publish(1)
-        paths.advance(resending.KEPT_S / 2)
+        paths.advance(kept.KEPT_S / 2)
     paths.forwards()
     paths.advance(1.0)
     assert paths.forwards() == []
@@ -387,7 +387,7 @@ def test_another_ingress_gateway_gets_no_copies_of_what_the_first_one_has_delive
 
 
 def test_flood_to_another_node_is_bounded_and_displaces_nothing(paths, monkeypatch):
-    monkeypatch.setattr(resending, "KEPT_BYTES", 20_000)
+    monkeypatch.setattr(kept, "MAX_KEPT_BYTES", 20_000)
     paths.publish(1)
     paths["c"].client("other").send(Subscribe(0, "flood"))
     for _ in range(100):
@@ -403,7 +403,7 @@ def test_frames_are_kept_through_the_longest_stall_and_then_dropped(paths):
     paths.advance(19.0)
     paths.move(1)
     assert paths.received() == [1]
-    paths.advance(2 * resending.KEPT_S)
+    paths.advance(2 * kept.KEPT_S)
     assert paths.figure("mesh_kept_bytes") == 0
 
 

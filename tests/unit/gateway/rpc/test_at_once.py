@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from majula.gateway.mesh.egress import RUN_BYTES
+from majula.gateway.mesh.peers import RUN_BYTES
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Call, Ping, Pong, Register, Result
 from majula.wire.mesh import INTERACTIVE

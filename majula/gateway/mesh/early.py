@@ -1,0 +1,95 @@
+"""Keeps the first publications of a gateway for the nodes that it does not know yet.
+
+After a restart, clients are back sooner than the links, and send what they have buffered. The gateway cannot tell yet which other
+nodes want that. So for `LINKING_S` it sends publications only to the nodes that it *knows*, and keeps them for all others. When
+it has all subscriptions of another node, that node gets what matches them, and is known from then on. Later subscriptions get
+no earlier publications, as always.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from majula.wire.calls import AWAY_S
+from majula.wire.headers import Publish
+
+LINKING_S: Final = AWAY_S
+"""Calls wait as long for a node that restarts."""
+MAX_EARLY_BYTES: Final = 16 << 20
+"""Twice the buffer of a client."""
+MAX_EARLY_TOPICS: Final = 16_384
+"""Each node that links costs one lookup for each topic."""
+# The memory of a kept publication beside its frame.
+_ENTRY_BYTES: Final = 160
+
+
+class EarlyPublication:
+    """A kept PUBLISH.
+
+    Attributes:
+        position: its place among all kept ones.
+        groups: the queue groups that have got it.
+    """
+
+    __slots__ = ("frame", "groups", "messages", "position")
+
+    def __init__(self, position: int, frame: bytes, messages: int, groups: tuple[str, ...]) -> None:
+        self.position = position
+        self.frame = frame
+        self.messages = messages
+        self.groups = groups
+
+
+class EarlyPublications:
+    """The first publications of one gateway. `MeshUpdates` replays them.
+
+    Args:
+        on_rerouted: called when routes that refer to this object become invalid.
+
+    Attributes:
+        ends_at: when to call `close`; infinite while it is not open.
+        is_full: further publications are not kept.
+    """
+
+    def __init__(self, on_rerouted: Callable[[], None]) -> None:
+        self.is_open = False
+        self.is_full = False
+        self.ends_at = inf
+        self.known_nodes: set[str] = set()
+        self.by_topic: dict[str, list[EarlyPublication]] = {}
+        self.missed_topics: set[str] = set()
+        self._on_rerouted = on_rerouted
+        self._count = 0
+        self._bytes = 0
+
+    def open(self, now: float) -> None:
+        self.is_open = True
+        self.ends_at = now + LINKING_S
+
+    def close(self) -> None:
+        self.is_open = False
+        self.ends_at = inf
+        self.known_nodes = set()
+        self.by_topic = {}
+        self.missed_topics = set()
+        self._on_rerouted()
+
+    def add(self, header: Publish, frame: bytes, messages: int, groups: tuple[str, ...]) -> None:
+        """Keep a publication that these queue groups have got already."""
+        self._count += 1
+        self._bytes += len(frame) + _ENTRY_BYTES
+        self.by_topic.setdefault(header.topic, []).append(EarlyPublication(self._count, frame, messages, groups))
+        if self._bytes >= MAX_EARLY_BYTES or len(self.by_topic) >= MAX_EARLY_TOPICS:
+            self.is_full = True
+            self._on_rerouted()
+
+    def add_missed(self, topic: str) -> None:
+        """Note a topic whose publications are not kept. They are not counted either, so that a flood takes the fast path."""
+        if not self.misses_any_topic():
+            self.missed_topics.add(topic)
+
+    def misses_any_topic(self) -> bool:
+        """Return whether too many topics have been missed to remember them."""
+        return len(self.missed_topics) >= MAX_EARLY_TOPICS

@@ -1,0 +1,452 @@
+"""Publications to other nodes.
+
+The nodes that want a topic are grouped into routes by their next hop, so a publication crosses each link once, however many nodes
+are behind it. It waits in the queue of that neighbour until the link takes it. Then it is packed into a FORWARD with the
+publications that follow it on the same route, numbered (`reordering`) and kept (`kept`).
+
+While a node is absent, it is *detached*: its publications are packed and kept, but not sent. It stays detached after its return
+until it has answered a MOVED. Otherwise, new publications could reach it before it knows that older ones are coming. From then
+on the return is an ordinary move of its path (`resending`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from math import inf
+
+from majula.auth.remote_policy import RemotePolicy, Rights
+from majula.gateway.mesh.counts import PublicationCounts
+from majula.gateway.mesh.kept import KeptFrames, LackedFrame
+from majula.gateway.mesh.outages import Outages
+from majula.gateway.mesh.peers import RUN_BYTES, LinkQueue, LinkQueues, MeshRoute, NeighbourQueue, RemoteGateway
+from majula.gateway.mesh.reordering import Numbering
+from majula.gateway.mesh.resending import Resending
+from majula.gateway.settings import GatewayLimits
+from majula.messages.base import Role
+from majula.routing.forwarding import Hop
+from majula.wire.frames import TYPE_AT, encode_frame, find_frames, frame_body, split_frame
+from majula.wire.headers import Publish
+from majula.wire.mesh import AFTER_TYPE, COPY, DESTINATIONS, INTERACTIVE, MARK_TYPE, TOPIC, forward_frame
+
+# A neighbour stands for many nodes with many clients, so its queue has four times the size of a client's.
+_QUEUE_FACTOR = 4
+# A cached route has some 300 bytes and the ids of its nodes. Beyond this number, the cache starts empty.
+_MAX_ROUTES = 4_096
+# After a move, copies wait this long for the answers of more nodes, so that one copy serves many.
+_COPIES_WAIT_S = 0.1
+# A backlog waits longer. Ahead of the copies it would pile up at the receiver, and then overflow the queues of subscribers.
+_BACKLOG_WAIT_S = 5.0
+# The pause after a batch of copies. The link needs it to report its congestion, and drops what comes far beyond that.
+_COPIES_PAUSE_S = 0.01
+
+
+class TopicEgress:
+    """The publications of one gateway to other nodes.
+
+    Args:
+        hops: the forwarding table, which `MeshEgress` updates.
+        encode_header: returns the constant part of the header of a FORWARD to some nodes.
+
+    Attributes:
+        dropped_messages: those for which a queue had no room, or whose nodes were neither reachable nor detached.
+        slow: the queues that have dropped their first publication, and are not reported yet.
+        on_rerouted: called when the results of `find_routes` become invalid.
+    """
+
+    def __init__(
+        self,
+        *,
+        hops: Mapping[str, Hop],
+        links: LinkQueues,
+        kept: KeptFrames,
+        resending: Resending,
+        outages: Outages,
+        encode_header: Callable[[tuple[str, ...]], bytes],
+        limits: GatewayLimits,
+        is_metered: bool,
+    ) -> None:
+        self.dropped_messages = 0
+        self.slow: list[NeighbourQueue] = []
+        self.on_rerouted: Callable[[], None] = lambda: None
+        self.counts = PublicationCounts(is_metered=is_metered)
+        self.numbering = Numbering()
+
+        self._hops = hops
+        self._links = links
+        self._kept = kept
+        self._resending = resending
+        self._outages = outages
+        self._encode_header = encode_header
+        self._limits = limits
+        self._policy = RemotePolicy()
+
+        self._routes: dict[tuple[NeighbourQueue | None, tuple[str, ...]], MeshRoute] = {}
+        # Queues that wait for answers after a move, or between two batches of copies.
+        self._paused_until: dict[NeighbourQueue, float] = {}
+
+        # The detached nodes: absent ones in the order in which they left, and those whose answer is awaited.
+        self._absent: dict[str, None] = {}
+        self._returning: set[str] = set()
+        # Their publications gather here, so that many small ones share a FORWARD.
+        self._unsent = NeighbourQueue(LinkQueue(""), "")
+
+    # --- publishing
+
+    def find_routes(self, nodes: Iterable[str]) -> tuple[MeshRoute, ...]:
+        """Return the routes of a publication to these nodes."""
+        groups: dict[tuple[NeighbourQueue | None, bool], list[str]] = {}
+        for node in nodes:
+            hop = self._hops.get(node)
+            group: tuple[NeighbourQueue | None, bool]
+            if self.is_detached(node):
+                group = (self._unsent, True)
+            elif hop is None:
+                group = (None, False)
+            else:
+                # Older versions would refuse AFTER, so they get routes of their own.
+                group = (self._links.neighbour(hop), hop.resends)
+            groups.setdefault(group, []).append(node)
+
+        routes = []
+        for (queue, knows_after), names in groups.items():
+            names.sort()
+            for start in range(0, len(names), DESTINATIONS):
+                destinations = tuple(names[start : start + DESTINATIONS])
+                routes.append(self._route(queue, destinations, knows_after=knows_after))
+        return tuple(routes)
+
+    def publish(self, route: MeshRoute, frame: bytes, messages: int, now: float) -> None:
+        """Send a PUBLISH with this many messages. It is counted even if it is dropped, so that the subscribers are told."""
+        if route.needs_mark:
+            self._queue_mark(route)
+        if not route.uncounted:
+            self.counts.add(route, now)
+        route.uncounted += messages
+
+        queue = route.queue
+        if queue is None:
+            self.dropped_messages += messages
+            return
+        size = queue.bytes + len(frame)
+        if size > _QUEUE_FACTOR * self._limits.queue_bytes and not self._try_exceed_limit(queue, len(frame)):
+            self.dropped_messages += messages
+            return
+        queue.bytes = size
+        queue.waiting.append((route, frame))
+        if queue is self._unsent:
+            if size >= RUN_BYTES:
+                self._keep_unsent()
+        elif len(queue.waiting) == 1:
+            self._schedule(queue)
+
+    def _try_exceed_limit(self, queue: NeighbourQueue, frame_bytes: int) -> bool:
+        """Return whether a full queue takes this frame all the same."""
+        if queue is self._unsent:
+            return True  # `KeptFrames` has the limit for these frames.
+        # One very large frame is not counted. Otherwise it would never fit, or push out all others.
+        limit = _QUEUE_FACTOR * self._limits.queue_bytes
+        if 2 * frame_bytes > limit and not queue.large_bytes:
+            queue.large_bytes = frame_bytes
+        if queue.bytes + frame_bytes - queue.large_bytes <= limit:
+            return True
+        if not queue.was_slow:
+            queue.was_slow = True
+            self.slow.append(queue)
+        return False
+
+    def _queue_mark(self, route: MeshRoute) -> None:
+        route.needs_mark = False
+        queue = route.queue
+        if queue is not None:
+            queue.append(route, self.counts.take_mark(route.destinations))
+            self._schedule(queue)
+
+    def _route(self, queue: NeighbourQueue | None, destinations: tuple[str, ...], *, knows_after: bool) -> MeshRoute:
+        key = (queue, destinations)
+        route = self._routes.get(key)
+        if route is None:
+            if len(self._routes) >= _MAX_ROUTES:
+                self._routes.clear()
+            route = MeshRoute(queue, destinations, self._encode_header(destinations), knows_after=knows_after)
+            self._routes[key] = route
+        return route
+
+    # --- nodes that leave and return
+
+    def is_detached(self, node: str) -> bool:
+        return node in self._absent or node in self._returning
+
+    def node_left(self, node: str, row: Hop) -> None:
+        """Keep the publications for a node that has become absent, if it can catch up."""
+        self._returning.discard(node)
+        if row.resends and self._outages.catch_up_s:
+            self._absent[node] = None
+        else:
+            self.give_up(node)
+
+    def catch_up(self, ingress: RemoteGateway, now: float) -> None:
+        """Begin to send a detached node what it has missed. It is reachable now."""
+        self._keep_unsent()
+        if self._resending.last_publications([ingress.node]):
+            self.detach(ingress, now)
+        else:
+            self._attach(ingress, now)
+
+    def detach(self, ingress: RemoteGateway, now: float) -> None:
+        """Only keep the publications for a reachable node, until it has answered."""
+        self._absent.pop(ingress.node, None)
+        self._returning.add(ingress.node)
+        self._resending.require_answer(ingress, now)
+
+    def _attach(self, ingress: RemoteGateway, now: float) -> None:
+        self._end_detachment(ingress.node)
+        # This MOVED also names the frames that were kept since the first one.
+        self._resending.moved(ingress, now)
+        self.counts.repeat_mark(ingress.node, now)
+
+    def begin_anew(self, node: str, now: float) -> None:
+        """Send a reachable node only new publications. It is new, has another ingress gateway, or was absent for too long."""
+        self.give_up(node)
+        self._resending.set_floor(node, self.numbering.count)
+        # Besides the count, this MARK makes a new gateway drop late originals whose copies its predecessor has delivered.
+        self.counts.repeat_mark(node, now)
+
+    def give_up(self, node: str) -> None:
+        """Stop keeping publications for a node, and let its next one wait for none of them."""
+        self._end_detachment(node)
+        self.numbering.forget(node)
+        self._resending.forget_floor(node)
+
+    def _end_detachment(self, node: str) -> None:
+        if self.is_detached(node):
+            # These frames must get lower numbers than any that follow.
+            self._keep_unsent()
+            self._absent.pop(node, None)
+            self._returning.discard(node)
+            self.on_rerouted()
+
+    def _keep_unsent(self) -> None:
+        self._pack_waiting(self._unsent, self._unsent.bytes, [])
+
+    # --- paths that move
+
+    def reroute(self, *, checks_rights: bool = False) -> None:
+        """Move the waiting publications to the present routes, in their order, before anything else is published there."""
+        self._routes.clear()
+        self.on_rerouted()
+        waiting: list[tuple[MeshRoute, bytes]] = []
+        for queue in self._links.neighbours():
+            waiting += queue.take_all()
+            if queue.has_copies:
+                queue.has_copies = bool(self._nodes_with_gaps(queue))
+            if not queue.has_copies:
+                queue.link.queues.pop(queue, None)  # A link that has gone takes no batch, which would remove the queue.
+
+        used_routes: dict[MeshRoute, None] = {}
+        for former, frame in waiting:
+            nodes: Iterable[str] = former.destinations
+            if checks_rights:
+                nodes = [node for node in nodes if _may_receive(self._policy.rights(node), frame)]
+            for route in self.find_routes(nodes):
+                # Without a queue the messages are lost, and they are counted already.
+                if route.queue is not None:
+                    route.queue.append(route, frame)
+                    used_routes[route] = None
+        for route in used_routes:
+            self._queue_mark(route)
+        self._keep_unsent()
+
+    def set_policy(self, policy: RemotePolicy) -> None:
+        """Apply changed rights of other nodes to the publications that wait. Kept ones are checked when they are copied."""
+        self._policy = policy
+        self.reroute(checks_rights=True)
+
+    def answered(self, ingress: RemoteGateway, now: float) -> None:
+        """Go on after a gateway of this node has answered a MOVED."""
+        node = ingress.node
+        if node in self._returning:
+            if not self._resending.is_asking(ingress):
+                self._attach(ingress, now)
+        elif node in self._resending.nodes_with_gaps():
+            self._pause(self._links.neighbour(self._hops[node]), now + _COPIES_WAIT_S)
+            self.resume_queues(now)
+
+    def pause_backlogs(self, moved: Collection[str], now: float) -> None:
+        """Let long queues with publications for these nodes wait for the copies."""
+        for queue in self._links.neighbours():
+            if queue.bytes <= RUN_BYTES:
+                continue
+            routes = {route for route, _ in queue.waiting}
+            if any(route.among(moved) for route in routes):
+                self._paused_until.pop(queue, None)  # A shorter pause concerned the former path.
+                self._pause(queue, now + _BACKLOG_WAIT_S)
+
+    def resume_queues(self, now: float) -> None:
+        """End the pause of each queue whose nodes have answered, are stalled, or have had their time."""
+        for queue, until in list(self._paused_until.items()):
+            asked = self._behind(queue, self._resending.asked_nodes())
+            if now >= until or all(self._is_stalled(node) or node in self._returning for node in asked):
+                del self._paused_until[queue]
+                queue.has_copies = bool(self._nodes_with_gaps(queue))
+                self._schedule(queue)
+
+    def _pause(self, queue: NeighbourQueue, until: float) -> None:
+        self._paused_until.setdefault(queue, until)
+        queue.link.queues.pop(queue, None)
+
+    def _nodes_with_gaps(self, queue: NeighbourQueue) -> list[str]:
+        return list(self._behind(queue, self._resending.nodes_with_gaps()))
+
+    def _behind(self, queue: NeighbourQueue, nodes: Iterable[str]) -> Iterator[str]:
+        """Return those of these reachable nodes whose publications take this queue."""
+        for node in nodes:
+            hop = self._hops[node]
+            if hop.peer == queue.peer and hop.link == queue.link.role:
+                yield node
+
+    def _is_stalled(self, node: str) -> bool:
+        return node in self._hops and self._hops[node].is_stalled
+
+    # --- batches for links
+
+    def congested(self, link: Role, peer: str, *, is_congested: bool) -> None:
+        """Let the publications for a neighbour wait here, or go on."""
+        queue = self._links.find_neighbour(link, peer)
+        if queue is None:
+            return
+        queue.is_congested = is_congested
+        if is_congested:
+            queue.link.queues.pop(queue, None)
+        else:
+            self._schedule(queue)
+
+    def _schedule(self, queue: NeighbourQueue) -> None:
+        """Offer a queue to its link, if it has frames and may send them."""
+        if queue.is_congested or queue is self._unsent or queue in self._paused_until:
+            return
+        if queue.waiting or queue.has_copies:
+            queue.link.queues[queue] = None
+            self._links.mark_dirty(queue.link)
+
+    def pack(self, link: LinkQueue, limit_bytes: int, packed: list[bytes], now: float) -> int:
+        """Append FORWARDs from the queues of a link until `limit_bytes` are reached. Return their bytes."""
+        size = 0
+        while size < limit_bytes and link.queues:
+            queue = next(iter(link.queues))
+            if queue.has_copies:
+                size += self._pack_copies(queue, limit_bytes - size, packed)
+            else:
+                size += self._pack_waiting(queue, limit_bytes - size, packed)
+            if queue.has_copies:
+                self._pause(queue, now + _COPIES_PAUSE_S)
+            elif not queue.waiting:
+                del link.queues[queue]
+        return size
+
+    def _pack_waiting(self, queue: NeighbourQueue, limit_bytes: int, packed: list[bytes]) -> int:
+        waiting = queue.waiting
+        count = len(waiting)
+        position = 0
+        size = 0
+        while position < count and size < limit_bytes:
+            route = waiting[position][0]
+            run = []
+            run_bytes = 0
+            while position < count and waiting[position][0] is route and run_bytes < RUN_BYTES:
+                frame = waiting[position][1]
+                run.append(frame)
+                run_bytes += len(frame)
+                position += 1
+            size += run_bytes
+
+            sequence, after = self.numbering.take(route.destinations)
+            if after is not None and route.knows_after:
+                run.insert(0, encode_frame(after))
+            forward = forward_frame(flags=INTERACTIVE | TOPIC, sequence=sequence, rest=route.rest, body=b"".join(run))
+            self._kept.add(route, sequence, forward)
+            packed.append(forward)
+
+        del waiting[:position]
+        queue.bytes -= size
+        if queue.bytes < queue.large_bytes:
+            queue.large_bytes = 0  # The large frame has left.
+        return size
+
+    def _pack_copies(self, queue: NeighbourQueue, limit_bytes: int, packed: list[bytes]) -> int:
+        size = 0
+        for copy in self._resending.take_copies(self._nodes_with_gaps(queue), limit_bytes):
+            for body, nodes in self._allowed_bodies(copy).items():
+                rest = self._route(queue, tuple(sorted(nodes)), knows_after=True).rest
+                packed.append(forward_frame(flags=COPY, sequence=copy.sequence, rest=rest, body=body))
+                size += len(body)
+        queue.has_copies = bool(self._nodes_with_gaps(queue))
+        return size
+
+    def _allowed_bodies(self, copy: LackedFrame) -> dict[bytes, list[str]]:
+        """Return what the nodes may read of a copy by now. Even an empty body is sent, because the next one waits for it."""
+        by_rights: dict[Rights, list[str]] = {}
+        for node in copy.destinations:
+            by_rights.setdefault(self._policy.rights(node), []).append(node)
+
+        bodies: dict[bytes, list[str]] = {}
+        for rights, nodes in by_rights.items():
+            body = frame_body(copy.forward)
+            if rights.subscribe is not None:
+                frames = [body[start:end] for start, _, end in find_frames(body, 0, len(body))]
+                body = b"".join(frame for frame in frames if _may_receive(rights, frame))
+            bodies.setdefault(body, []).extend(nodes)
+        return bodies
+
+    # --- the timer and the status
+
+    def next_deadline(self) -> float:
+        """Return when `on_timer` must be called next."""
+        deadline = self.counts.mark_at
+        if self._absent:
+            deadline = min(deadline, self._give_up_at())
+        if self._paused_until:
+            deadline = min(deadline, *self._paused_until.values())
+        return deadline
+
+    def on_timer(self, now: float) -> list[str]:
+        """End pauses and long absences, and send the MARKs that are due. Return the nodes whose MARK found no path."""
+        self.resume_queues(now)
+        while now >= self._give_up_at():
+            self.give_up(next(iter(self._absent)))
+        # Frames age only from the moment when they are kept.
+        self._keep_unsent()
+
+        unreachable: list[str] = []
+        for route in self.find_routes(self.counts.take_due(now)):
+            if route.queue is None:
+                unreachable += route.destinations
+            elif route.queue is not self._unsent:  # A detached node gets one MARK when it is attached.
+                self._queue_mark(route)
+        return unreachable
+
+    def _give_up_at(self) -> float:
+        if not self._absent:
+            return inf
+        return self._outages.kept_until(next(iter(self._absent)))
+
+    def under_way(self) -> bool:
+        """Return whether publications wait for a node whose path works."""
+        busy = (queue for queue in self._links.neighbours() if queue.waiting or queue.has_copies or queue in self._paused_until)
+        nodes = {queue.peer for queue in busy} | self._returning
+        return not all(map(self._is_stalled, nodes))
+
+    def statistics(self) -> dict[str, int]:
+        return {
+            "mesh_ways": len(self._routes),
+            "mesh_waiting_bytes": sum(queue.bytes for queue in self._links.neighbours()),
+            "mesh_dropped_messages_total": self.dropped_messages,
+        }
+
+
+def _may_receive(rights: Rights, frame: bytes) -> bool:
+    """Return whether a node with these rights may get this PUBLISH, MARK or AFTER."""
+    if rights.subscribe is None or frame[TYPE_AT] in (MARK_TYPE, AFTER_TYPE):
+        return True
+    header, _ = split_frame(frame)
+    assert isinstance(header, Publish)
+    return rights.subscribe.allows("subscribe", header.topic)

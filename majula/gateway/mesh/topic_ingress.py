@@ -1,0 +1,369 @@
+"""Publications from other nodes. They go to the subscribers at all gateways of this node, and never on to another node.
+
+Each sender numbers its FORWARDs, anew after each start. One that has overtaken others waits for them (`reordering`), and one that
+comes after a newer one was delivered is dropped. The sender's MARKs say how many messages it has sent (`counts`). If fewer have
+come, all subscribers are told by SLOW, because the topics of the missing ones are not known.
+
+Any node on the path can forge publications, but no other frames. So they have numbers and lives apart from those.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from math import inf
+from typing import TYPE_CHECKING
+
+from majula.auth.remote_policy import Rights
+from majula.errors import MajulaError, ProtocolError
+from majula.gateway.mesh.peers import RemoteGateway
+from majula.gateway.mesh.reordering import MOVED_S, Reordering, read_predecessor
+from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS
+from majula.messages.base import Role
+from majula.topics.names import SYSTEM_PREFIX, TOPIC_BYTES
+from majula.wire.frames import PREFIX_BYTES, PUBLISH_TYPE, TYPE_AT, Span, count_run, encode_frame, find_frames
+from majula.wire.headers import Publish, Slow
+from majula.wire.mesh import AFTER_TYPE, COPY, MARK_TYPE, Forward, Moved, decode_mark
+
+if TYPE_CHECKING:
+    from majula.gateway.switch import Switch
+
+# The limit for the publications of all senders that wait for older ones.
+_MAX_REORDERED_BYTES = 16 << 20
+# After a wait in vain, gaps of that sender cause no wait until it has had none for this time.
+_LOSSY_S = 5.0
+# A stalled link holds a FORWARD for up to 40 s. If numbers that no MOVED concerns stay behind for longer, another node has forged
+# a publication with a number far ahead, which must not silence the sender for ever.
+_OVERTAKEN_S = 45.0
+# Seconds between two notices of missing messages. Each subscriber gets them, so a lying node could cause many.
+_REPORT_S = 0.25
+# JavaScript cannot represent a larger count.
+_MAX_COUNT = 1 << 53
+
+
+class Publisher:
+    """A gateway of another node as a sender of publications.
+
+    Args:
+        role: its role, `NODE/gateway:PORT`.
+    """
+
+    __slots__ = (
+        "allowed_headers",
+        "delivered",
+        "delivered_at",
+        "has_marked",
+        "life",
+        "lossy_until",
+        "messages",
+        "moved_after",
+        "node",
+        "rights",
+        "role",
+        "was_interrupted",
+    )
+
+    def __init__(self, node: str, role: Role, rights: Rights) -> None:
+        self.node = node
+        self.role = role
+        self.rights = rights
+        self.allowed_headers: set[bytes] = set()  # PUBLISH headers that the rights allow
+        self.begin(0)
+
+    def begin(self, life: int) -> None:
+        """Begin to follow another life of the gateway."""
+        self.life = life
+        self.delivered = 0  # the number of the last delivered FORWARD
+        self.delivered_at = 0.0
+        self.moved_after = 0  # the highest number that a MOVED has named
+        self.lossy_until = -inf  # until then, a gap is taken for a loss at once
+
+        self.messages = 0  # the count of the last MARK, plus the messages since
+        self.has_marked = False
+        self.was_interrupted = False  # another gateway of this node may have got some of its messages
+
+    def may_be_overtaken(self, forward: Forward, now: float) -> bool:
+        """Return whether a publication with a low number can be late. Otherwise the higher number was forged."""
+        return now < self.delivered_at + _OVERTAKEN_S or forward.sequence <= self.moved_after or forward.flags == COPY
+
+    def may_publish(self, topic: str, header_bytes: bytes = b"") -> bool:
+        """Return whether the policy allows a publication. With the bytes of its header, an allowance is cached."""
+        grants = self.rights.publish
+        if grants is None or header_bytes in self.allowed_headers:
+            return True
+        if topic.startswith(SYSTEM_PREFIX):
+            # Events of a node need no allowance, because no client can publish them.
+            obstacle = grants.denial("publish", topic)
+        else:
+            obstacle = grants.missing("publish", topic)
+        if obstacle:
+            return False
+        if header_bytes and len(header_bytes) <= KEPT_HEADER_BYTES:
+            if len(self.allowed_headers) >= KEPT_HEADERS:
+                self.allowed_headers.clear()
+            self.allowed_headers.add(header_bytes)
+        return True
+
+
+class TopicIngress:
+    """Takes the publications of other nodes for one gateway.
+
+    Attributes:
+        invalid, late, denied: the frames that were ever dropped for these reasons.
+        missing: the messages that were ever found to be lost.
+    """
+
+    def __init__(self, switch: Switch) -> None:
+        self.invalid = 0
+        self.late = 0
+        self.denied = 0
+        self.missing = 0
+
+        self._node_id = switch.node_id
+        self._chores = switch.chores
+        self._peers = switch.peers
+        self._mesh = switch.mesh
+        self._routes = switch.routes
+        self._publishing = switch.publishing
+        self._announce_gap = switch.announce_gap
+        self._event_gaps = switch.event_gaps
+
+        self._reorderings: dict[Publisher, Reordering] = {}
+        # Messages that a sender's first MARK counts, but that have not come here. It is asked whether they should have.
+        self._unexplained: dict[Publisher, int] = {}
+
+        self._unreported: Slow | None = None
+        self._report_at = 0.0
+
+    # --- frames
+
+    def receive(self, publisher: Publisher, forward: Forward, chunk: bytes, span: Span, now: float) -> None:
+        """Take a FORWARD with publications from the life that `publisher` follows.
+
+        Raises:
+            MajulaError: its content is invalid.
+        """
+        _, body, end = span
+        sequence = forward.sequence
+        if sequence <= publisher.delivered and publisher.may_be_overtaken(forward, now):
+            self.late += 1
+        elif sequence != publisher.delivered + 1 or publisher in self._reorderings:
+            self._reorder(publisher, forward, chunk[body:end], now)
+        else:
+            publisher.delivered = sequence
+            publisher.delivered_at = now
+            self._deliver(publisher, chunk, body, end, now)
+
+    def receive_for_group(self, publisher: Publisher, header: Publish, chunk: bytes, span: Span, now: float) -> None:
+        """Take a PUBLISH for a member of a queue group. It comes as a unicast."""
+        if not publisher.may_publish(header.topic):
+            self.denied += 1
+            return
+        start, body, _ = span
+        route = self._routes.find_for_peer(chunk[start + PREFIX_BYTES : body])
+        self._publishing.deliver(route, chunk, span, now)
+
+    def _deliver(self, publisher: Publisher, chunk: bytes, begin: int, end: int, now: float) -> None:
+        routes = self._routes.by_node_header()
+        for span in find_frames(chunk, begin, end):
+            start, body, after = span
+            kind = chunk[start + TYPE_AT]
+            header_bytes = chunk[start + PREFIX_BYTES : body]
+            if kind == PUBLISH_TYPE:
+                route = routes.get(header_bytes) or self._routes.find_for_node(header_bytes)
+                if publisher.rights.publish is None or publisher.may_publish(route.header.topic, header_bytes):
+                    publisher.messages += self._publishing.deliver(route, chunk, span, now)
+                else:
+                    self.denied += 1
+                    publisher.messages += count_run(chunk, body, after)  # A denied message is not a lost one.
+            elif kind == MARK_TYPE:
+                self._receive_mark(publisher, decode_mark(header_bytes).messages.get(self._node_id), now)
+            elif kind != AFTER_TYPE:
+                raise ProtocolError("this frame is not a publication")
+
+    # --- changes
+
+    def begin_life(self, publisher: Publisher, life: int, now: float) -> None:
+        """Finish with the sender's former life, and follow this one."""
+        self.forget(publisher, now)
+        publisher.begin(life)
+
+    def forget(self, publisher: Publisher, now: float) -> None:
+        """Deliver the sender's waiting publications, and expect nothing more from it."""
+        self._stop_reordering(publisher, now)
+        self._unexplained.pop(publisher, None)
+
+    def interrupt(self, publisher: Publisher, now: float) -> None:
+        """Note that another gateway of this node gets the sender's publications, or has got them. That is no gap."""
+        self._give_up(publisher, now)
+        publisher.has_marked = False
+        publisher.was_interrupted = True
+
+    def moved(self, publisher: Publisher, life: int, header: Moved, now: float) -> None:
+        """Let newer publications wait for those that a MOVED names."""
+        if publisher.life != life:
+            self.begin_life(publisher, life, now)
+        publisher.moved_after = max(publisher.moved_after, header.publication)
+        if header.publication > publisher.delivered:
+            self._reordering_of(publisher, now).moved(header.publication, now)
+
+    def paths_lost(self, peers: Iterable[RemoteGateway], now: float) -> None:
+        """Stop relying on the copies that these gateways have announced. A sender that still has them sends another MOVED."""
+        lost_roles = {peer.role for peer in peers}
+        for publisher, reordering in self._reorderings.items():
+            if publisher.role in lost_roles:
+                self._chores.are_due = True
+                reordering.until = now
+
+    # --- the order
+
+    def _reorder(self, publisher: Publisher, forward: Forward, body: bytes, now: float) -> None:
+        """Deliver publications that may have overtaken others, or let them wait."""
+        sequence = forward.sequence
+        predecessor = read_predecessor(self._node_id, sequence, body)
+        if sequence <= publisher.delivered:
+            # The higher number was forged.
+            self._stop_reordering(publisher, now)
+            publisher.delivered = sequence - 1
+        if publisher not in self._reorderings and (predecessor <= publisher.delivered or self._accepts_gap(publisher, now)):
+            self._deliver_in_order(publisher, [(sequence, body)], now)
+            return
+
+        reordering = self._reordering_of(publisher, now)
+        ready = reordering.receive(sequence, predecessor, body, now, is_copy=forward.flags == COPY)
+        self._deliver_in_order(publisher, ready, now)
+        if reordering.is_done:
+            self._stop_reordering(publisher, now)
+        elif sum(waiting.bytes for waiting in self._reorderings.values()) > _MAX_REORDERED_BYTES:
+            self._give_up(publisher, now)
+
+    def _accepts_gap(self, publisher: Publisher, now: float) -> bool:
+        """Note a gap, and return whether it is useless to wait for copies."""
+        if now < publisher.lossy_until:
+            # A full link keeps dropping frames.
+            publisher.lossy_until = now + _LOSSY_S
+            return True
+        hop = self._mesh.hops.get(publisher.node)
+        if hop is None:
+            # The frames of a node that returns can arrive before its row.
+            return not self._mesh.outages.may_send_copies(publisher.node, now)
+        return not hop.resends
+
+    def _give_up(self, publisher: Publisher, now: float) -> None:
+        publisher.lossy_until = now + _LOSSY_S
+        self._stop_reordering(publisher, now)
+
+    def _reordering_of(self, publisher: Publisher, now: float) -> Reordering:
+        self._chores.are_due = True
+        if publisher not in self._reorderings:
+            self._reorderings[publisher] = Reordering(publisher.delivered, now)
+        return self._reorderings[publisher]
+
+    def _stop_reordering(self, publisher: Publisher, now: float) -> None:
+        reordering = self._reorderings.pop(publisher, None)
+        if reordering is not None:
+            self._deliver_in_order(publisher, reordering.take_all(), now)
+
+    def _deliver_in_order(self, publisher: Publisher, bodies: Iterable[tuple[int, bytes]], now: float) -> None:
+        for sequence, body in bodies:
+            if sequence <= publisher.delivered:
+                continue  # Both the original and a copy have waited.
+            publisher.delivered = sequence
+            publisher.delivered_at = now
+            try:
+                self._deliver(publisher, body, 0, len(body), now)
+            except MajulaError:
+                self.invalid += 1
+
+    # --- losses
+
+    def _receive_mark(self, publisher: Publisher, sent: int | None, now: float) -> None:
+        if sent is None or not 0 <= sent < 1 << 63:
+            raise ProtocolError("this MARK has no count for this node")
+        missing = sent - publisher.messages
+        if publisher.has_marked:
+            self._count_missing(publisher, missing, now)
+        elif missing > 0 and not publisher.was_interrupted:
+            # Either a predecessor of this gateway has got these messages, or they were lost together with the first MARK.
+            self._unexplained[publisher] = missing
+            self._ask_for_explanation(publisher, now)
+        publisher.messages = sent
+        publisher.has_marked = True
+
+    def ask_for_explanations(self, now: float) -> None:
+        """Ask again about the first MARKs of senders, because some may have become reachable."""
+        for publisher in self._unexplained:
+            self._ask_for_explanation(publisher, now)
+
+    def _ask_for_explanation(self, publisher: Publisher, now: float) -> None:
+        peer = self._peers.get(publisher.role)
+        if isinstance(peer, RemoteGateway) and self._mesh.hops[peer.node].resends:
+            self._mesh.request_received(peer, now)
+
+    def explained(self, publisher: Publisher, life: int, earlier_messages: int | None, now: float) -> None:
+        """Take `Received.earlier_messages` from this life of the sender."""
+        unexplained = self._unexplained.pop(publisher, 0)
+        if life == publisher.life and earlier_messages is not None:
+            self._count_missing(publisher, unexplained - earlier_messages, now)
+
+    def _count_missing(self, publisher: Publisher, messages: int, now: float) -> None:
+        # Subscribers do not miss what the policy would have kept from them.
+        if messages > 0 and not publisher.rights.grants.denies_all("publish"):
+            self.missing += messages
+            self._report(Slow(messages), now)
+
+    def receive_slow(self, publisher: Publisher, header: Slow, body: bytes, now: float) -> None:
+        """Tell subscribers of a loss that the sender has noticed itself. A body names a topic of events.
+
+        Raises:
+            ProtocolError: the body is another topic.
+        """
+        if not body:
+            if not publisher.rights.grants.denies_all("publish"):
+                self._report(header, now)
+            return
+        topic = body.decode(errors="replace")
+        if len(body) > TOPIC_BYTES or not topic.startswith(SYSTEM_PREFIX):
+            raise ProtocolError("the body of this SLOW is not a topic of events")
+        if publisher.may_publish(topic):
+            self._event_gaps.notify(topic, max(header.dropped_messages, 1))
+
+    def _report(self, loss: Slow, now: float) -> None:
+        """Add a loss to the next notice. Its numbers may come from another node, and be anything."""
+        self._chores.are_due = True
+        earlier = self._unreported or Slow(0)
+        self._unreported = Slow(
+            dropped_messages=min(earlier.dropped_messages + max(loss.dropped_messages, 1), _MAX_COUNT),
+            dropped_bytes=min(earlier.dropped_bytes + max(loss.dropped_bytes, 0), _MAX_COUNT),
+            between_nodes=True,
+            count_unknown=earlier.count_unknown or loss.count_unknown,
+        )
+        self._send_due_report(now)
+
+    def _send_due_report(self, now: float) -> None:
+        if self._unreported is not None and now >= self._report_at:
+            frame = encode_frame(self._unreported)
+            self._unreported = None
+            self._report_at = now + _REPORT_S
+            self._announce_gap(frame, now)
+
+    # --- the timer
+
+    def next_deadline(self) -> float:
+        """Return when `on_timer` must be called next, or `inf` if nothing is due."""
+        deadline = inf
+        if self._unreported is not None:
+            deadline = self._report_at
+        for reordering in self._reorderings.values():
+            deadline = min(deadline, reordering.until)
+        return deadline
+
+    def on_timer(self, now: float) -> None:
+        """Give up the publications that have not come in time, and send the notice that is due."""
+        for publisher, reordering in list(self._reorderings.items()):
+            if now < reordering.until:
+                continue
+            if self._mesh.outages.may_send_copies(publisher.node, now):
+                reordering.until = now + MOVED_S
+            else:
+                self._give_up(publisher, now)
+        self._send_due_report(now)

@@ -1,0 +1,170 @@
+"""Applies the tables `forwarding` and `interest` to the parts of a gateway.
+
+The two meet where a node's subscriptions are not current. Those of an absent node leave `interest` when the router expires the
+node or restarts, so the gateway remembers them. Those of a node that links are complete only when its row is no longer syncing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+from majula.gateway.mesh.early import EarlyPublication
+from majula.gateway.mesh.peers import RemoteGateway
+from majula.wire.frames import encode_frame, split_frame
+from majula.wire.headers import Publish, Slow
+
+if TYPE_CHECKING:
+    from majula.gateway.switch import Switch
+
+MAX_REMEMBERED_SUBSCRIPTIONS: Final = 65_536
+"""The limit for all absent nodes together. One takes some 500 bytes."""
+
+_UNKNOWN_LOSS: Final = encode_frame(Slow(1, between_nodes=True, count_unknown=True))
+
+
+class MeshUpdates:
+    """Takes the changes of both tables for one gateway.
+
+    Attributes:
+        has_interest: the table `interest` has arrived.
+    """
+
+    def __init__(self, switch: Switch) -> None:
+        self.has_interest = False
+        self._switch = switch
+        self._mesh = switch.mesh
+        self._outages = switch.mesh.outages
+        self._routes = switch.routes
+        self._interests = switch.routes.interests
+        self._early = switch.routes.early
+
+    def apply_forwarding(self, entries: Mapping[str, bytes], removed: Iterable[str], now: float) -> None:
+        """Apply a change of the table `forwarding`. `ForwardingChanges` defines when a gateway is gone, lost or stalled."""
+        switch = self._switch
+        changes = self._mesh.apply(entries, removed, now)
+
+        # Calls and requests fail or move at once.
+        for gateway in changes.gone:
+            switch.calls.end(gateway, now)
+            switch.incoming_requests.gone(gateway)
+            switch.group_requests.end(gateway)
+        for node in changes.nodes_gone:
+            switch.outgoing_requests.node_gone(node, now)
+        for gateway in changes.lost:
+            switch.calls.lost(gateway, now)
+        for gateway in changes.stalled:
+            switch.calls.stalled(gateway, now)
+        affected_nodes = {gateway.node for gateway in (*changes.gone, *changes.lost, *changes.stalled)}
+        switch.group_requests.paths_changed(affected_nodes, now)
+
+        # Publications come late, or their subscribers are told.
+        switch.mesh_ingress.topics.paths_lost((*changes.gone, *changes.lost), now)
+        for ingress in changes.uncounted_to:
+            self._announce_unknown_loss(ingress, now)
+        if any(not self._routes.policy.rights(node).grants.denies_all("publish") for node in changes.uncounted_from):
+            switch.notify_subscribers(_UNKNOWN_LOSS, now)
+        for node in (*entries, *changes.forgotten):
+            if not self._is_cut_off(node):
+                self._interests.forget_remembered(node)
+        self._replay_to_synced(entries, now)
+
+        if changes.is_news:
+            switch.mesh_ingress.retry(now)
+
+    def apply_interest(self, entries: Mapping[str, bytes], removed: Iterable[str], now: float) -> None:
+        """Apply a change of the table `interest`."""
+        for node, key in self._interests.apply(entries, removed):
+            if self._is_cut_off(node):
+                self._interests.remember(node, key)
+        while self._interests.remembered_count > MAX_REMEMBERED_SUBSCRIPTIONS:
+            self._stop_counting(self._interests.longest_remembered(), now)
+        if not self.has_interest:
+            self.has_interest = True
+            self._replay_to_synced(self._mesh.hops, now)
+
+    def next_deadline(self) -> float:
+        """Return when `on_timer` must be called next, or `inf` if nothing is due."""
+        return min(self._early.ends_at, self._mesh.next_deadline())
+
+    def on_timer(self, now: float) -> None:
+        if now >= self._early.ends_at:
+            # A node that has not finished syncing gets what matches its subscriptions so far.
+            self._replay((self._mesh.hops.keys() | self._outages.absent_since.keys()) - self._early.known_nodes, now)
+            self._early.close()
+        for node in self._mesh.on_timer(now):
+            if self._outages.is_past_counting(node, now):
+                self._stop_counting(node, now)
+
+    # --- nodes that are cut off
+
+    def _is_cut_off(self, node: str) -> bool:
+        """Return whether `interest` may lose subscriptions that this node still has."""
+        hop = self._mesh.hops.get(node)
+        if hop is None:
+            return node in self._outages.absent_since
+        return hop.is_stalled or hop.is_syncing
+
+    def _stop_counting(self, node: str, now: float) -> None:
+        """Forget the subscriptions of a node that is cut off. When it is back, it is told of an unknown loss."""
+        self._interests.forget_remembered(node)
+        self._outages.begin(node, now).is_uncounted = True
+
+    def _announce_unknown_loss(self, ingress: RemoteGateway, now: float) -> None:
+        self._switch.egress.answer(ingress, _UNKNOWN_LOSS, now)
+
+    # --- the first publications of this gateway
+
+    def _replay_to_synced(self, nodes: Iterable[str], now: float) -> None:
+        if not self._early.is_open or not self.has_interest:
+            return
+        hops = self._mesh.hops
+        synced = {node for node in nodes if node in hops and not hops[node].is_syncing}
+        self._replay(synced - self._early.known_nodes, now)
+
+    def _replay(self, nodes: set[str], now: float) -> None:
+        """Send these nodes the early publications that they subscribe to, in order."""
+        if not nodes:
+            return
+        early = self._early
+        early.known_nodes |= nodes
+        self._routes.forget()
+
+        wanted: list[EarlyPublication] = []
+        readers: set[str] = set()
+        for topic, publications in early.by_topic.items():
+            readers_of_topic = self._routes.readers(topic, nodes)
+            if readers_of_topic:
+                readers |= readers_of_topic
+                wanted += publications
+        wanted.sort(key=attrgetter("position"))
+
+        for node in readers:
+            ingress = self._mesh.ingress(node)
+            if ingress is not None and self._mesh.hops[node].resends:
+                # The path is so new that other nodes may still drop our frames.
+                self._mesh.topics.detach(ingress, now)
+        for publication in wanted:
+            self._replay_one(publication, readers, now)
+
+        for node in self._readers_of_missed(nodes):
+            ingress = self._mesh.ingress(node)
+            if ingress is not None:
+                self._announce_unknown_loss(ingress, now)
+
+    def _replay_one(self, publication: EarlyPublication, nodes: Collection[str], now: float) -> None:
+        header, run = split_frame(publication.frame)
+        assert isinstance(header, Publish)
+        mesh_routes, groups = self._routes.find_far(header, nodes)
+        for mesh_route in mesh_routes:
+            self._mesh.topics.publish(mesh_route, publication.frame, publication.messages, now)
+        for group in groups:
+            if group.group.name not in publication.groups:
+                publication.groups += (group.group.name,)
+                self._switch.publishing.share(group, run, publication.messages, now)
+
+    def _readers_of_missed(self, nodes: set[str]) -> set[str]:
+        if self._early.misses_any_topic():
+            return nodes
+        return {node for topic in self._early.missed_topics for node in self._routes.readers(topic, nodes)}
