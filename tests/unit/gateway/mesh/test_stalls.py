@@ -10,8 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from majula.gateway.mesh import kept, reordering, topic_ingress
+from majula.gateway.mesh.outages import RECOVERY_S
 from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering
-from majula.gateway.settings import GatewayLimits
+from majula.gateway.settings import CATCH_UP_S, GatewayLimits
 from majula.wire.frames import TYPE_AT, frame_body, pack_frame, split_run
 from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
 from majula.wire.mesh import AFTER_TYPE, SEQUENCE_WINDOW, TOPIC, After, Received, encode_forward_header, forward_frame
@@ -247,7 +248,7 @@ def test_wait_for_copies_that_never_come_is_bounded_and_the_loss_is_told(paths, 
         monkeypatch.setattr(topic_ingress, "_MAX_REORDERED_BYTES", 1)
     elif bound == "link":
         paths.connect("b", "a", losses=1)
-    paths.advance(MISSING_S if bound == "time" else 1.0)
+    paths.advance({"time": MISSING_S, "bytes": 1.0, "link": RECOVERY_S}[bound])
     assert kinds(paths.far) == [Publish, Slow]
 
 
@@ -330,13 +331,12 @@ def test_move_onto_a_stalled_path_piles_up_few_questions(paths):
     assert 5 < len(paths.under_way[1]) < 15
 
 
-def test_unanswered_move_is_given_up(paths):
+def test_unanswered_move_is_given_up_with_the_last_kept_frame(paths):
     paths.move(0)
-    for _ in range(3):
-        paths.publish(1)
-        paths.advance(kept.KEPT_S / 2)
+    paths.publish(1)
+    paths.advance(CATCH_UP_S + 2 * kept.KEPT_S)
     paths.forwards()
-    paths.advance(1.0)
+    paths.advance(60.0)
     assert paths.forwards() == []
 
 
@@ -403,7 +403,7 @@ def test_frames_are_kept_through_the_longest_stall_and_then_dropped(paths):
     paths.advance(19.0)
     paths.move(1)
     assert paths.received() == [1]
-    paths.advance(2 * kept.KEPT_S)
+    paths.advance(CATCH_UP_S + 2 * kept.KEPT_S)
     assert paths.figure("mesh_kept_bytes") == 0
 
 
