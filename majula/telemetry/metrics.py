@@ -285,7 +285,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "mesh_waiting_bytes": Metric("Bytes of publications that wait for links."),
         "mesh_forwards_total": _count("Frames that were passed to links."),
         "mesh_dropped_messages_total": _count("Messages to other nodes that were dropped: no path, or a congested link."),
-        "mesh_kept_bytes": Metric("Bytes of recent frames to other nodes, kept in case that their path moves."),
+        "mesh_kept_bytes": Metric("Bytes of recent frames to other nodes, kept in case that their path moves or breaks."),
         "mesh_resent_total": _count("Frames that were sent again because their path had moved."),
         "mesh_congested_peers": Metric("Neighbours whose link is congested."),
         "mesh_unreadable_rows_total": _count("Malformed rows of the forwarding table."),
