@@ -22,7 +22,7 @@ announcement is an LSA, and `anti_entropy` is the database exchange between neig
 - `neighbours`: the connections to neighbours, and which nodes to dial.
 - `paths`: the shortest paths. `reach`: the forwarding table made of them, and which nodes are reachable.
 - `replicas`: the tables of one node as a replicated log, and who has acknowledged them. `mesh_tables`: the tables of all
-  other nodes.
+  other nodes. `syncing`: when the gateways know the subscriptions of a node that has become reachable.
 - `announcer`: what this node announces, and when.
 - `router_messages`: messages between any two routers. `probes`: `ping` and `trace`.
 - `claimants`: tells a restarted node from a second machine with its key. `duplicates`: the findings about such machines.

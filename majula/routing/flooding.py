@@ -67,6 +67,13 @@ class Flooding:
         """Every neighbour has offered what it holds, and no request is open."""
         return not self._asked and all(session.has_offered for session in self._sessions.values())
 
+    def is_caught_up(self, key: Key, peer: str) -> bool:
+        """Whether this neighbour has offered what it holds, and none is known to have more of a stream."""
+        session = self._sessions.get(peer)
+        if session is None or not session.has_offered:
+            return False
+        return key not in self._asked and not session.may_have(key, self._origins.position(key))
+
     def stored(self, key: Key, now: float, *, of: str = "", is_urgent: bool = False, is_routine: bool = False) -> None:
         """A new announcement is in the database. It came from neighbour `of`, or, if that is empty, from this node. Send it to
         all others."""

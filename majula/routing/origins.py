@@ -34,6 +34,7 @@ Verify = Callable[[bytes, bytes, bytes], bool]
 FLAP_BURST, FLAP_PER_S = 20.0, 2.0
 # Expired nodes whose last position is remembered, so that old announcements elsewhere in the mesh do not bring them back.
 EXPIRED: Final = 4_096
+_NOT_EXPIRED: Final = (NOWHERE, NOWHERE)
 # Memory for each entry of a log, in addition to its bytes.
 BLOB_OVERHEAD: Final = 128
 # LINKS up to this size are always accepted: about 40 neighbours. Longer ones share an eighth of `total_bytes`.
@@ -82,6 +83,7 @@ class Origin:
 
     __slots__ = (
         "answered_at",
+        "expired_state",
         "flaps",
         "introduction",
         "late",
@@ -108,6 +110,8 @@ class Origin:
         self.log: list[tuple[int, bytes]] = []
         self.log_epoch = self.log_top = self.log_floor = 0
         self.log_bytes = 0
+        self.expired_state = NOWHERE
+        """How far its log was held when the node expired."""
         self.flaps = Bucket(FLAP_PER_S, FLAP_BURST)
         self.late: tuple[Position, bytes] | None = None
 
@@ -191,7 +195,8 @@ class Origins:
         self._evicted_bytes: dict[str, int] = {}  # node whose log was evicted -> its size
         self._evicted: list[str] = []
         self._origins: dict[str, Origin] = {}
-        self._expired: OrderedDict[str, Position] = OrderedDict()
+        # The last positions of LINKS and STATE. That of LINKS is NOWHERE once the node is revived.
+        self._expired: OrderedDict[str, tuple[Position, Position]] = OrderedDict()
         self._late: dict[str, None] = {}
         self.refusals: Counter[str] = Counter()
 
@@ -337,19 +342,23 @@ class Origins:
         origin = self._drop(node)
         if origin is None:
             return
-        self._expired[node] = origin.position(LINKS)
+        self._expired[node] = (origin.position(LINKS), origin.position(STATE))
         while len(self._expired) > EXPIRED:
             self._expired.popitem(last=False)
 
     def has_expired(self, node: str, position: Position) -> bool:
         """Whether the LINKS at this position are refused, because their node has expired since."""
-        last = self._expired.get(node)
+        last, _ = self._expired.get(node, _NOT_EXPIRED)
         # A lower epoch is accepted: the node may be restored, and nobody holds an announcement any more that it could overtake.
-        return last is not None and position[0] == last[0] and position <= last
+        return last != NOWHERE and position[0] == last[0] and position <= last
 
     def try_revive(self, node: str) -> bool:
         """Accept the last announcements of this node again. False: it had not expired."""
-        return self._expired.pop(node, None) is not None
+        links, state = self._expired.get(node, _NOT_EXPIRED)
+        if links == NOWHERE:
+            return False
+        self._expired[node] = (NOWHERE, state)
+        return True
 
     def forget(self, node: str) -> None:
         """An operator has removed the key of this node, so another node may use its id."""
@@ -407,7 +416,7 @@ class Origins:
         if origin is None or (origin.introduction is not None and origin.introduction.key != introduction.key):
             self._drop(announcement.origin)
             origin = self._origins[announcement.origin] = Origin()
-            self._expired.pop(announcement.origin, None)
+            _, origin.expired_state = self._expired.pop(announcement.origin, _NOT_EXPIRED)
         if not origin.flaps.try_take(now):
             self._links_bytes -= origin.links_bytes
             origin.late = (announcement.position, blob)

@@ -7,7 +7,7 @@ reachable, but *stalled*.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from math import inf
 from typing import Final
 
@@ -49,11 +49,13 @@ class Reach:
         node_id: this node's id.
         origins: the announcements of all nodes.
         neighbours: the connections of this node.
+        syncing: the reachable nodes whose subscriptions the gateways may lack.
     """
 
-    def __init__(self, node_id: str, origins: Origins, neighbours: Neighbours) -> None:
+    def __init__(self, node_id: str, origins: Origins, neighbours: Neighbours, syncing: Container[str]) -> None:
         self._node_id = node_id
         self._origins, self._neighbours = origins, neighbours
+        self._syncing = syncing
         self.topology = Topology(node_id)
         self.rows: dict[str, Hop] = {}
         self.since: dict[str, float] = {}
@@ -163,6 +165,7 @@ class Reach:
             is_stalled=node in self.stalled,
             moves=self._moves.get(node, 0),
             resends=self._knows_stalls(node),
+            is_syncing=old is None or node in self._syncing,
         )
         if old == hop:
             return []

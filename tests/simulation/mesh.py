@@ -27,6 +27,7 @@ from majula.routing import effects
 from majula.routing.anti_entropy import WINDOW_BATCHES
 from majula.routing.forwarding import Hop
 from majula.routing.node import RouterCore
+from majula.routing.replicas import REPLICATED
 from majula.routing.settings import RouterSettings
 from majula.tables.effects import CompleteVersion
 from majula.tables.mesh import mesh_key, split_mesh_key
@@ -133,8 +134,8 @@ class Node:
         self.core.role_changed("gateway:1", self.incarnation, world.now, is_here=True)
         self.core.role_changed(ROLE, self.boot_epoch, world.now, is_here=True)
         self.core.table_changed("node.interest", self.wants.items(), (), world.now)
-        for table in ("node.interest", "node.services", "node.retained"):
-            self.tell_whole(table, is_urgent=False)
+        for table in REPLICATED:
+            self.tell_whole(f"node.{table}", is_urgent=False)
         self.armed = inf
         self.step()
 
@@ -478,6 +479,8 @@ class World:
         reached = core.reach.rows.keys() | {name}
         if reached != component:
             yield f"{name} reaches {len(reached)} nodes instead of {len(component)}: {sorted(reached ^ component)[:5]}"
+        if syncing := [other for other, hop in core.reach.rows.items() if hop.is_syncing]:
+            yield f"{name} still waits for the subscriptions of {syncing[:5]}"
         # What nodes that are away subscribe to stays for a while.
         known, away = node.tables.get("mesh.interest", {}), core.reach.away
         content = {key: value for key, value in known.items() if split_mesh_key(key)[0] not in away}
