@@ -11,7 +11,7 @@ from aiohttp import web
 
 from majula.api.http.request_session import WARNING, attach_for
 from majula.api.http.responses import SAFETY_HEADERS
-from majula.api.packages.package import is_object
+from majula.api.packages.package import is_object, slow_package
 from majula.api.packages.private import packages_of_send
 from majula.api.packages.recent import RECENT
 from majula.api.rendering import WRITES, render_each_once
@@ -38,6 +38,33 @@ _MESSAGE_S = 1e-6
 _BYTE_S = 2e-9
 
 _encode = msgspec.json.Encoder().encode
+
+
+class _Gap:
+    """The events that found no room before a stream began, as one SLOW for each kind of loss."""
+
+    def __init__(self) -> None:
+        self.notices: dict[tuple[bool, bool], headers.Slow] = {}
+
+    def drop(self, frames: list[bytes], events: bytes) -> None:
+        """Count the events that were rendered from these frames."""
+        messages = events.count(b"\n\n")
+        size = len(events)
+        for header, _ in map(split_frame, frames):
+            # A notice is not a message. The client must still hear of the loss that it reports.
+            if isinstance(header, headers.Slow):
+                self._add(header)
+                messages -= 1
+                size -= len(slow_event(header))
+        if messages:
+            self._add(headers.Slow(messages, size))
+
+    def _add(self, notice: headers.Slow) -> None:
+        flags = (notice.between_nodes, notice.count_unknown)
+        earlier = self.notices.get(flags, headers.Slow(0))
+        messages = earlier.dropped_messages + notice.dropped_messages
+        size = earlier.dropped_bytes + notice.dropped_bytes
+        self.notices[flags] = headers.Slow(messages, size, *flags)
 
 
 class EventStream:
@@ -69,18 +96,18 @@ class EventStream:
         else:
             self._context.switch.client_ingress.submit(self._session, subscribe, b"", self._context.loop.time())
         self._context.wake()
-        dropped = headers.Slow(0, 0)
+        gap = _Gap()
         while not self._acknowledged.done():
             await self.news.wait()
             self.news.clear()
             # Messages may come before the answer, which takes seconds with `sync`. They must be taken from the outbox.
-            taken = self._read_outbox()
-            if not dropped.dropped_messages and len(self._backlog) + len(taken) <= _BACKLOG_BYTES:
+            frames = take_frames(self._context, self._session, is_last=self.is_over)
+            taken = WRITES.render(frames, self._encoding, self._join_events)
+            if not gap.notices and len(self._backlog) + len(taken) <= _BACKLOG_BYTES:
                 self._backlog += taken
-            elif taken:
-                dropped = headers.Slow(dropped.dropped_messages + taken.count(b"\n\n"), dropped.dropped_bytes + len(taken))
-        if dropped.dropped_messages:
-            self._backlog += b"".join(self._render(dropped, b""))
+            else:
+                gap.drop(frames, taken)
+        self._backlog += b"".join(map(slow_event, gap.notices.values()))
         error = self._acknowledged.exception()
         # Private messages are read at this gateway in any case, even while the router is away.
         if error is not None and not (subscribe is None and isinstance(error, Unavailable)):
@@ -140,8 +167,7 @@ class EventStream:
                 fields = {"method": "ERROR", "error": header.message, "code": header.code, "detail": header.detail}
                 return [b"event: error\ndata: %b\n\n" % _encode(fields)]
             case headers.Slow():
-                dropped = {"dropped_messages": header.dropped_messages, "dropped_bytes": header.dropped_bytes}
-                return [b"event: slow\ndata: %b\n\n" % _encode({"method": "SLOW", **dropped})]
+                return [slow_event(header)]
             case headers.Reconnect():
                 advice = {"method": "RECONNECT", "after_ms": header.after_ms, "reason": header.reason}
                 return [b"event: reconnect\nretry: %d\ndata: %b\n\n" % (header.after_ms, _encode(advice))]
@@ -158,6 +184,11 @@ class EventStream:
             text = one_line(RECENT.text_of(header.encoding, message)) or b"{}"
             events.append(start + (text if not self._only_objects or is_object(text) else b'{"message":%b}' % text) + b"}\n\n")
         return events
+
+
+def slow_event(notice: headers.Slow) -> bytes:
+    """The event that reports a loss."""
+    return b"event: slow\ndata: %b\n\n" % slow_package(notice)
 
 
 def one_line(json: bytes) -> bytes:

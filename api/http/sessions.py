@@ -20,7 +20,7 @@ from collections import deque
 import msgspec
 from aiohttp import web
 
-from majula.api.http.events import one_line, respond, take_frames, wake_stream
+from majula.api.http.events import one_line, respond, slow_event, take_frames, wake_stream
 from majula.api.http.request_session import asker_of, until_relieved
 from majula.api.http.responses import json_answer
 from majula.api.packages.packages import Packages
@@ -36,6 +36,7 @@ from majula.gateway.operations import (
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.transport import GatewayContext, run_steps
 from majula.wire.frames import join_frames
+from majula.wire.headers import Slow
 
 SECRET_HEADER = "Majula-Session"  # noqa: S105 - the name of a header
 
@@ -144,8 +145,7 @@ class HttpSession:
         events = [_event(number, package) for number, package in self._kept if number > last_seen]
         missing = self._last - last_seen - len(events)
         if missing > 0:
-            fields = {"method": "SLOW", "dropped_messages": missing, "dropped_bytes": 0}
-            events.insert(0, b"event: slow\ndata: %b\n\n" % _encode(fields))
+            events.insert(0, slow_event(Slow(missing)))
         return b"".join(events)
 
     def take(self, *, is_last: bool) -> bytes:

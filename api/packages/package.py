@@ -240,3 +240,13 @@ def read_bare(text: bytes) -> Bare:
         return _decode_bare(text)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return Bare()
+
+
+def slow_package(header: headers.Slow) -> bytes:
+    """The package SLOW. It has each flag only if that is set."""
+    fields = {"method": "SLOW", "dropped_messages": header.dropped_messages, "dropped_bytes": header.dropped_bytes}
+    if header.between_nodes:
+        fields["between_nodes"] = True
+    if header.count_unknown:
+        fields["count_unknown"] = True
+    return msgspec.json.encode(fields)

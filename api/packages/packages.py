@@ -39,6 +39,7 @@ from majula.api.packages.package import (
     read_sound_batch,
     result_package,
     returned_id,
+    slow_package,
     unreadable,
 )
 from majula.api.packages.publications import (
@@ -570,8 +571,7 @@ class Packages:
                     return []
                 return [b'{"method":"CANCEL","invokeid":%d}' % header.call]
             case headers.Slow():
-                fields = {"method": "SLOW", "dropped_messages": header.dropped_messages, "dropped_bytes": header.dropped_bytes}
-                return [_encode(fields)]
+                return [slow_package(header)]
             case headers.Hold():
                 caller = {"source": header.source, "source_node": header.source_node}
                 return [_encode({"method": "HOLD", **caller, "hold_ms": header.hold_ms, "is_for_path": header.is_for_path})]

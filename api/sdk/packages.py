@@ -83,6 +83,8 @@ class _Package(msgspec.Struct):
     headers: dict[str, str] | None = None
     dropped_messages: int = 0
     dropped_bytes: int = 0
+    between_nodes: bool = False
+    count_unknown: bool = False
     after_ms: int = 0
     stay: bool = False
     node: str = ""
@@ -375,7 +377,8 @@ class JsonPackages:
                 method = "" if request else package.refused
                 return encode_frame(headers.Error(request, package.code, str(message), package.detail, method))
             case "SLOW":
-                return encode_frame(headers.Slow(package.dropped_messages, package.dropped_bytes))
+                flags = (package.between_nodes, package.count_unknown)
+                return encode_frame(headers.Slow(package.dropped_messages, package.dropped_bytes, *flags))
             case "HOLD":
                 return encode_frame(headers.Hold(package.source, package.source_node, package.hold_ms, package.is_for_path))
             case "RECONNECT":

@@ -12,7 +12,7 @@ from majula.gateway.egress import Egress
 from majula.gateway.mesh.peers import Peer
 from majula.gateway.routes import Routes
 from majula.messages.base import Role
-from majula.wire.frames import encode_frame
+from majula.wire.frames import encode_slow
 from majula.wire.headers import JSON, Publish, Slow
 
 # Another node can claim any count, and the sum of its claims must still fit into a frame.
@@ -42,7 +42,7 @@ class EventGaps:
         for group_route in route.groups:
             gateways.update(role for role, _ in (*group_route.group.remote, *group_route.group.far))
 
-        frame = encode_frame(Slow(count), topic.encode())
+        frame = encode_slow(Slow(count), topic.encode())
         for role, peer in self._peers.items():
             # Another node does not say which of its gateways have plain subscribers, so each of them gets the notice.
             if role in gateways or peer.node in nodes:

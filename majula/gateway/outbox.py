@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from majula.gateway.overflow import CALLS, Overflow
 from majula.gateway.settings import GatewayLimits
-from majula.wire.frames import encode_frame
+from majula.wire.frames import encode_slow
 from majula.wire.headers import Slow
 
 # Twice the limit of one message: two answers of the largest size always fit.
@@ -311,7 +311,7 @@ class Outbox:
 
     def _tell(self) -> None:
         """Put a SLOW frame at the gap: dropped frames are newer than waiting ones and older than later ones."""
-        frame = encode_frame(Slow(self._dropped_messages, self._dropped_bytes))
+        frame = encode_slow(Slow(self._dropped_messages, self._dropped_bytes))
         self._frames.append(frame)
         self._counts.append(0)
         self.bytes += len(frame)

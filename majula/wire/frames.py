@@ -16,7 +16,7 @@ from itertools import pairwise
 import msgspec
 
 from majula.errors import InvalidRequest, ProtocolError, TooLarge
-from majula.wire.headers import AnyHeader, Call, Encoding, Header, Result, Subscribe
+from majula.wire.headers import AnyHeader, Call, Encoding, Header, Result, Slow, Subscribe
 from majula.wire.scalars import exact_scalar
 
 _PREFIX = struct.Struct("<IH")
@@ -88,6 +88,14 @@ def encode_subscribe(header: Subscribe) -> bytes:
     if header.held is None:
         head = _encode(msgspec.msgpack.decode(head)[:-1])
     return pack_frame(head)
+
+
+def encode_slow(header: Slow, body: bytes = b"") -> bytes:
+    """The frame of a SLOW. It has the last two fields, the flags, only if one is set. Raises as `encode_header`."""
+    head = encode_header(header)
+    if not header.between_nodes and not header.count_unknown:
+        head = _encode(msgspec.msgpack.decode(head)[:-2])
+    return pack_frame(head, body)
 
 
 def decode_header(data: bytes | memoryview) -> AnyHeader:
