@@ -230,7 +230,7 @@ def connect(options: NodeOptions, *, client_id: str = "", on_state: StateCallbac
 
 
 class Ending:
-    """The end of the client of a command that runs on. Pass `on_state` to `connect`."""
+    """The end of the client of a command that runs on. Pass `on_state` to `connect`; it also reports lost messages."""
 
     def __init__(self) -> None:
         self._ended = asyncio.Event()
@@ -238,7 +238,9 @@ class Ending:
 
     def on_state(self, state: State) -> None:
         """Note a new state of the client. The client closes by itself if its node refuses it."""
-        if state.name == "closed" and not self._ended.is_set():
+        if state.name == "slow":
+            click.echo(f"warning: {printable(state.reason)}", err=True)
+        elif state.name == "closed" and not self._ended.is_set():
             self._lost = ConnectionLost(state.reason, cause=state.code)
             self._ended.set()
 

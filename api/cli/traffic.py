@@ -96,7 +96,10 @@ async def _publish(options: NodeOptions, topic: str, messages: Messages, *, reta
 def sub(
     options: NodeOptions, *, topics: tuple[str, ...], queue: str, retained: bool, count: int | None, for_s: float | None
 ) -> None:
-    """Print the messages of TOPICS until Ctrl-C. * matches one level, a last > all further ones."""
+    """Print the messages of TOPICS until Ctrl-C. * matches one level, a last > all further ones.
+
+    Lost messages are reported on standard error.
+    """
     with unfinished(count is not None):
         asyncio.run(_subscribe(options, topics, queue=queue, retained=retained, count=count, for_s=for_s))
 

@@ -726,6 +726,7 @@ def connect(
         trust: how to verify the gateway. The default trusts the system's authorities for TLS, and this user and root on a
             Unix socket.
         on_state: called with each `State`: connecting, connected, disconnected, slow, closed. It must not block.
+            Without it, lost messages are logged as warnings.
         encoding: the encoding of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.
         timeout_s: seconds for the first connection. Later, a lost connection is restored for as long as the client lives.
         buffer_bytes: limit for data that waits to be written, also while there is no connection.

@@ -7,6 +7,7 @@ import logging
 import warnings
 from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from contextvars import Context, copy_context
 from types import CoroutineType
 from typing import Literal
@@ -17,10 +18,14 @@ from majula.api.sdk.callbacks import Tasks, end_program, finish, is_left
 from majula.api.sdk.contexts import within
 from majula.api.sdk.outbox import Outbox
 from majula.errors import MajulaError
+from majula.wire.headers import Slow
 
 _log = logging.getLogger("majula.sdk")
 
 _REFUSAL_LOG_S = 1.0
+
+LOSS_REPORT_S = 10.0
+"""While messages keep being lost, their sum is reported at this interval."""
 
 StateName = Literal["connecting", "connected", "disconnected", "slow", "closed"]
 
@@ -29,13 +34,16 @@ class State(Struct, frozen=True):
     """One change of a connection's state.
 
     name: `connecting` (an attempt begins), `connected` (every subscription and function is active again), `disconnected` (the
-        client tries again by itself after `retry_in_s`), `slow` (messages were dropped because the program was too slow; the
-        connection goes on), `closed` (for good).
+        client tries again by itself after `retry_in_s`), `slow` (messages were lost, because the program was too slow or on
+        their way to it; the connection goes on), `closed` (for good).
     reason: one sentence; empty for `connecting` and `connected`.
     retry_in_s: seconds until the next attempt, for `disconnected`.
     dropped: number of dropped messages, for `slow`.
     topic: the subscription whose queue was full, for `slow`; empty: the gateway dropped the messages.
     code: the code of the error that has closed the client, for `closed`; `unauthorized` if its token is no longer accepted.
+    between_nodes: for `slow`: the messages were lost on the way from another node, and this program was not too slow. Their
+        topics are not known, so it may have missed none. A gateway up to 0.4.0 never sets this.
+    count_unknown: for `slow`: any number of messages may be lost, also none. `dropped` is at least 1, but is not their number.
     """
 
     name: StateName
@@ -44,6 +52,8 @@ class State(Struct, frozen=True):
     dropped: int = 0
     topic: str = ""
     code: str = ""
+    between_nodes: bool = False
+    count_unknown: bool = False
 
 
 StateCallback = Callable[[State], object]
@@ -58,7 +68,7 @@ class Statistics(Struct, frozen=True):
     published_messages: messages that are written, or waiting in the buffer. received_messages: messages for subscriptions.
     sent_bytes, received_bytes: size of all frames, without the transport's own framing and TLS.
     waiting_bytes: bytes in the buffer.
-    slow_notices: how often messages were dropped because the program was too slow. dropped_messages: how many.
+    slow_notices: how often the state `slow` was reported. dropped_messages: the sum of its `dropped`.
     refused: frames that the gateway refused, and that no call of this client waited for.
     wishes: subscriptions and functions that the program wants. requests: requests without an answer yet.
     open_calls: calls of this program without an answer yet. running_calls: calls that this program is answering.
@@ -97,7 +107,62 @@ class Statistics(Struct, frozen=True):
     private_failures: int
 
 
+def _slow_state(topic: str, dropped: int, *, between_nodes: bool, count_unknown: bool) -> State:
+    if count_unknown:
+        messages = "an unknown number of messages may have been"
+    elif dropped == 1:
+        messages = "1 message was"
+    else:
+        messages = f"{dropped} messages were"
+
+    if between_nodes:
+        reason = f"{messages} lost between nodes, on the subscribed topics or on others"
+    elif topic:
+        reason = f"{messages} dropped, because this program reads {topic} too slowly"
+    else:
+        # A gateway up to 0.4.0 does not say that a loss happened between nodes.
+        reason = f"{messages} dropped, because this program or the path to it is too slow, or because a node or a link failed"
+    return State("slow", reason, dropped=dropped, topic=topic, between_nodes=between_nodes, count_unknown=count_unknown)
+
+
+class _LossLog:
+    """Logs the first loss at once. Further ones are added up for `LOSS_REPORT_S`, and each kind of loss gets one line."""
+
+    def __init__(self) -> None:
+        self.is_closed = False
+        self._unlogged: dict[tuple[bool, bool], State] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def add(self, loss: State) -> None:
+        kind = (loss.between_nodes, loss.count_unknown)
+        earlier = self._unlogged.get(kind)
+        if earlier is not None:
+            topic = loss.topic if loss.topic == earlier.topic else ""
+            dropped = earlier.dropped + loss.dropped
+            loss = _slow_state(topic, dropped, between_nodes=loss.between_nodes, count_unknown=loss.count_unknown)
+        self._unlogged[kind] = loss
+        if self._timer is None:
+            self._flush()
+
+    def close(self) -> None:
+        """Log what is left. Later losses are logged at once, because the event loop may end."""
+        self.is_closed = True
+        if self._timer is not None:
+            self._timer.cancel()
+        self._flush()
+
+    def _flush(self) -> None:
+        self._timer = None
+        if self._unlogged and not self.is_closed:
+            with suppress(RuntimeError):  # a program may call `report_slow` outside an event loop
+                self._timer = asyncio.get_running_loop().call_later(LOSS_REPORT_S, self._flush)
+        for loss in self._unlogged.values():
+            _log.warning("messages.lost reason=%s", loss.reason)
+        self._unlogged.clear()
+
+
 _MAX_LEFT = 1_024
+_NO_NOTICE = Slow(0)
 
 
 class Reports:
@@ -110,9 +175,9 @@ class Reports:
 
     def __init__(self, on_state: StateCallback | None, tasks: Tasks) -> None:
         self.slow_notices = 0
-        """How often messages were dropped because the program was too slow."""
+        """How often the state `slow` was reported."""
         self.dropped = 0
-        """How many messages were dropped because the program was too slow."""
+        """The sum of its `dropped`."""
         self.refused = 0
         """Number of frames that the gateway refused, and that no call of this client waited for."""
         self._on_state, self._tasks = on_state, tasks
@@ -120,9 +185,13 @@ class Reports:
         self._finishing: asyncio.Task[None] | None = None
         self._unlogged = 0
         self._refusals_from = 0.0  # loop time before which no further refusal is logged
+        self._loss_log = _LossLog()
+        self._notice = _NO_NOTICE  # the SLOW that is being reported
 
     def state(self, state: State) -> None:
         """Call the program's callback."""
+        if state.name == "closed":
+            self._loss_log.close()
         if self._on_state is not None:
             try:
                 self.follow(self._on_state(state))
@@ -149,14 +218,25 @@ class Reports:
             result, context = self._left.popleft()
             await within(context, finish(result, lambda error: _log.error("callback.failed reports", exc_info=error)))
 
+    def notice(self, header: Slow, report_slow: Callable[[str, int], None]) -> None:
+        """Report a SLOW of the gateway through the client's `report_slow`, which calls `slow`."""
+        # Programs override that method with two parameters, so the flags cannot be its arguments.
+        self._notice = header
+        try:
+            report_slow("", header.dropped_messages)
+        finally:
+            self._notice = _NO_NOTICE
+
     def slow(self, topic: str, dropped: int) -> None:
         """Report dropped messages. topic: the subscription whose queue was full; empty: a node dropped or lost them."""
         self.slow_notices += 1
         self.dropped += dropped
-        reason = "this program does not take its messages fast enough"
-        if not topic:
-            reason += ", or they were lost between nodes"
-        self.state(State("slow", reason=reason, dropped=dropped, topic=topic))
+        loss = _slow_state(topic, dropped, between_nodes=self._notice.between_nodes, count_unknown=self._notice.count_unknown)
+        # `closed` is the last state that the callback gets.
+        if self._on_state is None or self._loss_log.is_closed:
+            self._loss_log.add(loss)
+        else:
+            self.state(loss)
 
     def refusal(self, error: MajulaError, method: str, now: float) -> None:
         """Log one line a second at most, because refusals often come by the thousand. `refused` counts all."""

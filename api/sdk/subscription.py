@@ -27,6 +27,7 @@ from majula.api.sdk.callbacks import (
 from majula.api.sdk.contexts import within
 from majula.api.sdk.message import Message, typed
 from majula.api.sdk.payloads import PayloadType
+from majula.api.sdk.state import LOSS_REPORT_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError
 
 _log = logging.getLogger("majula.sdk")
@@ -136,6 +137,7 @@ class Subscription:
         """How many messages have ever entered the queue."""
         self._unreported = 0  # dropped since the last report
         self._is_slow = False
+        self._report_timer: asyncio.TimerHandle | None = None
         self._waiters: list[asyncio.Future[None]] = []
         self.is_draining = False
         self.serves_handler = is_in_handler()
@@ -288,6 +290,7 @@ class Subscription:
         self._ended = True
         self._error = self._error or error
         self._wake()
+        self._report()
         return self._consumer
 
     def forget_after(self, enqueued: int) -> None:
@@ -374,8 +377,7 @@ class Subscription:
         self._queued_bytes -= len(message.data)
         if self._is_slow and not self._queue:
             self._is_slow = False
-            if self._unreported:
-                self._report()
+            self._report()
         return message
 
     async def _arrival(self) -> None:
@@ -400,10 +402,18 @@ class Subscription:
         if not self._is_slow:
             self._is_slow = True
             self._report()
+        elif self._report_timer is None:
+            # The program may never catch up.
+            self._report_timer = self._loop().call_later(LOSS_REPORT_S, self._report)
 
     def _report(self) -> None:
-        count, self._unreported = self._unreported, 0
-        self._owner.report_slow(self.topic, count)
+        if self._report_timer is not None:
+            self._report_timer.cancel()
+            self._report_timer = None
+        count = self._unreported
+        self._unreported = 0
+        if count:
+            self._owner.report_slow(self.topic, count)
 
     def _convert(self, messages: list[Message], convert: Callable[[Message, T], Message], by: T) -> list[Message]:
         converted: list[Message] = []

@@ -54,7 +54,7 @@ def connect(
     functions are plain, and run in threads of the client: they may block, and may use the client.
 
     Args:
-        on_state: called with each `State`, in a thread of its own.
+        on_state: called with each `State`, in a thread of its own. Without it, lost messages are logged as warnings.
         threads: limit for callbacks and functions that run at one time; more wait. Each worker of a store may use as many again.
         per_process: do not connect now. Each process that uses the client gets a session of its own at its first use, which then
             raises the errors below. For a module that a server imports before it forks its workers.

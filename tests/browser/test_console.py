@@ -233,6 +233,17 @@ async def test_hidden_tab_asks_for_nothing(console):
     assert await console.page.evaluate(count, False) > 0
 
 
+async def test_tail_warns_of_a_loss_between_nodes_and_does_not_count_it(console):
+    events = (
+        'event: slow\ndata: {"method":"SLOW","dropped_messages":30,"between_nodes":true}\n\n'
+        'event: slow\ndata: {"method":"SLOW","dropped_messages":7}\n\n'
+    )
+    await console.page.route(re.compile("/topics/gap/messages"), lambda route: route.fulfill(body=events), times=1)
+    await console.follow("gap")
+    await console.sees("Messages may have been lost between nodes")
+    await console.sees("0 shown, 7 left out")
+
+
 async def test_tail_keeps_200_messages_and_shows_bytes_by_size_and_beginning(console, pair):
     await console.follow(" tail.> ")
     for number in range(248):

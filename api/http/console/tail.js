@@ -45,7 +45,9 @@ async function follow(topic, signal, draw) {
     }, DRAW_MS);
   };
   const take = (event) => {
-    if (event.method === "SLOW") change({ count: tail.count + event.dropped_messages });
+    // A loss between nodes may concern other topics, so it is not counted.
+    if (event.method === "SLOW" && event.between_nodes) change({ hasGap: true });
+    else if (event.method === "SLOW") change({ count: tail.count + event.dropped_messages });
     if (event.method === "ERROR") change({ error: failure(event.code, event.error) });
     if (event.method !== "PUBLISH") return;
     change({ count: tail.count + 1 });
@@ -69,7 +71,7 @@ async function follow(topic, signal, draw) {
 
 export function Tail() {
   const [topic, setTopic] = useState("");
-  const [{ rows = [], count = 0, breaks, isLive, error }, setTail] = useState({});
+  const [{ rows = [], count = 0, breaks, hasGap, isLive, error }, setTail] = useState({});
   useLayoutEffect(() => {
     if (!topic) return undefined;
     const ending = new AbortController();
@@ -92,6 +94,7 @@ export function Tail() {
     </header>
     <${Problem} error=${topic && error} retries />
     ${breaks > 0 && html`<p class="notice warn">The stream was interrupted. Messages of that time are neither shown nor counted.</p>`}
+    ${hasGap && html`<p class="notice warn">Messages may have been lost between nodes. They are neither shown nor counted.</p>`}
     ${rows.length > 0 && html`<${Table} columns=${["number", "at", "topic", "payload"]} rows=${rows} />`}
     <footer><code>majula sub</code><span>${rows.length} shown, ${number(count - rows.length)} left out</span></footer>
   </section>`;

@@ -85,7 +85,9 @@ export class Topics {
     this.#requests = requests;
     this.#standing = standing;
     session.receive(PUBLISH, (header, body) => this.#deliver(header, body));
-    session.receive(SLOW, ([, dropped]) => session.reportSlow("", dropped));
+    session.receive(SLOW, ([, dropped, , betweenNodes, countUnknown]) => {
+      session.reportSlow("", dropped, { betweenNodes, countUnknown });
+    });
     session.on("closed", (error, isRefused) => {
       for (const interest of this.#all()) this.#end(interest, isRefused ? error : undefined);
     });

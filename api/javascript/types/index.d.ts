@@ -73,7 +73,7 @@ export interface State {
    * - `connecting`: an attempt begins.
    * - `connected`: every subscription and function is active again, except those that `onError` has got as refused.
    * - `disconnected`: the client tries again by itself.
-   * - `slow`: received messages were dropped; the connection goes on.
+   * - `slow`: messages were lost, because the program was too slow or on their way to it; the connection goes on.
    * - `closed`: final.
    */
   readonly name: "connecting" | "connected" | "disconnected" | "slow" | "closed";
@@ -87,6 +87,13 @@ export interface State {
   readonly dropped: number;
   /** For `slow`: the subscription whose queue was full. Empty: the gateway dropped the messages. */
   readonly topic: string;
+  /**
+   * For `slow`: the messages were lost on the way from another node, and this program was not too slow. Their topics are not
+   * known, so it may have missed none. A gateway up to 0.4.0 never sets this.
+   */
+  readonly betweenNodes: boolean;
+  /** For `slow`: any number of messages may be lost, also none. `dropped` is at least 1, but is not their number. */
+  readonly countUnknown: boolean;
 }
 
 export type MessageHeaders = Readonly<Record<string, string>>;
