@@ -488,6 +488,12 @@ CAPTURE_LOSING: Final = _declare(
     "Publications that a store captures are lost, or were within the last minute.",
     "Remove the cause that the text names, or append with confirmation instead.",
 )
+CAPTURE_GAP: Final = _declare(
+    "capture_gap",
+    "warning",
+    "A loss between nodes was reported within the last minute. Its topics are not known, so a store may lack publications.",
+    "See `majula events 'link.*'`. If no message may be missing, append to a store that forwards instead.",
+)
 FORWARD_FAILING: Final = _declare(
     "forward_failing",
     "problem",

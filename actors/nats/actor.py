@@ -221,7 +221,7 @@ class NatsActor(MajulaActor):
 
     def _node_changed(self, state: State) -> None:
         if state.name == "slow":
-            self._counts.lose("slow", state.topic, state.dropped)
+            self._counts.note_loss(state)
         elif state.name == "disconnected":
             self._node_problem = f"the bridge is not connected to its node: {state.reason}"
         elif state.name == "connected":

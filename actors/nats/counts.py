@@ -6,10 +6,11 @@ from collections import Counter
 from typing import Literal
 
 from majula.actorsystem.actor import MajulaActor
+from majula.api.sdk.state import State
 from majula.errors import MajulaError
 from majula.rates import EventThrottle
 
-Loss = Literal["buffer", "slow", "gap", "duty", "node"]
+Loss = Literal["buffer", "slow", "gap", "duty", "node", "mesh"]
 
 _LARGEST_COUNT = (1 << 63) - 1  # what a message between actors carries; other clients of NATS state the gaps
 
@@ -28,6 +29,14 @@ class Counts:
         self.refused[error.code] += 1
         if occurred := self._throttle.occurred(error.code, self._actor.loop.time()):
             self._actor.event("nats.refused", subject=subject, code=error.code, reason=error.message, repeated=occurred - 1)
+
+    def note_loss(self, loss: State) -> None:
+        """Take the state `slow` of the bridge's client."""
+        if loss.between_nodes:
+            # The notice counts messages of any topic, so the number of lost exports is unknown.
+            self.lose("mesh", "", 0)
+        else:
+            self.lose("slow", loss.topic, loss.dropped)
 
     def lose(self, reason: Loss, subject: str, messages: int) -> None:
         """Count and report a loss. messages: 0 if their number is unknown."""

@@ -173,7 +173,7 @@ class StoreActor(MajulaActor):
 
     def _on_state(self, state: State) -> None:
         if state.name == "slow":
-            self._capture.lose(state.dropped, "they came faster than the store read them")
+            self._capture.note_loss(state)
         else:
             self._is_connected = state.name == "connected"
 
@@ -311,6 +311,8 @@ class StoreActor(MajulaActor):
         if self._scheduler is not None:
             yield from self._scheduler.findings()
         yield from self._functions.health.dead_letters()
+        if warning := self._capture.warning:
+            yield findings.CAPTURE_GAP(warning)
 
     def _faults(self) -> Iterator[Finding]:
         """Where the store does not work as configured."""
@@ -394,6 +396,7 @@ class StoreActor(MajulaActor):
             "dead_letters_total": functions.dead_letters,
             "captured_total": self._capture.stored,
             "capture_lost_total": self._capture.lost,
+            "capture_gaps_total": self._capture.gaps,
             "unread_deleted_total": contents.unread_deleted,
             "is_working": int(not problem),
         }

@@ -14,6 +14,7 @@ from typing import Final
 from majula.api.sdk.client import Client
 from majula.api.sdk.message import Message
 from majula.api.sdk.payloads import unwrap_bytes
+from majula.api.sdk.state import State
 from majula.errors import LimitReached, MajulaError, NotNow, TooLarge
 from majula.store import records
 from majula.store.engine import Record
@@ -24,7 +25,7 @@ _WAITING_BYTES: Final = 16 << 20
 _OVERHEAD_BYTES: Final = 256  # of a record in memory
 _BATCH_BYTES: Final = 1 << 20
 _AGAIN_S: Final = 0.5
-_PROBLEM_S: Final = 60.0  # for so long a loss is a problem in the node's status
+_PROBLEM_S: Final = 60.0  # for so long a loss is a finding in the node's status
 
 
 class Capture:
@@ -44,12 +45,16 @@ class Capture:
         self._is_idle = asyncio.Event()
         self._lost_at = -inf
         self._reason = ""  # of the last loss
+        self._gap_at = -inf
+        self._gap_reason = ""
         self._deaf = ""  # why it has no subscription just now
         self.has_listened = asyncio.Event()
         self.stored = 0
         """Publications that were stored since the start."""
         self.lost = 0
         """Publications that were lost since the start."""
+        self.gaps = 0
+        """Notices of a loss between nodes since the start."""
 
     @property
     def problem(self) -> str:
@@ -57,7 +62,24 @@ class Capture:
         is_recent = self._loop.time() - self._lost_at < _PROBLEM_S
         return self._deaf or (f"captured messages were lost: {self._reason}" if is_recent else "")
 
-    def lose(self, messages: int, reason: str) -> None:
+    @property
+    def warning(self) -> str:
+        """The last loss between nodes, if it was reported within the last minute."""
+        if self._loop.time() - self._gap_at >= _PROBLEM_S:
+            return ""
+        return f"captured messages may be missing: {self._gap_reason}"
+
+    def note_loss(self, loss: State) -> None:
+        """Take the state `slow` of the store's client."""
+        if loss.between_nodes:
+            # Every subscriber gets this notice, so the messages may all belong to other topics.
+            self.gaps += 1
+            self._gap_at = self._loop.time()
+            self._gap_reason = loss.reason
+        else:
+            self._lose(loss.dropped, "they came faster than the store read them")
+
+    def _lose(self, messages: int, reason: str) -> None:
         """Count publications that are not stored."""
         self.lost += messages
         self._lost_at = self._loop.time()
@@ -89,14 +111,14 @@ class Capture:
 
     def _take(self, publication: Message) -> None:
         if self._waiting_bytes > _WAITING_BYTES:
-            self.lose(1, "they came faster than the store took them")
+            self._lose(1, "they came faster than the store took them")
             return
         encoding, data = unwrap_bytes(publication.encoding, publication.data)
         message = records.message_of(publication.topic, encoding, data, publication.headers, next(self._ids))
         try:
             record = records.record_of(message, self._record_bytes)
         except MajulaError as error:
-            self.lose(1, error.message)
+            self._lose(1, error.message)
             return
         self._waiting.append(record)
         self._waiting_bytes += _size(record)
@@ -137,7 +159,7 @@ class Capture:
                     await self._append(batch[: len(batch) // 2])
                     await self._append(batch[len(batch) // 2 :])
                 else:
-                    self.lose(len(batch), error.message)
+                    self._lose(len(batch), error.message)
             else:
                 self.stored += len(batch)
             return

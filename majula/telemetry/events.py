@@ -280,10 +280,10 @@ EVENTS: Final[Mapping[str, EventType]] = {
     ),
     "nats.lost": EventType(
         "warning",
-        "Messages have not crossed the bridge to NATS.",
+        "Messages have not crossed the bridge to NATS. If their number is unknown, it may be 0.",
         {
             "subject": "of one of them, if it is known",
-            "reason": "`buffer`, `slow`, `gap`, `duty` or `node`",
+            "reason": "`buffer`, `slow`, `gap`, `duty`, `node` or `mesh`",
             "messages": "how many, or `unknown`",
             "repeated": "further ones since the last report; there is one a minute at most",
         },

@@ -185,6 +185,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "dead_letters_total": _count("Messages that have become dead letters."),
         "captured_total": _count("Publications that were stored."),
         "capture_lost_total": _count("Publications that matched `capture` and could not be stored."),
+        "capture_gaps_total": _count("Notices of a loss between nodes, which may have included captured topics."),
         "unread_deleted_total": _count("Messages that were deleted for size or age before they were consumed."),
         "is_working": Metric("0: the store has a problem, which `stores.list` names."),
     },

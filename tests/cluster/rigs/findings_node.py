@@ -19,6 +19,7 @@ from majula.actors.telemetry import actor as telemetry
 from majula.actorsystem import sockets
 from majula.auth.retained_readers import RetainedReaders
 from majula.election import vacancy
+from majula.gateway.mesh.ingress import MeshIngress
 from majula.link import dialing, heartbeat
 from majula.rates import FailureStreak
 from majula.routing import duplicates
@@ -44,6 +45,15 @@ def without_root(found):
     return lambda actor: (one for one in found(actor) if one.code != findings.NGINX_AS_ROOT.name)
 
 
+def losing(receive, word):
+    """Frames of other nodes that contain this word do not arrive."""
+
+    def receive_others(ingress, chunk, spans, now):
+        receive(ingress, chunk, [(start, body, end) for start, body, end in spans if word not in chunk[body:end]], now)
+
+    return receive_others
+
+
 if __name__ == "__main__":
     patient = partial(PingSettings, interval_s=0.25, misses=1_000)
     replace(plan, PingSettings=patient, _COMPACT_PINGS=patient())
@@ -65,6 +75,8 @@ if __name__ == "__main__":
         replace(RetainedReaders, _tell_here=lambda readers: readers._told.update({HERE: b""}))
     if "CANNOT_METER" in os.environ:  # as a node before 0.4.0 beats
         replace(heartbeat, Beat=lambda *fields: Beat(*fields[:-1]))
+    if word := os.environ.get("LOSES_FRAMES_WITH"):
+        replace(MeshIngress, receive=losing(MeshIngress.receive, word.encode()))
     if "DNS_RECORDS" in os.environ:
         use_records()
     replace(member, _SAVE_ENTRIES=1)

@@ -87,6 +87,18 @@ async def dead_letters_and_captured_messages_find_no_room(stage):
         await client.store(name).consume("operator", lambda _: None)
 
 
+@scene(Expected(findings.CAPTURE_GAP, "store:meters", "lost between nodes"))
+async def publications_of_another_topic_are_lost_between_nodes(stage):
+    meters = {"name": "meters", "capture": ["meter"]}
+    a, b = await stage.pair({"stores": [meters], "environment": {"LOSES_FRAMES_WITH": "unlucky"}})
+    await (await a.connect()).subscribe("chat", sync=True)
+    publisher = await b.connect()
+    yield
+    publishing = stage.keep_doing(partial(publisher.publish, "chat", "unlucky"))
+    yield
+    await cancel(publishing)
+
+
 @scene(
     Expected(findings.QUEUE_UNATTENDED, "store:jobs", "21 jobs are due in the queue jobs"),
     Expected(findings.QUEUE_UNATTENDED, "store:mails", "1 job is due in the queue mails"),
