@@ -599,7 +599,7 @@ class Session:
                 self._rtt_s = time.perf_counter() - pinged_at
             self._step(events.Received(header, b""))
         elif type(header) is wire.Slow:
-            self.report_slow("", header.dropped_messages)
+            self._reports.notice(header, self.report_slow)
         else:
             self._step(events.Received(header, chunk[body:end]))
 

@@ -224,7 +224,7 @@ class Moved(Header, frozen=True, array_like=True, tag=MOVED_TYPE):
     publication: int
 
 
-class Received(Header, frozen=True, array_like=True, omit_defaults=True, tag=RECEIVED_TYPE):
+class Received(Header, frozen=True, array_like=True, tag=RECEIVED_TYPE):
     """The answer to MOVED: which FORWARDs of its sender have arrived.
 
     move: the value of the MOVED. publication: the sequence of the last delivered one with TOPIC.

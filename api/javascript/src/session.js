@@ -13,6 +13,7 @@ import {
 } from "./errors.js";
 import { ERROR, HELLO, Outbox, PROTOCOL_VERSION, RECONNECT, WELCOME } from "./frames.js";
 import { Heartbeat } from "./heartbeat.js";
+import { LossReports, reasonOf } from "./losses.js";
 import { watchPage } from "./page.js";
 import { TOKEN_IS_LATE, Tokens } from "./tokens.js";
 import { Change, Wait, guarded, within } from "./waiting.js";
@@ -78,6 +79,7 @@ export class Session {
   #reconnectAfterMs = 0;
   #stays = false; // at a stopping gateway, whose running handlers may call this client
   #refusalReportedAt = -Infinity;
+  #losses = new LossReports((error) => this.report(error));
   /** @type {MajulaError | undefined} The gateway's last word before it closes. */
   #farewell;
   /** @type {MajulaError | undefined} */
@@ -295,10 +297,10 @@ export class Session {
    * @param {string} topic of the subscription; empty: the gateway has dropped the messages.
    * @param {number} dropped
    */
-  reportSlow(topic, dropped) {
-    const reason = `${dropped} messages were dropped, because this program or the path to it is too slow`;
-    if (this.#options.onState) this.#announce(stateOf("slow", { reason, dropped, topic }));
-    else this.#reportRarely(new Overloaded(reason, { topic, dropped }));
+  reportSlow(topic, dropped, { betweenNodes = false, countUnknown = false } = {}) {
+    const loss = { topic, dropped, betweenNodes, countUnknown };
+    if (this.#options.onState) this.#announce(stateOf("slow", { reason: reasonOf(loss), ...loss }));
+    else this.#losses.add(loss);
   }
 
   /**
@@ -536,6 +538,7 @@ export class Session {
     const connection = this.#detach("closed", error);
     this.#opened?.reject(refusal ?? error);
     for (const listener of this.#listeners.closed) listener(refusal ?? error, refusal !== undefined);
+    this.#losses.close();
     if (isWelcomed) await connection?.finish(CLOSE_MS);
     else connection?.abort();
     const dropped = this.#takeHeld().reduce((sum, { messages }) => sum + messages, connection?.backlogMessages ?? 0);
@@ -558,5 +561,5 @@ export class Session {
  * @returns {State}
  */
 function stateOf(name, fields) {
-  return { name, reason: "", code: "", retryInMs: 0, dropped: 0, topic: "", ...fields };
+  return { name, reason: "", code: "", retryInMs: 0, dropped: 0, topic: "", betweenNodes: false, countUnknown: false, ...fields };
 }
