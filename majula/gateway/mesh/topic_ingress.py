@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from majula.auth.remote_policy import Rights
 from majula.errors import MajulaError, ProtocolError
+from majula.gateway.mesh.pacing import Pacer
 from majula.gateway.mesh.peers import RemoteGateway
 from majula.gateway.mesh.reordering import MOVED_S, Reordering, read_predecessor
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS
@@ -27,7 +28,7 @@ from majula.wire.mesh import AFTER_TYPE, COPY, MARK_TYPE, Forward, Moved, decode
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
 
-# The limit for the publications of all senders that wait for older ones.
+# The limit for the publications of all senders that wait for older ones, or in the pacer.
 _MAX_REORDERED_BYTES = 16 << 20
 # After a wait in vain, gaps of that sender cause no wait until it has had none for this time.
 _LOSSY_S = 5.0
@@ -72,7 +73,7 @@ class Publisher:
     def begin(self, life: int) -> None:
         """Begin to follow another life of the gateway."""
         self.life = life
-        self.delivered = 0  # the number of the last delivered FORWARD
+        self.delivered = 0  # the number of the last FORWARD that was delivered, or waits in the pacer
         self.delivered_at = 0.0
         self.moved_after = 0  # the highest number that a MOVED has named
         self.lossy_until = -inf  # until then, a gap is taken for a loss at once
@@ -128,6 +129,7 @@ class TopicIngress:
         self._event_gaps = switch.event_gaps
 
         self._reorderings: dict[Publisher, Reordering] = {}
+        self._pacer: Pacer[Publisher] = Pacer()
         # Messages that a sender's first MARK counts, but that have not come here. It is asked whether they should have.
         self._unexplained: dict[Publisher, int] = {}
 
@@ -144,10 +146,20 @@ class TopicIngress:
         """
         _, body, end = span
         sequence = forward.sequence
-        if sequence <= publisher.delivered and publisher.may_be_overtaken(forward, now):
-            self.late += 1
-        elif sequence != publisher.delivered + 1 or publisher in self._reorderings:
+        if sequence <= publisher.delivered:
+            if publisher.may_be_overtaken(forward, now):
+                self.late += 1
+                return
+            # The higher number was forged.
+            self._stop_reordering(publisher, now)
+            publisher.delivered = sequence - 1
+
+        is_next = sequence == publisher.delivered + 1
+        if publisher in self._reorderings or not (is_next or self._may_skip_to(publisher, sequence, chunk[body:end], now)):
             self._reorder(publisher, forward, chunk[body:end], now)
+        elif publisher in self._pacer.backlogs:
+            self._pacer.credit(end - body)
+            self._pace(publisher, [(sequence, chunk[body:end])], now)
         else:
             publisher.delivered = sequence
             publisher.delivered_at = now
@@ -190,11 +202,14 @@ class TopicIngress:
     def forget(self, publisher: Publisher, now: float) -> None:
         """Deliver the sender's waiting publications, and expect nothing more from it."""
         self._stop_reordering(publisher, now)
+        for body in self._pacer.take_all(publisher):
+            self._deliver_late(publisher, body, now)
         self._unexplained.pop(publisher, None)
 
     def interrupt(self, publisher: Publisher, now: float) -> None:
         """Note that another gateway of this node gets the sender's publications, or has got them. That is no gap."""
         self._give_up(publisher, now)
+        self.forget(publisher, now)
         publisher.has_marked = False
         publisher.was_interrupted = True
 
@@ -217,27 +232,23 @@ class TopicIngress:
     # --- the order
 
     def _reorder(self, publisher: Publisher, forward: Forward, body: bytes, now: float) -> None:
-        """Deliver publications that may have overtaken others, or let them wait."""
-        sequence = forward.sequence
-        predecessor = read_predecessor(self._node_id, sequence, body)
-        if sequence <= publisher.delivered:
-            # The higher number was forged.
-            self._stop_reordering(publisher, now)
-            publisher.delivered = sequence - 1
-        if publisher not in self._reorderings and (predecessor <= publisher.delivered or self._accepts_gap(publisher, now)):
-            self._deliver_in_order(publisher, [(sequence, body)], now)
-            return
-
+        """Let publications that may have overtaken others wait, and pass on those that are in order now."""
+        predecessor = read_predecessor(self._node_id, forward.sequence, body)
         reordering = self._reordering_of(publisher, now)
-        ready = reordering.receive(sequence, predecessor, body, now, is_copy=forward.flags == COPY)
-        self._deliver_in_order(publisher, ready, now)
+        ready = reordering.receive(forward.sequence, predecessor, body, now, is_copy=forward.flags == COPY)
+        self._pace(publisher, ready, now)
         if reordering.is_done:
             self._stop_reordering(publisher, now)
-        elif sum(waiting.bytes for waiting in self._reorderings.values()) > _MAX_REORDERED_BYTES:
+        elif self._reordered_bytes() > _MAX_REORDERED_BYTES:
             self._give_up(publisher, now)
 
-    def _accepts_gap(self, publisher: Publisher, now: float) -> bool:
-        """Note a gap, and return whether it is useless to wait for copies."""
+    def _reordered_bytes(self) -> int:
+        return sum(reordering.bytes for reordering in self._reorderings.values())
+
+    def _may_skip_to(self, publisher: Publisher, sequence: int, body: bytes, now: float) -> bool:
+        """Return whether nothing is missing before this FORWARD, or it is useless to wait for copies."""
+        if read_predecessor(self._node_id, sequence, body) <= publisher.delivered:
+            return True  # The numbers between them went to other nodes.
         if now < publisher.lossy_until:
             # A full link keeps dropping frames.
             publisher.lossy_until = now + _LOSSY_S
@@ -261,18 +272,28 @@ class TopicIngress:
     def _stop_reordering(self, publisher: Publisher, now: float) -> None:
         reordering = self._reorderings.pop(publisher, None)
         if reordering is not None:
-            self._deliver_in_order(publisher, reordering.take_all(), now)
+            self._pace(publisher, reordering.take_all(), now)
 
-    def _deliver_in_order(self, publisher: Publisher, bodies: Iterable[tuple[int, bytes]], now: float) -> None:
+    def _pace(self, publisher: Publisher, bodies: Iterable[tuple[int, bytes]], now: float) -> None:
+        """Deliver FORWARDs that are in order, now or soon."""
         for sequence, body in bodies:
             if sequence <= publisher.delivered:
                 continue  # Both the original and a copy have waited.
             publisher.delivered = sequence
             publisher.delivered_at = now
-            try:
-                self._deliver(publisher, body, 0, len(body), now)
-            except MajulaError:
-                self.invalid += 1
+            self._pacer.add(publisher, body)
+        self._deliver_due(now)
+
+    def _deliver_due(self, now: float) -> None:
+        self._chores.are_due = True
+        for publisher, body in self._pacer.take_due(_MAX_REORDERED_BYTES - self._reordered_bytes(), now):
+            self._deliver_late(publisher, body, now)
+
+    def _deliver_late(self, publisher: Publisher, body: bytes, now: float) -> None:
+        try:
+            self._deliver(publisher, body, 0, len(body), now)
+        except MajulaError:
+            self.invalid += 1
 
     # --- losses
 
@@ -350,15 +371,15 @@ class TopicIngress:
 
     def next_deadline(self) -> float:
         """Return when `on_timer` must be called next, or `inf` if nothing is due."""
-        deadline = inf
+        deadline = self._pacer.due_at
         if self._unreported is not None:
-            deadline = self._report_at
+            deadline = min(deadline, self._report_at)
         for reordering in self._reorderings.values():
             deadline = min(deadline, reordering.until)
         return deadline
 
     def on_timer(self, now: float) -> None:
-        """Give up the publications that have not come in time, and send the notice that is due."""
+        """Give up the publications that have not come in time, and deliver the publications and the notice that are due."""
         for publisher, reordering in list(self._reorderings.items()):
             if now < reordering.until:
                 continue
@@ -366,4 +387,6 @@ class TopicIngress:
                 reordering.until = now + MOVED_S
             else:
                 self._give_up(publisher, now)
+        if now >= self._pacer.due_at:
+            self._deliver_due(now)
         self._send_due_report(now)

@@ -3,7 +3,7 @@
 import pytest
 
 from majula.auth.remote_policy import RemoteRule
-from majula.gateway.mesh import ingress, kept, outages, updates
+from majula.gateway.mesh import ingress, kept, outages, topic_ingress, updates
 from majula.gateway.mesh.kept import KEPT_S
 from majula.gateway.mesh.outages import COUNTED_S, RECOVERY_S
 from majula.gateway.settings import CATCH_UP_S
@@ -221,6 +221,54 @@ class TestMemory:
             lines.advance(1.0)
         assert lines.figure("mesh_kept_bytes") == 0
         assert lines.figure("mesh_dropped_messages_total") == COUNTED_S
+
+
+class TestPace:
+    @pytest.fixture
+    def lines(self):
+        """`b` has just got the copies of 12 MB, three times the queue of its reader."""
+        lines = Lines()
+        lines.at_b = lines.reader("b")
+        lines.at_b.reads = False  # only when the test asks
+        lines.leave("b")
+        lines.publish(*range(120), size=100_000)
+        lines.link("b")
+        lines.advance(0.5)
+        return lines
+
+    @pytest.mark.parametrize("new_per_step", [0, 20])
+    def test_reader_loses_nothing_and_catches_up_even_with_a_fast_publisher(self, lines, new_per_step):
+        received, sent = heard(lines.at_b), 120
+        for _ in range(12):
+            lines.publish(*range(sent, sent + new_per_step), size=100_000)
+            sent += new_per_step
+            lines.advance(0.5)
+            received += heard(lines.at_b)
+        assert received == list(range(sent))
+
+    def test_other_publishers_do_not_wait_for_the_backlog(self, lines):
+        other = lines["c"].client()
+        other.publish("t", b"-1")
+        assert heard(lines.at_b)[-1] == -1
+        lines.cut("b", "c")
+        other.publish("t", b"-2")
+        lines.connect("b", "c")
+        lines.connect("c", "b")
+        lines.advance(0.5)
+        assert -2 in heard(lines.at_b)
+
+    def test_backlog_beyond_the_limit_is_delivered_at_once(self, lines, monkeypatch):
+        received = heard(lines.at_b)
+        monkeypatch.setattr(topic_ingress, "_MAX_REORDERED_BYTES", 7_000_000)
+        lines.advance(0.03)
+        assert received + heard(lines.at_b) == list(range(51))
+
+    def test_backlog_is_delivered_before_another_gateway_becomes_the_ingress(self, lines):
+        lines.at_b.reads = True
+        lines.advance(4.0)
+        lines["b"].switches[0].mesh_ingress.ingress_changed(lines["b"].now)
+        lines.settle()
+        assert heard(lines.at_b) == list(range(120))
 
 
 class TestRights:
