@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from majula.gateway.mesh.pacing import BYTES_PER_S
 from majula.wire.headers import Subscribe
 from majula.wire.mesh import TOPIC
 from tests.unit.gateway.mesh.moving_paths import Fleet, Paths
@@ -151,7 +152,8 @@ def test_all_that_a_stalled_link_and_its_gateway_hold_reaches_a_subscriber_that_
         paths.pass_one(1)
         received += paths.received()
         paths.advance(0.01)
-    assert received == list(range(26))
+    paths.advance(12_000_000 / BYTES_PER_S)
+    assert received + paths.received() == list(range(26))
 
 
 @pytest.mark.parametrize(("is_stalled", "waits_s"), [(False, 5.0), (True, 0.0)])
