@@ -14,6 +14,7 @@ from majula.api.acceptor import accepted_of
 from majula.errors import ConnectionLost, InternalError, MajulaError, ProtocolError
 from majula.gateway.accounts import Identity, local
 from majula.gateway.capacity import full_error, local_reserve
+from majula.gateway.probes import session_status
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
@@ -22,6 +23,7 @@ from majula.system.files import user_id
 from majula.system.sockets import peer_uid
 from majula.wire.frames import FrameReader, Span, encode_frame, read_header
 from majula.wire.headers import PROTOCOL_VERSION, Error, Hello, Ping
+from majula.wire.probes import Probe, decode_probe, encode_status, is_probe
 
 _log = logging.getLogger(__name__)
 
@@ -84,6 +86,7 @@ class NativeConnection(asyncio.Protocol):
         self._is_paused = False
         self._held: asyncio.TimerHandle | None = None  # set while the client is not read, as it has sent too much
         self._is_over = False
+        self._was_probed = False
         self._closing_at = inf
         self._last_ping = 0
         self._unsent_bytes = 0
@@ -302,12 +305,16 @@ class NativeConnection(asyncio.Protocol):
         elif not self._is_over:
             self._transport.pause_reading()
         self._held = self._loop.call_at(until, self._release)
+        if self._session is not None:
+            self._session.is_held = True
 
     def _release(self) -> None:
         if self._session is not None and (backpressure := self._session.take_backpressure()):
             backpressure(self._release)
             return
         self._held = None
+        if self._session is not None:
+            self._session.is_held = False
         if not self._is_over:
             self.heard_at = self._loop.time()  # we did not read, so the client was not silent
             self._transport.resume_reading()
@@ -333,6 +340,10 @@ class NativeConnection(asyncio.Protocol):
             self._early.append((chunk, spans))  # read before the pause below
             return
         hello = read_header(chunk, spans[0])
+        if is_probe(hello) and len(spans) == 1 and not self._was_probed:
+            _, body, end = spans[0]
+            self._answer_probe(decode_probe(chunk[body:end]))
+            return
         if not isinstance(hello, Hello):
             raise ProtocolError("the first frame of a connection is HELLO")
         if hello.version < PROTOCOL_VERSION:
@@ -344,10 +355,20 @@ class NativeConnection(asyncio.Protocol):
             self._refuse_as_full()
             return
         # Within the read, so that the verification of a signed token takes the time of strangers.
-        request = ConnectRequest("native", self._identify(hello), hello.client_id, hello.secret, hello.agent, reserve)
+        request = ConnectRequest("native", self._identify(hello.token), hello.client_id, hello.secret, hello.agent, reserve)
         meter_of(self._transport).trust()
         self._transport.pause_reading()
         self._admission = self._context.spawn(self._admit(request), name="native.admit")
+
+    def _answer_probe(self, probe: Probe) -> None:
+        """Answer the only probe of this connection. The deadline for HELLO goes on."""
+        self._was_probed = True
+        if not accepted_of(self._transport).take_place():
+            self._refuse_as_full()
+            return
+        self._identify(probe.token).check_client(probe.client_id)
+        status = session_status(self._switch, probe, self._loop.time())
+        self._transport.write(encode_status(status))
 
     async def _admit(self, request: ConnectRequest) -> None:
         try:
@@ -374,15 +395,15 @@ class NativeConnection(asyncio.Protocol):
         if self._held is None:
             self._transport.resume_reading()
 
-    def _identify(self, hello: Hello) -> Identity:
+    def _identify(self, token: str) -> Identity:
         """Authenticate the client. On the Unix socket the kernel proves the node's user and root. Other users of the machine need
         a token, even if the gateway is open."""
         accounts = self._switch.accounts
         if not self._is_local:
-            return accounts.identify(hello.token, self._address, self._loop.time())
+            return accounts.identify(token, self._address, self._loop.time())
         if self._is_own_user():
             return local(self._uid)
-        return accounts.identify(hello.token, f"uid:{self._uid}", self._loop.time(), is_needed=True)
+        return accounts.identify(token, f"uid:{self._uid}", self._loop.time(), is_needed=True)
 
     def _is_own_user(self) -> bool:
         return self._is_local and self._uid in (0, user_id())

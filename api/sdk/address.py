@@ -31,6 +31,8 @@ class Address(Struct, frozen=True):
     url: str = ""
     is_encrypted: bool = False
     """Whether the connection uses TLS."""
+    ip: str = ""
+    """The DNS record of `host` to connect to; empty: any."""
 
 
 def resolve_addresses(address: str | Sequence[str] | None) -> tuple[Address, ...]:

@@ -537,11 +537,12 @@ class Caller:
         if not self.waiting_calls:
             self.sweep_at = inf
 
-    def sweep(self, now: float) -> None:
-        """Fail the calls whose deadline has passed, and send the paused ones again."""
+    def sweep(self, now: float) -> bool:
+        """Fail the calls whose deadline has passed, and send the paused ones again. Returns whether a sent call has expired."""
         self._is_settling = now < self._settled_at
         self._end_pauses()
-        for future in self._open.expired(now):
+        expired = self._open.expired(now)
+        for future in expired:
             if not future.done():
                 future.set_exception(DeadlineExceeded("no answer from the gateway in time; whether the handler ran is unknown"))
         for future in [future for future, call in self.waiting_calls.items() if call.deadline <= now]:
@@ -551,3 +552,4 @@ class Caller:
         if self.waiting_calls:
             self.schedule_waiting()
         self.sweep_at = now + SWEEP_S if self._open or self.waiting_calls else inf
+        return bool(expired)

@@ -11,6 +11,7 @@ from majula.api.sdk.state import State
 from majula.errors import MajulaError
 from majula.wire import headers
 from majula.wire.headers import Encoding, Header, Register, Subscribe
+from majula.wire.probes import SessionStatus
 
 Ticket = Hashable
 """Identifies a waiting caller, who gets exactly one `Settle`. None: nobody waits."""
@@ -84,6 +85,8 @@ class SendRequest(Struct, frozen=True):
     ticket: Ticket
     deadline: float
     body: bytes = b""
+    is_long_poll: bool = False
+    """It waits at the node for news, and its caller repeats it on a new connection."""
 
 
 class Forget(Struct, frozen=True):
@@ -100,6 +103,16 @@ class Woke(Struct, frozen=True):
     """Event: the machine has slept while the clock of the loop stood still."""
 
 
+class CallExpired(Struct, frozen=True):
+    """Event: the gateway has neither answered a call nor reported its deadline."""
+
+
+class Probed(Struct, frozen=True):
+    """Event: a round of probes has ended. `status` is None if it has left no spare connection."""
+
+    status: SessionStatus | None
+
+
 class TimerFired(Struct, frozen=True):
     """Event: the deadline passed. Early or repeated firing does no harm."""
 
@@ -112,6 +125,14 @@ class Dial(Struct, frozen=True):
     """Effect: make a connection; `Opened` or `Lost` follows. `attempt` counts from 0 since the last steady session."""
 
     attempt: int
+
+
+class ProbeGateways(Struct, frozen=True):
+    """Effect: probe the gateways on new connections, and keep the present one; `Probed` follows."""
+
+
+class UseSpare(Struct, frozen=True):
+    """Effect: take the spare connection of the probes as the session's connection."""
 
 
 class Send(Struct, frozen=True):
@@ -191,7 +212,23 @@ Event = (
     | Forget
     | Drained
     | Woke
+    | CallExpired
+    | Probed
     | TimerFired
     | Close
 )
-Effect = Dial | Send | Disconnect | SessionEnded | Resume | Settle | Withdrawn | Refused | Drain | Announce | Failed
+Effect = (
+    Dial
+    | ProbeGateways
+    | UseSpare
+    | Send
+    | Disconnect
+    | SessionEnded
+    | Resume
+    | Settle
+    | Withdrawn
+    | Refused
+    | Drain
+    | Announce
+    | Failed
+)

@@ -106,12 +106,22 @@ class HttpConnection:
         url: the URL of the gateway, without a path.
         tls: aiohttp's arguments `ssl` and `server_hostname` for each request.
         token: the token for each request; a renewal changes it.
-        limit_bytes: the largest size of one message, at a gateway that states none when it opens the session.
+        info: what the gateway has said of itself, or why it has not.
     """
 
     def __init__(
-        self, receiver: Receiver, http: aiohttp.ClientSession, url: str, tls: dict[str, Any], *, token: Secret, limit_bytes: int
+        self,
+        receiver: Receiver,
+        http: aiohttp.ClientSession,
+        url: str,
+        tls: dict[str, Any],
+        *,
+        token: Secret,
+        info: InfoAnswer | MajulaError,
     ) -> None:
+        limits = info.limits if isinstance(info, InfoAnswer) else {}
+        limit_bytes = int(limits.get("message_bytes", _DEFAULT_MESSAGE_BYTES))  # unless the new session states one
+        self.info = info
         self.paused = False
         self._receiver = receiver
         self._http, self._url, self._tls = http, url, tls
@@ -337,8 +347,9 @@ async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token
         Unauthorized: it does not accept the token, or is not trusted.
     """
     tls: dict[str, Any] = {"ssl": await tls_of(address, trust), "server_hostname": name_of(address, trust)}
-    http = aiohttp.ClientSession(connector=connector())
+    http = aiohttp.ClientSession(connector=connector(address))
     url = address.url.rstrip("/")
+    info: InfoAnswer | MajulaError
     try:
         timeout = aiohttp.ClientTimeout(total=ANSWER_S)
         async with http.get(
@@ -346,7 +357,7 @@ async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token
         ) as response:
             body = await response.read()
         if response.status == 200:
-            limits = msgspec.json.decode(body, type=InfoAnswer).limits
+            info = msgspec.json.decode(body, type=InfoAnswer)
         else:
             refusal = refusal_of(response.status, body, "")
             if isinstance(refusal, Unauthorized):
@@ -356,7 +367,7 @@ async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token
             if refusal.code not in {"permission_denied", "limit_reached", "unavailable"}:
                 kind = Unreachable if refused_for_good(response.status) else ConnectionLost
                 raise kind(f"{url} is not a gateway: it answered {response.status}: {refusal}")
-            limits = {}  # not allowed to read them: use the defaults
+            info = refusal
     except aiohttp.ServerFingerprintMismatch as error:
         await http.close()
         raise distrusted(error) from None
@@ -372,5 +383,4 @@ async def open_http(address: Address, receiver: Receiver, trust: Trust, *, token
     except BaseException:
         await http.close()
         raise
-    limit_bytes = int(limits.get("message_bytes", _DEFAULT_MESSAGE_BYTES))
-    return HttpConnection(receiver, http, url, tls, token=token, limit_bytes=limit_bytes)
+    return HttpConnection(receiver, http, url, tls, token=token, info=info)

@@ -118,16 +118,15 @@ async def open_native(address: Address, receiver: Receiver, trust: Trust) -> Nat
     """
     loop = asyncio.get_running_loop()
     connection = NativeConnection(receiver)
+    host = address.ip or address.host
     if address.kind == "unix":
         transport, uid = await open_local(loop, connection, address.path)
     elif address.is_encrypted:
         context = await asyncio.to_thread(tls_context, trust)  # the system's authorities are a file of 200 KB
         name = trust.server_name or address.host
-        transport, _ = await loop.create_connection(
-            lambda: connection, address.host, address.port, ssl=context, server_hostname=name
-        )
+        transport, _ = await loop.create_connection(lambda: connection, host, address.port, ssl=context, server_hostname=name)
     else:
-        transport, _ = await loop.create_connection(lambda: connection, address.host, address.port)
+        transport, _ = await loop.create_connection(lambda: connection, host, address.port)
     try:
         if address.kind == "unix":
             check_peer(uid, address.path, trust)

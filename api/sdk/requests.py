@@ -18,9 +18,10 @@ from majula.auth import operations as auth
 from majula.auth.operations import AuditEntry
 from majula.config import operations as config
 from majula.config.operations import ChannelLine, Revision
+from majula.election.operations import ElectionStatusRequest
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolError
 from majula.operations import Operation
-from majula.raft.operations import WRITES
+from majula.raft.operations import WRITES, ChangesRequest
 from majula.routing import operations as routing
 from majula.routing.operations import LinkLine, NodeLine, RouteLine
 from majula.rpc import operations as rpc
@@ -75,7 +76,7 @@ class Requests(Session):
             self._outbox.check_size(body)
             header = Request(0, operation.name, node=node)
             is_sent = self._core.can_request
-            reply = await self._request(lambda ticket: events.SendRequest(header, ticket, deadline, body))
+            reply = await self._request(lambda ticket: events.SendRequest(header, ticket, deadline, body, _is_long_poll(request)))
             return _decode(operation, reply)
         except MajulaError as error:
             if operation.name not in WRITES or outcome_of(error):
@@ -262,6 +263,13 @@ class Requests(Session):
             tunnel.CHECK, tunnel.TunnelCheckRequest(name), node=node, timeout_s=timeout_s
         )
         return found.error
+
+
+def _is_long_poll(request: msgspec.Struct) -> bool:
+    """Whether a watch or a standby waits for news. A holder's heartbeat does not count: its duty would end with the session."""
+    if isinstance(request, ElectionStatusRequest):
+        return request.wait_s > 0 and not request.token
+    return isinstance(request, ChangesRequest) and request.wait_s > 0
 
 
 def _encode(operation: Operation, request: msgspec.Struct) -> bytes:

@@ -21,6 +21,7 @@ from majula.api.sdk.answers import LIMIT_BYTES, Answers
 from majula.api.sdk.callbacks import Tasks, end_program, is_usable, wait_for_tasks
 from majula.api.sdk.calls import USUAL_CALLS, Caller, Expectations, check_timeout
 from majula.api.sdk.consumer import Consumer, close_consumers
+from majula.api.sdk.failover import ProbeRound, Spare
 from majula.api.sdk.flows import Flows
 from majula.api.sdk.functions import Function
 from majula.api.sdk.interests import Interests, Route
@@ -78,6 +79,7 @@ class Session:
         random: Random | None = None,
     ) -> None:
         self._addresses = addresses
+        self._address = addresses[0]  # of the present connection
         self._wait = wait
         self._concurrency = concurrency
         self._encoding = encoding
@@ -91,7 +93,12 @@ class Session:
         agent = agent or f"majula-python/{__version__}"
         self._interests: Interests[Subscription] = Interests()
         self._core = SessionCore(
-            client_id=client_id, token=self._token, agent=agent, random=self._random, held_topics=self._interests.held_topics
+            client_id=client_id,
+            token=self._token,
+            agent=agent,
+            random=self._random,
+            held_topics=self._interests.held_topics,
+            may_fail_over=len(addresses) > 1 or addresses[0].kind != "unix",  # a Unix socket leads to one gateway
         )
         self._encode = encoder(codec)
         self._burst_at = -inf
@@ -116,6 +123,8 @@ class Session:
         self._connection: Connection | None = None
         self._last_connection: Connection | None = None  # of a closed client, until `close` waits for its end
         self._dialling: asyncio.Task[None] | None = None
+        self._probing: asyncio.Task[None] | None = None
+        self._spare: Spare | None = None  # while the core decides whether to use it
         self._renewing: asyncio.Task[None] | None = None  # renews the token of the open session
         self._is_reading = False  # while received frames are handled; frames that they cause are written after the last one
         self._is_open = False  # calls and messages may be written
@@ -260,9 +269,32 @@ class Session:
                 self._reason = reason  # `missing` names the only address itself
             return
         self._dialling = None
-        self._connection = connection
-        self._connections += 1
+        self._use_connection(connection, address)
         self._step(events.Opened())
+
+    def _use_connection(self, connection: Connection, address: Address) -> None:
+        self._connection = connection
+        self._address = address
+        self._connections += 1
+
+    def _start_probes(self) -> None:
+        if self._probing is not None:
+            self._probing.cancel()  # its answers would be those of an earlier silence
+        self._probing = self.spawn(self._probe_gateways(), name="majula probes")
+
+    async def _probe_gateways(self) -> None:
+        welcome = self._core.welcome
+        assert welcome is not None
+        probes = ProbeRound(
+            self._address, welcome, trust=self._trust, token=self._token, encoding=self._encoding, random=self._random
+        )
+        try:
+            status = await probes.run(self._addresses)
+            self._spare = probes.spare
+            self._step(events.Probed(status))
+        finally:
+            self._spare = None
+            await probes.close()
 
     def abandon(self, reason: str = "it was made before the process forked; make one in each process") -> None:
         """The connection and the event loop cannot be used any more. In a forked child they belong to the parent: see `forks`."""
@@ -322,6 +354,11 @@ class Session:
                     self._settle(ticket, effect)
                 case events.Dial(attempt):
                     self._dialling = self.spawn(self._dial(attempt), name="majula dial")
+                case events.ProbeGateways():
+                    self._start_probes()
+                case events.UseSpare():
+                    assert self._spare is not None
+                    self._use_connection(self._spare.hand_over(self), self._spare.address)
                 case events.Disconnect():
                     self._disconnect()
                 case events.SessionEnded(error):
@@ -633,7 +670,8 @@ class Session:
         now = max(self._running_loop().time(), self._timer_at)
         self._timer, self._timer_at = None, inf
         if now >= self._caller.sweep_at:
-            self._caller.sweep(now)
+            if self._caller.sweep(now):
+                self._step(events.CallExpired())
             self._end_if_drained()
         self._flows.on_timer(now)
         self._step(events.TimerFired())

@@ -6,6 +6,7 @@
 
 GREETING waits for WELCOME, RESTORING for the acknowledgement of every subscription and function that the program wants. Only then
 is the session OPEN and `connected` announced. LEAVING follows a gateway's request to reconnect: open calls end first.
+A session that leaves a silent gateway (`silence`) has its next connection already, and goes from OPEN to GREETING.
 
 `handle(event, now)` returns effects, to be carried out in their order. It never raises for a frame of the gateway: an invalid one
 becomes a `Disconnect`. A *ticket* is any hashable object that identifies a waiting caller; it gets exactly one `Settle`.
@@ -24,6 +25,7 @@ import msgspec
 from majula.api.sdk.events import (
     AddDesired,
     Announce,
+    CallExpired,
     Close,
     DesiredKey,
     Dial,
@@ -38,6 +40,7 @@ from majula.api.sdk.events import (
     LoginEnded,
     Lost,
     Opened,
+    Probed,
     Received,
     Refused,
     RemoveDesired,
@@ -50,10 +53,12 @@ from majula.api.sdk.events import (
     Ticket,
     TimerFired,
     TokenFetched,
+    UseSpare,
     Withdrawn,
     Woke,
 )
 from majula.api.sdk.interests import HeldBySubscription
+from majula.api.sdk.silence import LONG_POLL_S, Silence
 from majula.api.sdk.state import State
 from majula.api.sdk.tokens import FETCH_S, LoggedOut
 from majula.api.sdk.transport import Unreachable
@@ -152,6 +157,7 @@ class SessionCore:
         agent: name and version of this client.
         random: the source for the jitter of reconnection and numbering.
         held_topics: returns the topics of the retained values that the subscriptions hold.
+        may_fail_over: whether a new connection might work while the present one is silent.
     """
 
     def __init__(
@@ -163,6 +169,7 @@ class SessionCore:
         random: Random,
         heartbeat: bool = True,
         held_topics: Callable[[], HeldBySubscription] = dict,
+        may_fail_over: bool = False,
     ) -> None:
         self.phase = Phase.IDLE
         self.welcome: headers.Welcome | None = None
@@ -173,6 +180,8 @@ class SessionCore:
         self._random = random
         self._heartbeat = heartbeat
         self._held_topics = held_topics
+        self._may_fail_over = may_fail_over
+        self._silence: Silence | None = None
         self._attempt = 0
         self._was_open = False
         self._refused_at = inf  # when the token was first refused since the last session
@@ -180,6 +189,7 @@ class SessionCore:
         self._desired_requests: dict[int, DesiredKey] = {}
         self._requests: dict[int, tuple[Ticket, float]] = {}
         self._pings: dict[int, tuple[Ticket, float]] = {}
+        self._long_polls: set[int] = set()  # a part of `_requests`
         self._last_request = 0
         self._phase_until = inf  # when the present phase has taken too long, or WAITING ends
         self._heard_at = 0.0
@@ -195,13 +205,14 @@ class SessionCore:
     def heard(self, now: float) -> None:
         """Bytes came in. A method, because an event for each chunk would cost too much."""
         self._heard_at, self._pinged = now, 0
+        self._silence = None
 
     def next_deadline(self) -> float:
         """When `TimerFired` is due; infinity: never."""
         ping_at = inf
         if self._heartbeat and self.phase in (Phase.OPEN, Phase.LEAVING):
             ping_at = self._ping_at()
-        return min(self._phase_until, ping_at, self._sweep_at)
+        return min(self._phase_until, ping_at, self._sweep_at, self._silence_due_at())
 
     @property
     def desired(self) -> int:
@@ -249,6 +260,11 @@ class SessionCore:
                 return [Disconnect(), *self._lost("the gateway asked to reconnect", now)] if self.phase is Phase.LEAVING else []
             case Woke():
                 return self._ping_after_sleep(now)
+            case CallExpired():
+                self._begin_silence(now)
+                return []
+            case Probed():
+                return self._probed(event, now)
             case TimerFired():
                 return self._timer(now)
             case Close():
@@ -330,6 +346,8 @@ class SessionCore:
         effects: list[Effect] = [SessionEnded(error)]
         waiting = [*self._requests.values(), *self._pings.values()]
         effects += [Settle(ticket, error=error) for ticket, _ in waiting]
+        self._silence = None
+        self._long_polls.clear()
         self._requests.clear()
         self._pings.clear()
         self._desired_requests.clear()
@@ -471,6 +489,7 @@ class SessionCore:
         return [*(Settle(ticket, error=error) for ticket in desired.tickets), Withdrawn(key, error)]
 
     def _take_ticket(self, request: int) -> Ticket | None:
+        self._long_polls.discard(request)
         entry = self._requests.pop(request, None)
         return None if entry is None else entry[0]
 
@@ -539,6 +558,8 @@ class SessionCore:
             self._pings[number] = (event.ticket, event.deadline)
             return [Send(headers.Ping(number))]
         self._requests[number] = (event.ticket, event.deadline)
+        if event.is_long_poll:
+            self._long_polls.add(number)
         header: Any = msgspec.structs.replace(event.template, request=number)
         return [Send(header, event.body)]
 
@@ -547,6 +568,7 @@ class SessionCore:
             for number, (waiting, _) in table.items():
                 if waiting == ticket:
                     del table[number]
+                    self._long_polls.discard(number)
                     return
         for desired in self._desired.values():
             if desired.tickets.pop(ticket, None) is not None:
@@ -555,6 +577,38 @@ class SessionCore:
     def _next_request(self) -> int:
         self._last_request = self._last_request + 1 if self._last_request < 0xFFFFFFFF else 1
         return self._last_request
+
+    # --- a silent gateway
+
+    def _begin_silence(self, now: float) -> Silence:
+        if self._silence is None:
+            self._silence = Silence(heard_at=self._heard_at, random=self._random, now=now)
+        return self._silence
+
+    def _silence_due_at(self) -> float:
+        if not self._may_fail_over or self.phase not in (Phase.OPEN, Phase.LEAVING):
+            return inf
+        if self._silence is not None:
+            return self._silence.due_at
+        return self._heard_at + LONG_POLL_S if self._long_polls else inf
+
+    def _probed(self, event: Probed, now: float) -> list[Effect]:
+        # The gateway may have spoken, or the session may have ended, while the probes were under way.
+        if self._silence is None or not self._silence.is_probing:
+            return []
+        if not self._silence.end_round(event.status, now):
+            return []
+        reason = "the gateway is silent, and a new connection answers"
+        self._last_error = None
+        self._reconnect_after_s = 0.0
+        return [
+            Disconnect(),
+            *self._end_session(ConnectionLost(f"the connection to the node broke: {reason}")),
+            UseSpare(),
+            *self._greet(now),
+            Announce(State("disconnected", reason=reason)),
+            Announce(State("connecting")),
+        ]
 
     # --- time
 
@@ -589,6 +643,8 @@ class SessionCore:
                 return [*effects, Disconnect(), *self._lost(f"nothing heard for {now - self._heard_at:.0f} s", now)]
             self._pinged += 1
             effects.append(Send(headers.Ping(0)))
+        if now >= self._silence_due_at():
+            effects.append(self._begin_silence(now).advance(now))
         return effects
 
     def _sweep(self, now: float) -> list[Effect]:
@@ -598,6 +654,7 @@ class SessionCore:
         for table in (self._requests, self._pings):
             late = [number for number, (_, deadline) in table.items() if deadline <= now]
             effects += [Settle(table.pop(number)[0], error=error) for number in late]
+            self._long_polls.difference_update(late)
             next_at = min(next_at, *(deadline for _, deadline in table.values()), inf)
         for desired in self._desired.values():
             if desired.tickets:
@@ -606,4 +663,6 @@ class SessionCore:
                     effects.append(Settle(ticket, error=error))
                 next_at = min(next_at, *desired.tickets.values(), inf)
         self._sweep_at = max(next_at, now + SWEEP_S)
+        if effects:
+            self._begin_silence(now)
         return effects

@@ -8,11 +8,13 @@ import ssl
 import types
 from collections.abc import Awaitable, Coroutine, Generator
 from functools import partial
+from socket import AF_INET, AddressFamily
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
 import aiohttp
 import msgspec
+from aiohttp.abc import ResolveResult
 
 from majula.api.sdk.address import Address
 from majula.api.sdk.forks import Sockets
@@ -228,7 +230,7 @@ async def open_websocket(
     """
     parts = urlsplit(address.url)
     url = address.url if parts.path not in {"", "/"} else address.url.rstrip("/") + PATH
-    http = aiohttp.ClientSession(connector=connector(), raise_for_status=partial(_check_upgrade, has_token=bool(token)))
+    http = aiohttp.ClientSession(connector=connector(address), raise_for_status=partial(_check_upgrade, has_token=bool(token)))
     try:
         socket = await http.ws_connect(
             url,
@@ -279,9 +281,22 @@ async def _check_upgrade(response: aiohttp.ClientResponse, *, has_token: bool) -
     raise kind(f"the gateway answered {response.status} instead of a WebSocket{cause}")
 
 
-def connector() -> aiohttp.TCPConnector:
+class _OneRecord(aiohttp.ThreadedResolver):
+    """Resolves a name to a given IP address. The name stays in the URL, for the header `Host` and the certificate."""
+
+    def __init__(self, ip: str) -> None:
+        super().__init__()
+        self._record = ip
+
+    async def resolve(self, host: str, port: int = 0, family: AddressFamily = AF_INET) -> list[ResolveResult]:
+        records = await super().resolve(self._record, port, family)
+        return [{**record, "hostname": host} for record in records]
+
+
+def connector(address: Address) -> aiohttp.TCPConnector:
     """What makes the connections of aiohttp, without harm to them when the program forks."""
-    return aiohttp.TCPConnector(socket_factory=Sockets().make)
+    resolver = _OneRecord(address.ip) if address.ip else None
+    return aiohttp.TCPConnector(socket_factory=Sockets().make, resolver=resolver)
 
 
 async def tls_of(address: Address, trust: Trust) -> ssl.SSLContext | aiohttp.Fingerprint | bool:

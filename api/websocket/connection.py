@@ -33,6 +33,7 @@ from majula.errors import (
     Unavailable,
 )
 from majula.gateway.accounts import Identity
+from majula.gateway.probes import session_status
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
@@ -40,6 +41,7 @@ from majula.inbound.meter import meter_of
 from majula.system.sockets import keep_alive, limit_silence
 from majula.wire import websocket
 from majula.wire.frames import Span
+from majula.wire.probes import Probe, encode_status
 from majula.wire.websocket import Binary, CloseCode, Closed, Opcode, Pinged, Ponged, Text, Violation, WebSocketReader
 
 log = logging.getLogger("majula.websocket")
@@ -132,6 +134,7 @@ class WebSocketConnection(asyncio.Protocol):
         self._identity = identity
         self._tally = tally
         self._sweeps = sweeps
+        self._was_probed = False
         self._is_asleep = False  # its next sweep may be as late as its next ping
         self._on_lost = on_lost
         self._now = context.loop.time
@@ -267,6 +270,9 @@ class WebSocketConnection(asyncio.Protocol):
         try:
             if self._session is None:
                 claim = self._dialect.claim(message, self._opening.client_id)
+                if isinstance(claim, Probe):
+                    self._answer_probe(claim, now)
+                    return
                 self._admit(claim.client_id, claim.secret, claim.agent)
                 if claim.rest is not None:
                     self._waiting.append(claim.rest)
@@ -317,12 +323,16 @@ class WebSocketConnection(asyncio.Protocol):
         elif self._transport is not None:
             self._transport.pause_reading()
         self._held = self._context.loop.call_at(until, self._release)
+        if self._session is not None:
+            self._session.is_held = True
 
     def _release(self) -> None:
         if self._session is not None and (backpressure := self._session.take_backpressure()):
             backpressure(self._release)
             return
         self._held = None
+        if self._session is not None:
+            self._session.is_held = False
         self.heard_at = self._now()  # we did not read, so the client was not silent
         try:
             self._take_waiting()
@@ -337,6 +347,15 @@ class WebSocketConnection(asyncio.Protocol):
             self._close(CloseCode.POLICY, "too many refusals were not read")
 
     # --- the session -------------------------------------------------------------------------------------------------------
+
+    def _answer_probe(self, probe: Probe, now: float) -> None:
+        """Answer the only probe of this connection. The deadline for HELLO goes on."""
+        if self._was_probed:
+            raise ProtocolError("the frame after a probe is HELLO")
+        self._was_probed = True
+        self._identity.check_client(probe.client_id)
+        status = session_status(self._context.switch, probe, now)
+        self._write(self._dialect.render([encode_status(status)]))
 
     def _admit(self, client_id: str, secret: str, agent: str) -> None:
         if self._transport is not None:

@@ -16,6 +16,7 @@ from majula.gateway.fanout import SharedFrame
 from majula.wire import websocket
 from majula.wire.frames import FrameReader, Span, encode_frame, join_frames, read_header
 from majula.wire.headers import Error, Hello
+from majula.wire.probes import Probe, decode_probe, is_probe
 from majula.wire.websocket import Binary, Opcode, Text, encode_text
 
 log = logging.getLogger("majula.websocket")
@@ -40,8 +41,8 @@ class Dialect(Protocol):
 
     speaks_flows: bool
 
-    def claim(self, message: Message, client_id: str) -> SessionClaim:
-        """The claim in the first message; client_id: the id from the path.
+    def claim(self, message: Message, client_id: str) -> SessionClaim | Probe:
+        """The claim in the first message, or the probe before it; client_id: the id from the path.
 
         Raises:
             MajulaError: the claim is invalid, and ends the connection.
@@ -139,11 +140,14 @@ class FrameDialect:
         self._frame_limit_bytes = frame_limit_bytes
         self._reader = FrameReader(limit_bytes=frame_limit_bytes)
 
-    def claim(self, message: Message, client_id: str) -> SessionClaim:
+    def claim(self, message: Message, client_id: str) -> SessionClaim | Probe:
         if isinstance(message, Text):
             raise ProtocolError("frames are binary messages")
         chunk, spans = FrameReader(limit_bytes=self._frame_limit_bytes).feed(message.payload)
         header = read_header(chunk, spans[0]) if spans else None
+        if is_probe(header) and len(spans) == 1:
+            _, body, end = spans[0]
+            return decode_probe(chunk[body:end])
         if not isinstance(header, Hello):
             raise ProtocolError("the first frame is HELLO")
         if client_id and header.client_id not in {"", client_id}:

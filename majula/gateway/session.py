@@ -121,6 +121,7 @@ class Session:
         "identity",
         "is_claimed",
         "is_dirty",
+        "is_held",
         "is_open",
         "knows_hold",
         "meter",
@@ -192,6 +193,7 @@ class Session:
         """Called when the client answers a ping."""
         self.outbox = Outbox(limits, now)
         self.is_open = True
+        self.is_held = False  # its transport has paused reading, for a rate limit or backpressure
         self.watched_by: frozenset[str] = frozenset()  # roles that are told when it ends
         self.is_dirty = False  # it is in the egress's list
         self.was_slow = False  # the log has named it

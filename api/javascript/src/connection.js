@@ -18,7 +18,8 @@ const QUIET_MICROTASKS = 3; // as many as pass between two turns of a loop that 
  * @typedef {object} ConnectionOwner
  * @property {() => void} opened
  * @property {Receiver} received
- * @property {() => void} confirmed the gateway has read more.
+ * @property {() => void} [heard] a message has come.
+ * @property {() => void} [confirmed] the gateway has read more.
  * @property {(error: MajulaError) => void} lost
  */
 
@@ -69,6 +70,12 @@ export class Connection {
 
   get backlogMessages() {
     return this.#unconfirmedMessages + this.#outbox.messages;
+  }
+
+  /** @param {ConnectionOwner} owner takes over this open connection. */
+  handOver(owner) {
+    this.#owner = owner;
+    owner.opened();
   }
 
   /** Whether anything has come since the last question. */
@@ -184,6 +191,7 @@ export class Connection {
   /** @param {ArrayBuffer | string} data */
   #read(data) {
     this.#isHeard = true;
+    this.#owner?.heard?.();
     try {
       if (typeof data === "string") throw new ProtocolError("frames are binary messages");
       this.#reader.feed(new Uint8Array(data), (header, body) => {
@@ -205,7 +213,7 @@ export class Connection {
       this.#unconfirmedMessages -= ping.messages;
       ping.answered?.();
     }
-    this.#owner?.confirmed();
+    this.#owner?.confirmed?.();
   }
 
   /** @param {MajulaError} error */

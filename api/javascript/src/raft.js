@@ -247,10 +247,11 @@ export class RaftGroup extends Unproxied {
       attempts.sent += 1;
       session.write([REQUEST, number, operation, MSGPACK, ""], body);
     };
+    const outgoing = { write, body: data, isLongPoll: operation === "raft.changes" };
     let loss;
     for (;;) {
       try {
-        return await this.#requests.send({ write, body: data }, { timeoutMs: deadline - performance.now(), signal });
+        return await this.#requests.send(outgoing, { timeoutMs: deadline - performance.now(), signal });
       } catch (error) {
         if (signal?.aborted) throw error;
         if (attempts.sent === attempts.lost) throwFromHere(loss ?? error); // this attempt was not sent

@@ -22,6 +22,7 @@ const KEPT_BYTES = 64 << 10; // larger arguments are kept for another try only a
  * @property {Uint8Array} [body]
  * @property {boolean} [isBorrowed] the body is the program's own bytes, which it may use again.
  * @property {boolean} [isCall]
+ * @property {boolean} [isLongPoll] it waits at the node for news, and its caller repeats it on a new connection.
  * @property {boolean} [isBound] it belongs to the present connection, and does not wait for the next.
  * @property {boolean} [isNeeded] by running work, so a gateway that is stopping still gets it.
  * @property {boolean} [waitsForProvider] around a reconnection.
@@ -59,6 +60,7 @@ export class Requests {
   constructor(session, onEnd) {
     this.#session = session;
     this.#onEnd = onEnd;
+    session.hasLongPoll = () => [...this.#open.values()].some(({ outgoing }) => outgoing.isLongPoll);
     session.receive(ACK, ([, number]) => this.answer(number, () => undefined));
     session.receive(REPLY, ([, number, encoding = 1], body) => this.answer(number, () => decodePayload(encoding, body)));
     session.receive(RESULT, ([, number, encoding = 0, fault], body) => {
@@ -171,7 +173,10 @@ export class Requests {
       body: outgoing.body ?? NO_BYTES,
       number: 0,
       deadline: performance.now() + timeoutMs,
-      wait: new Wait({ timeoutMs: timeoutMs + graceMs, signal }, () => this.#giveUp(exchange)),
+      wait: new Wait({ timeoutMs: timeoutMs + graceMs, signal }, () => {
+        if (!signal?.aborted) this.#session.requestExpired();
+        return this.#giveUp(exchange);
+      }),
     };
     return exchange;
   }

@@ -11,6 +11,7 @@ import {
   CallerError, Conflict, ConnectionLost, InvalidRequest, MajulaError, Overloaded, ProtocolError, Unauthorized, errorOfCode,
   messageOf,
 } from "./errors.js";
+import { Failover } from "./failover.js";
 import { ERROR, HELLO, Outbox, PROTOCOL_VERSION, RECONNECT, WELCOME } from "./frames.js";
 import { Heartbeat } from "./heartbeat.js";
 import { LossReports, reasonOf } from "./losses.js";
@@ -20,6 +21,7 @@ import { Change, Wait, guarded, within } from "./waiting.js";
 
 /** @import { ConnectOptions, State } from "../types/index.js" */
 /** @import { Address } from "./address.js" */
+/** @import { ConnectionOwner } from "./connection.js" */
 /** @import { Header, Receiver } from "./frames.js" */
 
 const AGENT = "majula-js/0.5.0";
@@ -57,12 +59,14 @@ export class Session {
   /** @type {() => boolean} Whether calls are open, in either direction. */
   isBusy = () => false;
   offersFunctions = () => false;
+  hasLongPoll = () => false;
   /** Whether the stopping gateway takes the calls of handlers. One of 0.3.0 would refuse them. */
   mayHandlersCall = false;
 
   /** @type {"dialling" | "greeting" | "restoring" | "open" | "leaving" | "waiting" | "cached" | "closed"} */
   #phase = "waiting";
   #addresses;
+  #address; // of the present attempt
   #options;
   #bufferBytes;
   #secret = "";
@@ -70,6 +74,8 @@ export class Session {
   #connection;
   /** @type {Heartbeat | undefined} */
   #heartbeat;
+  /** @type {Failover | undefined} */
+  #failover;
   /** @type {AbortController | undefined} Aborts when the present attempt or its connection is over. */
   #attempt;
   #failures = 0;
@@ -104,6 +110,7 @@ export class Session {
    */
   constructor(addresses, options) {
     this.#addresses = addresses;
+    this.#address = addresses[0];
     this.#options = options;
     this.#bufferBytes = options.bufferBytes ?? 8 << 20;
     this.clientId = options.clientId ?? "";
@@ -280,6 +287,11 @@ export class Session {
     this.#connection?.ping(answered);
   }
 
+  /** A request or call has had no answer in time, so the gateway may be silent. */
+  requestExpired() {
+    this.#failover?.suspect();
+  }
+
   // --- reports to the program
 
   /**
@@ -368,10 +380,19 @@ export class Session {
    * @param {Promise<unknown>} [turn]
    */
   async #open(address, signal, turn) {
-    const { plaintext, WebSocket } = this.#options;
     const [token] = await Promise.all([this.tokens.offer(this.#wasOpen, signal), turn]);
     if (signal.aborted) return;
-    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(this.#silence(address))), this.#attemptMs());
+    this.#connection = this.#connect(address, token, this.#beginAttempt(address, token, signal));
+  }
+
+  /**
+   * @param {Address} address
+   * @param {string} token
+   * @param {ConnectionOwner} owner
+   * @throws InvalidRequest
+   */
+  #connect(address, token, owner) {
+    const { plaintext, WebSocket } = this.#options;
     if (token && address.isExposed && !plaintext) {
       throw new InvalidRequest(`the token would travel to ${address} without TLS; use wss://, or the option plaintext`);
     }
@@ -383,19 +404,33 @@ export class Session {
     } catch (error) {
       throw new InvalidRequest(`no WebSocket to ${address} is allowed here: ${messageOf(error)}`);
     }
-    const connection = new Connection(socket, this.#bufferBytes, {
+    return new Connection(socket, this.#bufferBytes, owner);
+  }
+
+  /**
+   * Starts the time for the greeting, and returns the owner for the attempt's connection.
+   *
+   * @param {Address} address
+   * @param {string} token
+   * @param {AbortSignal} signal
+   * @returns {ConnectionOwner}
+   */
+  #beginAttempt(address, token, signal) {
+    this.#address = address;
+    this.#timer = setTimeout(() => this.#lose(new ConnectionLost(this.#silence(address))), this.#attemptMs());
+    return {
       opened: () => {
         this.#phase = "greeting";
-        connection.write([HELLO, PROTOCOL_VERSION, this.clientId, this.#secret, "", AGENT]);
+        this.#connection?.write([HELLO, PROTOCOL_VERSION, this.clientId, this.#secret, "", AGENT]);
       },
       received: (header, body) => this.#received(header, body),
+      heard: () => this.#failover?.heard(),
       confirmed: () => this.#roomChanged(),
       lost: async (error) => {
-        const cause = connection.wasOpen ? (this.#farewell ?? error) : await address.refusal(token, signal);
+        const cause = this.#connection?.wasOpen ? (this.#farewell ?? error) : await address.refusal(token, signal);
         if (!signal.aborted) this.#lose(cause);
       },
-    });
-    this.#connection = connection;
+    };
   }
 
   /** @type {Receiver} */
@@ -441,6 +476,14 @@ export class Session {
     this.#phase = "open";
     this.#wasOpen = true;
     this.#openedAt = performance.now();
+    this.#failover = new Failover(connection, {
+      address: this.#address,
+      addresses: this.#addresses,
+      probe: { client_id: this.clientId, secret: this.#secret },
+      hasLongPoll: () => this.hasLongPoll(),
+      connect: (address, owner) => this.#connectSpare(address, owner),
+      leave: (address, spare) => this.#failOver(address, spare),
+    });
     for (const portion of this.#takeHeld()) connection.writePortion(portion);
     for (const listener of this.#listeners.open) listener();
     this.#opened?.resolve();
@@ -459,6 +502,40 @@ export class Session {
   }
 
   // --- losing the connection
+
+  /**
+   * It uses the accepted token, so that a stall does not send all clients to the service that makes their tokens.
+   *
+   * @param {Address} address
+   * @param {ConnectionOwner} owner
+   */
+  #connectSpare(address, owner) {
+    try {
+      return this.#connect(address, this.tokens.accepted ?? "", owner);
+    } catch (error) {
+      if (error instanceof InvalidRequest) return undefined; // this address is not allowed, but others may be
+      throw error;
+    }
+  }
+
+  /**
+   * Leaves a silent gateway, and greets on a connection that has answered a probe.
+   *
+   * @param {Address} address
+   * @param {Connection} spare
+   */
+  #failOver(address, spare) {
+    this.#lose(new ConnectionLost("the gateway is silent, and a new connection answers"));
+    if (this.isClosed) { // by a callback of the program
+      spare.abort();
+      return;
+    }
+    clearTimeout(this.#timer);
+    this.#attempt = new AbortController();
+    this.#connection = spare;
+    spare.handOver(this.#beginAttempt(address, this.tokens.offerAccepted(), this.#attempt.signal));
+    this.#announce(stateOf("connecting"));
+  }
 
   /** The browser would answer the gateway's pings for a cached page, which would so keep its id and its functions. */
   #suspend() {
@@ -520,8 +597,9 @@ export class Session {
     const connection = this.#connection;
     clearTimeout(this.#timer);
     this.#heartbeat?.stop();
+    this.#failover?.stop();
     this.#attempt?.abort();
-    this.#connection = this.#heartbeat = this.#farewell = undefined;
+    this.#connection = this.#heartbeat = this.#failover = this.#farewell = undefined;
     this.#openedAt = Infinity;
     this.#phase = phase;
     this.#room.announce();

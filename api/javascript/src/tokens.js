@@ -55,6 +55,13 @@ export class Tokens {
     return this.#offered;
   }
 
+  /** The token of an attempt whose connection was opened with the accepted one. */
+  offerAccepted() {
+    this.#isFallback = this.hasFunction;
+    this.#offered = this.accepted ?? "";
+    return this.#offered;
+  }
+
   /**
    * Asks the function for a token.
    *

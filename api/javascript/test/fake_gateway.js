@@ -93,7 +93,7 @@ class FakeSocket {
       if (header[0] === HELLO) this.#greet(header[2] || "assigned");
       else if (header[0] !== PING) {
         gateway.frames.push([header, body]);
-        gateway.onFrame(header, body);
+        gateway.onFrame(header, body, this);
       } else if (gateway.answersPings) this.deliver([PONG, header[1]]);
     });
   }
