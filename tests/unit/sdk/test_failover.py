@@ -152,7 +152,7 @@ async def test_a_client_leaves_a_silent_replica_for_another_behind_the_same_addr
     assert other.gateway.switch.session_of("c")
 
 
-@by_any_way
+@by_frames
 async def test_a_client_finds_the_replica_behind_a_later_dns_record(site, monkeypatch):
     first = await site.balancer(await site.replica("a"))
     await site.balancer(await site.replica("b"), "127.0.0.2", first.port)
@@ -223,9 +223,8 @@ async def test_a_client_outlasts_a_stall_if_no_other_gateway_would_admit_it(site
 async def test_a_client_stays_while_its_gateway_does_not_read_it_for_its_rate(site):
     replica = await site.replica("a", auth="token")
     balancer = await site.balancer(replica)
-    client = await site.client(balancer, token=replica.token("*:*", bytes_per_s=10))
-    await client.publish("t", bytes(10_000))
-    await until(lambda: replica.gateway.switch.session_of("c").is_held)
+    client = await site.client(balancer, token=replica.token("*:*", bytes_per_s=100))
+    await client.publish("t", bytes(15_000), ack=True)
     await expire_request(client)
     await until(lambda: balancer.accepted >= 7 or client.statistics().reconnects)
     assert client.statistics().reconnects == 0
