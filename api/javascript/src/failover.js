@@ -11,10 +11,10 @@ import { MSGPACK, decodePayload } from "./payloads.js";
 
 const LONG_POLL_MS = 3000; // while a watch waits, so much time without a message counts as an expired request
 const PONG_MS = 1000;
-const PROBE_MS = 3000; // for the first answer
+const FIRST_ANSWER_MS = 3000;
 const GRACE_MS = 1000; // after the first answer, for the client's own gateway
-const FIRST_PAUSE_MS = 500;
-const MAX_PAUSE_MS = 8000;
+const FIRST_ROUND_PAUSE_MS = 500;
+const MAX_ROUND_PAUSE_MS = 8000;
 const MAX_ADDRESSES = 4; // of one round
 
 /**
@@ -61,7 +61,7 @@ export class Failover {
   /** A request has expired without an answer. */
   suspect() {
     if (this.#silence) return;
-    this.#silence = { pauseMs: FIRST_PAUSE_MS, recoveredAt: Infinity };
+    this.#silence = { pauseMs: FIRST_ROUND_PAUSE_MS, recoveredAt: Infinity };
     this.#ping();
   }
 
@@ -84,7 +84,7 @@ export class Failover {
   #probeAll() {
     const { address: present, addresses } = this.#owner;
     const others = addresses.filter((address) => address !== present);
-    this.#after(PROBE_MS, () => this.#endRound());
+    this.#after(FIRST_ANSWER_MS, () => this.#endRound());
     this.#probe(present);
     for (let count = 1; count < MAX_ADDRESSES && others.length; count++) {
       const [drawn] = others.splice(Math.floor(Math.random() * others.length), 1);
@@ -135,7 +135,7 @@ export class Failover {
     }
     this.#closeProbes();
     this.#after(silence.pauseMs * (0.5 + Math.random() / 2), () => this.#ping());
-    silence.pauseMs = Math.min(2 * silence.pauseMs, MAX_PAUSE_MS);
+    silence.pauseMs = Math.min(2 * silence.pauseMs, MAX_ROUND_PAUSE_MS);
   }
 
   #closeProbes() {
