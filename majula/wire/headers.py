@@ -83,7 +83,7 @@ class Header(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Hello(Header, frozen=True, array_like=True, tag=1):
-    """C>G, first frame of a connection; nothing else is served before it.
+    """C>G, first frame of a connection; only a probe (`probes`) is served before it.
 
     version: highest protocol version the client speaks.
     client_id: the id wanted, empty: the gateway makes one.
