@@ -196,12 +196,15 @@ class Ask(Header, frozen=True, array_like=True, tag=ASK_TYPE):
 
     number: chosen by the sender. operation, encoding: the values of the REQUEST.
     source: id of the asking client.
+    timeout_ms: the time left until the sender fails the request. stamp: see `majula.wire.deadlines`; empty: neither is known.
     """
 
     number: int
     operation: str
     encoding: Encoding = 1
     source: str = ""
+    timeout_ms: int = 0
+    stamp: str = ""
 
 
 class After(Header, frozen=True, array_like=True, tag=AFTER_TYPE):

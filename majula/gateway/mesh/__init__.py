@@ -8,4 +8,5 @@
 - `outages`: the nodes that are cut off; `early`: publications for nodes that a starting gateway does not know yet.
 - `updates`: applies the tables about other nodes to all of these.
 - `requests`: operations between nodes.
+- `deadlines`: calls and requests that come too late; `remote_clock`: how their age is known.
 """

@@ -5,6 +5,7 @@
     HOLD, PING, PONG             see `overflow_budget` and `window`
     SEND, RECEIPT                see `messages`
     ASK, and its answer          see `requests`
+    CLOCK                        see `deadlines`
     MOVED, RECEIVED              see `resending`
 
 A link proves the node's identity and nothing else. The content of its frames is checked here. An invalid frame is counted, and
@@ -22,6 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from majula import roles
 from majula.auth.remote_policy import Rights
 from majula.errors import MajulaError, PermissionDenied, ProtocolError, Unavailable
+from majula.gateway.mesh.deadlines import DeadlineGuard
 from majula.gateway.mesh.peers import RemoteGateway
 from majula.gateway.mesh.returned import ReturnedForwards
 from majula.gateway.mesh.topic_ingress import Publisher, TopicIngress
@@ -29,6 +31,7 @@ from majula.gateway.permissions import how_to_allow
 from majula.messages.base import Role
 from majula.tables.mesh import far_role
 from majula.topics.names import TOPIC_BYTES
+from majula.wire.deadlines import CLOCK_TYPE, decode_clock
 from majula.wire.frames import CALL_TYPE, PREFIX_BYTES, RESULT_TYPE, TYPE_AT, Span, encode_frame, find_frames, read_header
 from majula.wire.headers import Ack, Call, Cancel, Error, Hold, Ping, Pong, Publish, Receipt, Reply, Result, Send, Slow
 from majula.wire.mesh import (
@@ -37,6 +40,7 @@ from majula.wire.mesh import (
     RECEIVED_TYPE,
     SEQUENCE_WINDOW,
     TOPIC,
+    Ask,
     ForwardHeader,
     Moved,
     Received,
@@ -127,6 +131,7 @@ class MeshIngress:
     def __init__(self, switch: Switch) -> None:
         self.topics = TopicIngress(switch)
         self._returned = ReturnedForwards(switch)
+        self._deadlines = DeadlineGuard(mesh=switch.mesh, chores=switch.chores, begin=self._begin_call)
 
         self._node_id = switch.node_id
         self._role = switch.role
@@ -354,7 +359,9 @@ class MeshIngress:
             try:
                 if kind == ASK_TYPE:
                     ask = decode_ask(chunk[start + PREFIX_BYTES : body])
-                    self._incoming_requests.ask(peer, sender.publisher.rights, ask, chunk[body:end], now)
+                    self._deadlines.admit(peer, ask, chunk[body:end], now)
+                elif kind == CLOCK_TYPE:
+                    self._deadlines.receive_clock(peer, decode_clock(chunk[start + PREFIX_BYTES : body]), now)
                 elif kind in (MOVED_TYPE, RECEIVED_TYPE):
                     self._receive_move(sender, peer, decode_move(chunk[start + PREFIX_BYTES : body]), now)
                 else:
@@ -378,10 +385,11 @@ class MeshIngress:
         header = read_header(chunk, span)
         match header:
             case Call():
-                self.serve_call(peer, publisher.rights, header, chunk[body:end], now)
+                self._deadlines.admit(peer, header, chunk[body:end], now)
             case Result():
                 self._calls.result(peer, header, chunk[body:end], now)
             case Cancel():
+                self._deadlines.cancel(peer, header.call)
                 self._calls.cancel(peer, header, now)
             case Hold():
                 self._calls.hold(peer, header, now)
@@ -402,6 +410,17 @@ class MeshIngress:
             case _:
                 raise ProtocolError(f"{type(header).__name__} does not travel between nodes")
 
+    def _begin_call(self, peer: RemoteGateway, header: Call | Ask, body: bytes, now: float) -> None:
+        """Serve a CALL or an ASK that `DeadlineGuard` has admitted. The policy may have changed while it waited."""
+        rights = self._routes.policy.rights(peer.node)
+        try:
+            if isinstance(header, Call):
+                self.serve_call(peer, rights, header, body, now)
+            else:
+                self._incoming_requests.ask(peer, rights, header, body, now)
+        except MajulaError:
+            self._invalid += 1
+
     def serve_call(self, peer: RemoteGateway, rights: Rights, header: Call, body: bytes, now: float) -> None:
         """Check a decoded CALL of another node, and start or refuse it."""
         if header.call <= 0:
@@ -420,7 +439,7 @@ class MeshIngress:
 
     def next_deadline(self) -> float:
         """Return when `on_timer` must be called next, or `inf` if nothing is due."""
-        deadline = self.topics.next_deadline()
+        deadline = min(self.topics.next_deadline(), self._deadlines.due_at)
         if self._early:
             deadline = min(deadline, self._early[0].until)
         return deadline
@@ -428,6 +447,7 @@ class MeshIngress:
     def on_timer(self, now: float) -> None:
         """Give up missing publications, and drop the frames whose sender has stayed unknown."""
         self.topics.on_timer(now)
+        self._deadlines.on_timer(now)
         while self._early and now >= self._early[0].until:
             early = self._early.popleft()
             self._early_bytes -= len(early.body)
@@ -445,4 +465,5 @@ class MeshIngress:
             "mesh_stray_total": self._stray,
             "mesh_senders": len(self._senders),
             "mesh_early": len(self._early),
+            **self._deadlines.statistics(),
         }

@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
+from majula.gateway.mesh.remote_clock import RemoteClock
 from majula.gateway.mesh.window import Window
 from majula.gateway.outbox import Outbox
 from majula.gateway.overflow import BULK_BYTES, LARGE_CALL_BYTES
@@ -120,7 +121,7 @@ class RemoteGateway(Peer):
         rest: the constant part of the header of FORWARDs to it.
     """
 
-    __slots__ = ("far_outbox", "gateway", "last_resent", "life", "move", "rest")
+    __slots__ = ("clock", "far_outbox", "gateway", "last_resent", "life", "move", "rest")
 
     def __init__(
         self, node: str, gateway: Role, incarnation: int, *, life: int, rest: bytes, limits: GatewayLimits, now: float
@@ -129,6 +130,7 @@ class RemoteGateway(Peer):
         self.node = node
         self.gateway = gateway
         self.life = life
+        self.clock = RemoteClock()
         self.rest = rest
         self.outbox = self.far_outbox = RemoteOutbox(peer_limits(limits), now)
         """One queue; `far_outbox` has its exact type."""

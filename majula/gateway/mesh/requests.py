@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from msgspec.structs import replace
+
 from majula.auth.remote_policy import RemotePolicy, Rights
 from majula.errors import (
     DeadlineExceeded,
@@ -19,6 +21,7 @@ from majula.errors import (
     ProtocolError,
     Unavailable,
 )
+from majula.flow.operations import FIND
 from majula.gateway.accounts import Identity
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress, error_frame
@@ -30,7 +33,9 @@ from majula.gateway.raft.members import GROUP_OPERATIONS
 from majula.gateway.raft.requests import GroupRequests
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.settings import GatewayLimits
+from majula.operations import all_operations
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
+from majula.wire.deadlines import cancel_ask_frame, make_stamp
 from majula.wire.frames import encode_frame, split_frame
 from majula.wire.headers import Ack, Error, Reply, Request
 from majula.wire.mesh import Ask
@@ -53,6 +58,7 @@ class OutgoingRequests:
         self._egress = egress
         self._chores = chores
         self._mesh = mesh
+        self._reads = {operation.name for operation in all_operations() if operation.method == "GET" or operation is FIND}
         self._pending: PendingCalls[OnAnswer, str] = PendingCalls()  # from the function that takes the answer, to a node
 
     def ask(  # noqa: PLR0917
@@ -71,8 +77,13 @@ class OutgoingRequests:
         if len(self._pending) >= _OPEN:
             raise Overloaded("too many requests are under way", retry_after_s=1.0)
         self._chores.are_due = True
-        number = self._pending.add(on_answer, 0, node, now + min(ANSWER_S + wait_s, LISTEN_S) + _GRACE_S).id
-        if not self._egress.call(ingress, encode_frame(Ask(number, request.operation, request.encoding, source), body), now):
+        timeout_s = min(ANSWER_S + wait_s, LISTEN_S) + _GRACE_S
+        number = self._pending.add(on_answer, 0, node, now + timeout_s).id
+        ask = Ask(number, request.operation, request.encoding, source)
+        # A late read does no harm, and the check of a stamp can cost a round trip to each node that is asked.
+        if request.operation not in self._reads:
+            ask = replace(ask, timeout_ms=int(timeout_s * 1000), stamp=make_stamp(now))
+        if not self._egress.call(ingress, encode_frame(ask, body), now):
             self._pending.take(number)
             raise Overloaded(f"the queue to node {node!r} is full", retry_after_s=0.25)
 
@@ -97,7 +108,12 @@ class OutgoingRequests:
 
     def on_timer(self, now: float) -> None:
         """Answer requests whose deadline has come."""
-        self._fail(self._pending.expire(now), DeadlineExceeded("the node did not answer in time"), now)
+        expired = self._pending.expire(now)
+        for pending in expired:
+            # The request may wait in a stalled link. If it is the first, only this tells the node how late it is.
+            if (ingress := self._mesh.ingress(pending.target)) is not None:
+                self._egress.answer(ingress, cancel_ask_frame(pending.id), now)
+        self._fail(expired, DeadlineExceeded("the node did not answer in time"), now)
 
     def __len__(self) -> int:
         return len(self._pending)

@@ -64,6 +64,7 @@ from majula.raft.view import Groups, GroupView
 from majula.rpc.operations import Service
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
 from majula.wire.calls import AWAY_S
+from majula.wire.deadlines import cancel_ask_frame, make_stamp
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, RAW, Ack, Call, Encoding, Error, Parameter, Reply, Request, Result
 from majula.wire.mesh import Ask
@@ -464,6 +465,8 @@ class GroupRequests:
             self._chores.are_due = True
             self._repeat_at = asked.repeat_at
         ask = Ask(pending.id + NUMBERS, asked.operation, MSGPACK, pending.origin.client_id)
+        if GROUP_OPERATIONS[asked.operation].method != "GET":  # A late read does no harm.
+            ask = msgspec.structs.replace(ask, timeout_ms=int((pending.deadline - now) * 1000), stamp=make_stamp(now))
         is_sent = self._egress.call(ingress, encode_frame(ask, _parameters(asked, now)), now)
         if is_sent:
             asked.attempts += 1
@@ -576,6 +579,10 @@ class GroupRequests:
     def _refuse(self, pending: _Pending, error: MajulaError, now: float) -> None:
         self._end(pending)
         asked = _asked(pending)
+        _, node = asked.sent_to
+        if asked.attempts and (ingress := self._mesh.ingress(node)) is not None:
+            # The request may still wait in a stalled link, and this error may come long before its deadline.
+            self._egress.answer(ingress, cancel_ask_frame(pending.id + NUMBERS), now)
         error = _stated(error, asked)
         if asked.is_call:
             self._egress.fail(pending.origin, asked.number, error, now)

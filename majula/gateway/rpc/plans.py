@@ -4,6 +4,8 @@ A program calls few functions, so all of a CALL header but its number repeats. T
 a client or a `PeerCallPlan` of another gateway, which holds the decoded header and the bytes that go to the provider.
 
 Headers of another form (fewer fields, a fault, numbers of 64 bits) are decoded.
+
+Between nodes, the last field is a stamp of the time (`majula.wire.deadlines`). Plans hold the bytes before it.
 """
 
 from __future__ import annotations
@@ -91,7 +93,8 @@ class CallPlan:
             0, asked.function, asked.encoding, asked.timeout_ms, provider, node, asked.idempotent, source, asked.headers
         )
         key = provider_key(provider, service.node)
-        attempt = self.attempts[key] = Attempt(asked, provider, key, asked.idempotent or service.idempotent, call_tail(header))
+        tail = _tail_before_stamp(header) if service.node else call_tail(header)
+        attempt = self.attempts[key] = Attempt(asked, provider, key, asked.idempotent or service.idempotent, tail)
         return attempt
 
 
@@ -115,7 +118,7 @@ def add_peer_plan(plans: dict[tuple[Peer, bytes], PeerCallPlan], peer: Peer, hea
     """Remember this header: another gateway writes the same one for each call of a client to a function."""
     if header.headers:  # a `traceparent` never comes again
         return
-    written = call_tail(header)
+    written = _tail_before_stamp(header) if header.source_node else call_tail(header)
     if len(written) > _PEER_PLAN_BYTES:
         return
     if len(plans) >= _PEER_PLANS:
@@ -123,3 +126,7 @@ def add_peer_plan(plans: dict[tuple[Peer, bytes], PeerCallPlan], peer: Peer, hea
     tail = call_tail(replace(header, node=MAY_DECLINE if header.node == MAY_DECLINE else "", source_node=peer.node))
     attempt = Attempt(header, header.provider, provider_key(header.provider), may_repeat=False, tail=tail)
     plans[peer, written] = PeerCallPlan(attempt, header.timeout_ms / 1000.0, services.version)
+
+
+def _tail_before_stamp(header: Call) -> bytes:
+    return call_tail(replace(header, source_node=""))[:-1]  # An empty text takes one byte.

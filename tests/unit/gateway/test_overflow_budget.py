@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from majula.gateway.settings import GatewayLimits
-from majula.wire.frames import FrameReader, frame_body, read_header
+from majula.wire.deadlines import CLOCK_TYPE
+from majula.wire.frames import TYPE_AT, FrameReader, frame_body, read_header
 from majula.wire.headers import HOLD_MS, Call, Cancel, Hold, Pong, Publish, Result, Subscribe
 from majula.wire.mesh import BULK
 
@@ -120,7 +121,7 @@ def test_results_wait_for_a_congested_lane_and_small_ones_pass() -> None:
 
 def is_pong(forward: bytes) -> bool:
     chunk, spans = FrameReader(limit_bytes=1 << 30).feed(frame_body(forward))
-    return isinstance(read_header(chunk, spans[0]), Pong)
+    return chunk[TYPE_AT] != CLOCK_TYPE and isinstance(read_header(chunk, spans[0]), Pong)
 
 
 @pytest.mark.parametrize("has_answered", [True, False])
