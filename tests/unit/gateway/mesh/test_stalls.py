@@ -61,6 +61,7 @@ def test_only_the_missing_call_is_sent_again_and_it_runs_once(gateways):
 def test_result_on_a_stalled_path_comes_by_the_new_one(paths):
     paths.near.send(Register(0, "g"))
     paths.far.send(Call(7, "g"))
+    paths.advance(3)  # The first call begins in doubt, as the question for its age is stalled.
     paths.near.send(Result(paths.near.only()[0].call, 1), b"result")
     paths.move(1)
     assert paths.far.only() == (Result(7, 1), b"result")
@@ -673,7 +674,7 @@ def test_new_and_idempotent_calls_go_to_a_provider_that_answers_and_plain_ones_w
     paths.near.send(Call(3, "f"), b"new")
     assert [body for _, body in other.frames()] == [b"idempotent", b"new"]
     paths.resume(0)
-    assert (kinds(paths.far), paths.near.frames()) == ([Call, Call, Cancel], [])
+    assert (paths.far.only()[1], paths.near.frames()) == (b"plain", [])
 
 
 def test_call_does_not_move_to_a_provider_that_is_stalled_too(paths):
@@ -725,6 +726,7 @@ def test_store_leases_no_job_to_a_stalled_worker(paths):
     paths.near.send(Register(0, "@store.jobs.append"))
     paths.far.send(Call(1, "@store.jobs.fetch"))
     paths.far.send(Call(2, "@store.jobs.append"))
+    paths.advance(3)  # The first call begins in doubt, as the question for its age is stalled.
     fetch, _ = paths.near.headers()
     stall(paths)
     assert paths.near.headers() == [Cancel(fetch.call)]
