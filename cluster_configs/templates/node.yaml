@@ -300,6 +300,9 @@ majula_servers:
 #  heartbeat_s: 0.33s
 ##   Default of `dead_after_s` of channels; 0: not set. Duration, 0 to 600.
 #  dead_after_s: 0
+##   Longest outage after which another node still gets the publications of this one that it has missed. With 0,
+##   they are lost when its link ends. Subscribers are told of a loss in either case. Duration, 0 to 3600.
+#  catch_up_s: 120s
 ##   This node pays for each byte. It sends little more than keeps its connections through a NAT, and its
 ##   neighbours spare it the routine reports of other nodes. A cut of its line is then noticed after a minute.
 ##   `true`, `false`.
