@@ -9,7 +9,7 @@ The socket asks `take` for as much as leaves within some milliseconds. A longer 
 At the *mark* a line is congested: its senders are told, and keep what they have. What was already under way to this link is still
 accepted, until all lines together hold three times the mark (publications) or four times (everything else). The congestion ends
 when half the mark is left. The control lane has a limit of its own, because routers must get through where other traffic stands
-still.
+still. The MARKs among dropped publications are queued when there is room again (`dropped_marks`).
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from collections import deque
 from typing import Final
 
 from majula import roles
+from majula.link.dropped_marks import DroppedMarks
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import BULK, CONTROL, INTERACTIVE, LANE_MASK, TOPIC, HelloLink, Piece
 
@@ -70,6 +71,7 @@ class SendQueue:
     __slots__ = (
         "_control",
         "_control_bytes",
+        "_dropped_marks",
         "_lines",
         "_mark_bytes",
         "_mark_frames",
@@ -92,6 +94,7 @@ class SendQueue:
         self._control_bytes = 0
         self._lines: dict[int, _Line] = {}
         self._turns: deque[_Line] = deque()  # the lines that have frames
+        self._dropped_marks: DroppedMarks | None = None  # only while publications are dropped
         self.may_cut = self.has_traffic = False
         self.congested: set[int] = set()
         self.bytes = self.frames = 0
@@ -102,6 +105,8 @@ class SendQueue:
     def apply_settings(self, *, mark_frames: int, mark_bytes: int) -> None:
         """Apply new limits. Frames that wait already stay."""
         self._mark_frames, self._mark_bytes = mark_frames, mark_bytes
+        if self._dropped_marks is not None:
+            self._queue_dropped_marks(self._dropped_marks)
 
     def try_put(self, frame: bytes, flags: int, first: int = 0) -> bool:
         """Queue a FORWARD frame. first: the `first_line` of its sender. False: the queue is full and the frame was dropped."""
@@ -113,10 +118,9 @@ class SendQueue:
         frames = line.frames
         if line.bytes >= self._mark_bytes or len(frames) >= self._mark_frames:
             self.congested.add(number)
-            marks = TOPIC_MARKS if flags & TOPIC else OTHER_MARKS
-            if self.bytes - min(line.large, line.bytes) >= marks * self._mark_bytes or self.frames >= marks * self._mark_frames:
+            if self._is_full(line):
                 if flags & TOPIC:
-                    self.dropped_topic += 1
+                    self._drop_publications(frame)
                 else:
                     self.dropped_other += 1
                 return False
@@ -162,7 +166,36 @@ class SendQueue:
             if self.congested and 2 * line.bytes <= self._mark_bytes and 2 * len(line.frames) <= self._mark_frames:
                 self.congested.discard(line.number)
         self.sent_bytes += size
+        if self._dropped_marks is not None:
+            self._queue_dropped_marks(self._dropped_marks)
         return taken
+
+    def _is_full(self, line: _Line) -> bool:
+        """Whether a further frame for this line is dropped."""
+        if line.bytes < self._mark_bytes and len(line.frames) < self._mark_frames:
+            return False
+        marks = TOPIC_MARKS if line.number == _PUBLICATIONS else OTHER_MARKS
+        return self.bytes - min(line.large, line.bytes) >= marks * self._mark_bytes or self.frames >= marks * self._mark_frames
+
+    def _drop_publications(self, frame: bytes) -> None:
+        self.dropped_topic += 1
+        if self._dropped_marks is None:
+            self._dropped_marks = DroppedMarks()
+        self._dropped_marks.keep(frame)
+
+    def _queue_dropped_marks(self, dropped: DroppedMarks) -> None:
+        """Queue all of them as soon as a publication would be accepted, so that none overtakes them."""
+        line = self._lines[_PUBLICATIONS]
+        if self._is_full(line):
+            return
+        self._dropped_marks = None
+        for frame in dropped.frames():
+            if not line.frames:
+                self._turns.append(line)
+            line.frames.append(frame)
+            line.bytes += len(frame)
+            self.bytes += len(frame)
+            self.frames += 1
 
     def _line(self, number: int) -> _Line:
         """The line with this number, made when it is first needed: a node may have thousands of peers."""
