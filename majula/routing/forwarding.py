@@ -29,7 +29,8 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
         streams: its running roles with streams, and which start of each.
         expires_at: end of its certificate, seconds since 1970; 0: it has none.
         is_stalled: every path to the node has a stalled link. Frames for it wait there.
-        moves: grows each time that the path takes other links. Frames on the former path may come late, or never.
+        moves: grows each time that the path takes other links or connections, and when the router restarts. Frames on the
+            former path may come late, or never.
         resends: the node's gateways repair that together with ours (`majula.gateway.mesh.resending`).
         is_syncing: the node has just become reachable, and the gateways here may not have all of its subscriptions yet.
     """

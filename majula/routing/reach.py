@@ -50,9 +50,10 @@ class Reach:
         origins: the announcements of all nodes.
         neighbours: the connections of this node.
         syncing: the reachable nodes whose subscriptions the gateways may lack.
+        restarts: how often the router has restarted since the node has started.
     """
 
-    def __init__(self, node_id: str, origins: Origins, neighbours: Neighbours, syncing: Container[str]) -> None:
+    def __init__(self, node_id: str, origins: Origins, neighbours: Neighbours, syncing: Container[str], *, restarts: int) -> None:
         self._node_id = node_id
         self._origins, self._neighbours = origins, neighbours
         self._syncing = syncing
@@ -65,6 +66,8 @@ class Reach:
         self.stalled: set[str] = set()
         self._losses: dict[str, int] = {}
         self._moves: dict[str, int] = {}
+        # A connection may have been replaced while no router ran. So each router counts above all moves of the former ones.
+        self._former_moves = restarts << 32
         self._compute_at = inf
         self._computed_at = -inf
 
@@ -163,7 +166,7 @@ class Reach:
             streams=origin.links.streams(),
             expires_at=introduction.expires_at,
             is_stalled=node in self.stalled,
-            moves=self._moves.get(node, 0),
+            moves=self._former_moves + self._moves.get(node, 0),
             resends=self._knows_stalls(node),
             is_syncing=old is None or node in self._syncing,
         )

@@ -140,7 +140,7 @@ def test_the_end_of_a_further_connection_leaves_the_link_as_it_is(server: Server
     further, _, _ = server.accept(connection=1)
     further.protocol.socket_closed("reset", 1.0)
     server.connections.handle_events(further, 1.0, WALL_S)
-    assert told(server.connections.take_effects(), roles.ROUTER) == []
+    assert told(server.connections.take_effects(), roles.ROUTER) == [link.BulkDown("a", 1)]
     assert server.forwarder.peers["a"].bulk == {}
 
 

@@ -1,0 +1,60 @@
+"""Frames that wait for a process that is held up."""
+
+from __future__ import annotations
+
+import signal
+from pathlib import Path
+
+import psutil
+
+from majula.actorsystem.outbox import DATA_HIGH_BYTES
+from majula.messages import link
+from majula.wire.frames import encode_frame
+from majula.wire.headers import Publish
+from majula.wire.mesh import INTERACTIVE, Mark
+from tests.patience import until
+
+from .rig import GATEWAY, TwoNodes, frame
+
+PUBLISH = encode_frame(Publish("topic"), bytes(1 << 19))
+
+
+async def test_last_mark_reaches_a_gateway_whose_outbox_was_full(tmp_path: Path) -> None:
+    mark = encode_frame(Mark({"b": 1}))
+    count = 3 * DATA_HIGH_BYTES // len(PUBLISH)
+    # A frame for the router shows how far both links have got. It overtakes only the publications in the send queue.
+    barrier = frame("a", "b", b"", flags=INTERACTIVE, role="router")
+    async with TwoNodes(tmp_path, dead_after_s=600.0, queue_bytes=64 << 20) as nodes:
+        await nodes.up()
+        with nodes.b.unsupervised():
+            nodes.b.kill(GATEWAY, signal.SIGSTOP)
+            for number, body in enumerate([PUBLISH] * count + [PUBLISH + mark], 1):
+                nodes.a.tell_frames(frame("a", "b", body, sequence=number) + barrier)
+                await nodes.b.until_frames("router", number)
+            sent_bytes = (count + 1) * len(PUBLISH)
+            await nodes.a.hears("router", link.Measured, lambda now: now.sent_bytes > sent_bytes and not now.queue_bytes)
+            nodes.a.tell_frames(barrier)
+            await nodes.b.until_frames("router", count + 2)
+            nodes.b.kill(GATEWAY, signal.SIGCONT)
+        arrived = await nodes.b.until_frames(GATEWAY, 1)
+        await nodes.b.until(lambda: arrived[-1][1] == mark)
+        assert len(arrived) < count
+
+
+async def test_kernel_keeps_nothing_for_a_stalled_peer_that_is_removed(tmp_path: Path) -> None:
+    async with TwoNodes(tmp_path, tls="on") as nodes:
+        await nodes.up()
+        port = int(nodes.client.address.rpartition(":")[2])
+
+        def connections_to_peer() -> set[tuple[str, int]]:
+            return {found.laddr for found in psutil.net_connections("tcp4") if found.raddr == ("127.0.0.1", port)}
+
+        (first,) = connections_to_peer()
+        with nodes.b.unsupervised():
+            nodes.b.kill("link:server", signal.SIGSTOP)
+            nodes.a.tell_frames(frame("a", "b", PUBLISH), times=4)
+            await nodes.a.hears("router", link.Stalled)
+            nodes.a.tell("link:client", link.TrustChanged(1, b"", {}, frozenset([nodes.ups[0].key]), {}), by="identity")
+            await nodes.a.hears("router", link.Down)
+            await until(lambda: first not in connections_to_peer())
+            nodes.b.kill("link:server", signal.SIGCONT)
