@@ -7,6 +7,7 @@ from pathlib import Path
 
 import psutil
 
+from majula.actors.link.sockets import split
 from majula.actorsystem.outbox import DATA_HIGH_BYTES
 from majula.messages import link
 from majula.wire.frames import encode_frame
@@ -41,20 +42,23 @@ async def test_last_mark_reaches_a_gateway_whose_outbox_was_full(tmp_path: Path)
         assert len(arrived) < count
 
 
-async def test_kernel_keeps_nothing_for_a_stalled_peer_that_is_removed(tmp_path: Path) -> None:
+async def test_kernel_keeps_no_connection_to_a_stalled_peer_that_is_removed(tmp_path: Path) -> None:
     async with TwoNodes(tmp_path, tls="on") as nodes:
         await nodes.up()
-        port = int(nodes.client.address.rpartition(":")[2])
+        _, port = split(nodes.client.address)
 
         def connections_to_peer() -> set[tuple[str, int]]:
             return {found.laddr for found in psutil.net_connections("tcp4") if found.raddr == ("127.0.0.1", port)}
 
-        (first,) = connections_to_peer()
+        first = split(nodes.ups[1].address)
+        assert first in connections_to_peer()
         with nodes.b.unsupervised():
             nodes.b.kill("link:server", signal.SIGSTOP)
-            nodes.a.tell_frames(frame("a", "b", PUBLISH), times=4)
+            nodes.a.tell_frames(frame("a", "b", b"wakes the link"))
             await nodes.a.hears("router", link.Stalled)
             nodes.a.tell("link:client", link.TrustChanged(1, b"", {}, frozenset([nodes.ups[0].key]), {}), by="identity")
             await nodes.a.hears("router", link.Down)
-            await until(lambda: first not in connections_to_peer())
+            process = psutil.Process(nodes.a.roles["link:client"].pid)
+            await until(lambda: all(found.laddr != first for found in process.net_connections("tcp4")), poll_s=0.01)
+            assert first not in connections_to_peer()
             nodes.b.kill("link:server", signal.SIGCONT)
