@@ -13,16 +13,17 @@ from math import ceil, inf
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from majula.gateway.mesh.peers import MeshRoute, RemoteGateway
+from majula.gateway.mesh.peers import RemoteGateway, among
 
 MAX_KEPT_BYTES: Final = 32 << 20
-"""A link takes 4 to 12 MiB for a stalled neighbour. The routes of its former and of its new path have their shares too."""
+"""A link takes 4 to 12 MiB for a stalled neighbour. The other targets have their shares too."""
 KEPT_S: Final = 20.0
 """A frame is *recent* for this time, and at most twice as long. A link that has been silent for longer has usually ended."""
 # The memory of a kept frame beside its bytes.
 _ENTRY_BYTES: Final = 128
 
-Target = RemoteGateway | MeshRoute
+Target = RemoteGateway | tuple[str, ...]
+"""The gateway of a unicast, or the sorted destinations of publications. These stay the same when their route changes."""
 
 
 class LackedFrame(NamedTuple):
@@ -34,7 +35,7 @@ class LackedFrame(NamedTuple):
 
 
 class _History:
-    """The FORWARDs for one gateway or route."""
+    """The FORWARDs for one target."""
 
     __slots__ = ("bytes", "frames", "period_bytes", "period_ends", "previous_period_bytes")
 
@@ -98,25 +99,25 @@ class KeptFrames:
     def last_publications(self, nodes: Collection[str]) -> dict[str, int]:
         """Return the number of the newest publication to each of these nodes, or 0 if none is kept."""
         newest = dict.fromkeys(nodes, 0)
-        for route, history in self._routes():
-            for node in route.among(nodes):
+        for destinations, history in self._publications():
+            for node in among(destinations, nodes):
                 newest[node] = max(newest[node], next(reversed(history.frames)))
         return newest
 
     def publications_after(self, received: Mapping[str, int]) -> Iterator[LackedFrame]:
         """Return the publications that nodes lack, in order. `received` has the last number that each node has got."""
-        by_route = []
-        for route, history in self._routes():
-            received_on_route = {node: received[node] for node in route.among(received)}
-            if received_on_route:
-                by_route.append(_frames_after(history, received_on_route))
-        return merge(*by_route, key=attrgetter("sequence"))
+        by_target = []
+        for destinations, history in self._publications():
+            received_here = {node: received[node] for node in among(destinations, received)}
+            if received_here:
+                by_target.append(_frames_after(history, received_here))
+        return merge(*by_target, key=attrgetter("sequence"))
 
     def age(self, catch_up_s: float, now: float) -> None:
         """End a period, and drop the frames that have had their time."""
         for target, history in self._histories.items():
             periods = 1
-            if isinstance(target, MeshRoute):
+            if isinstance(target, tuple):
                 periods += ceil(catch_up_s / KEPT_S)
             self._end_period(history, periods)
         self._drop_empty()
@@ -154,12 +155,12 @@ class KeptFrames:
         self._drop_empty()
 
     def _needed_bytes(self, target: Target, history: _History) -> int:
-        if isinstance(target, MeshRoute) and not any(node in self._reachable for node in target.destinations):
+        if isinstance(target, tuple) and not any(node in self._reachable for node in target):
             return 0
         return min(history.bytes, history.period_bytes + history.previous_period_bytes)
 
-    def _routes(self) -> Iterator[tuple[MeshRoute, _History]]:
-        return ((target, history) for target, history in self._histories.items() if isinstance(target, MeshRoute))
+    def _publications(self) -> Iterator[tuple[tuple[str, ...], _History]]:
+        return ((target, history) for target, history in self._histories.items() if isinstance(target, tuple))
 
     def _remove(self, history: _History, sequence: int) -> None:
         size = len(history.frames.pop(sequence)) + _ENTRY_BYTES

@@ -220,12 +220,12 @@ class MeshRoute:
         self.uncounted = 0
         self.needs_mark = True
 
-    def among(self, nodes: Collection[str]) -> list[str]:
-        """Return the destinations that are among these nodes. The cost is that of the smaller of the two."""
-        destinations = self.destinations
-        if len(destinations) <= len(nodes):
-            return [node for node in destinations if node in nodes]
-        return [node for node in nodes if destinations[bisect_right(destinations, node) - 1] == node]
+
+def among(destinations: tuple[str, ...], nodes: Collection[str]) -> list[str]:
+    """Return those of a route's destinations that are among these nodes. The cost is that of the smaller of the two."""
+    if len(destinations) <= len(nodes):
+        return [node for node in destinations if node in nodes]
+    return [node for node in nodes if destinations[bisect_right(destinations, node) - 1] == node]
 
 
 class LinkQueues:

@@ -18,7 +18,7 @@ from majula.auth.remote_policy import RemotePolicy, Rights
 from majula.gateway.mesh.counts import PublicationCounts
 from majula.gateway.mesh.kept import KeptFrames, LackedFrame
 from majula.gateway.mesh.outages import Outages
-from majula.gateway.mesh.peers import RUN_BYTES, LinkQueue, LinkQueues, MeshRoute, NeighbourQueue, RemoteGateway
+from majula.gateway.mesh.peers import RUN_BYTES, LinkQueue, LinkQueues, MeshRoute, NeighbourQueue, RemoteGateway, among
 from majula.gateway.mesh.reordering import Numbering
 from majula.gateway.mesh.resending import Resending
 from majula.gateway.settings import GatewayLimits
@@ -277,7 +277,7 @@ class TopicEgress:
             if queue.bytes <= RUN_BYTES:
                 continue
             routes = {route for route, _ in queue.waiting}
-            if any(route.among(moved) for route in routes):
+            if any(among(route.destinations, moved) for route in routes):
                 self._paused_until.pop(queue, None)  # A shorter pause concerned the former path.
                 self._pause(queue, now + _BACKLOG_WAIT_S)
 
@@ -363,7 +363,7 @@ class TopicEgress:
             if after is not None and route.knows_after:
                 run.insert(0, encode_frame(after))
             forward = forward_frame(flags=INTERACTIVE | TOPIC, sequence=sequence, rest=route.rest, body=b"".join(run))
-            self._kept.add(route, sequence, forward)
+            self._kept.add(route.destinations, sequence, forward)
             packed.append(forward)
 
         del waiting[:position]

@@ -199,6 +199,15 @@ class TestMemory:
         lines.come_back("b")
         assert heard(absent) == list(range(50))
 
+    def test_what_a_node_got_before_makes_room_for_what_it_misses(self):
+        lines = Lines()
+        reader = lines.reader("b")
+        for _ in range(3):
+            lines.leave("b")
+            lines.publish(*range(85), size=10_000)
+            lines.come_back("b")
+            assert heard(reader) == list(range(85))
+
     def test_beyond_the_limit_the_newest_arrive_and_the_rest_is_counted(self):
         lines = Lines()
         reader = lines.reader("b")
@@ -464,3 +473,11 @@ class TestNotices:
         del lines["b"].switches[0]
         lines.come_back("b")
         assert heard(reader) == ([UNKNOWN_LOSS] if has_published else [])
+
+    def test_subscriber_that_has_reconnected_to_a_restarted_gateway_in_the_outage_is_told(self):
+        lines = Lines()
+        reader = lines.reader("b")
+        lines.leave("b")
+        lines.publish(1)
+        lines.come_back("b", gateways={"gateway:1": 2})
+        assert heard(reader) == [UNKNOWN_LOSS]
