@@ -54,7 +54,7 @@ class Package(PayloadAliases):
     retain: bool = False
     ack: bool = False
     headers: dict[str, str] | None = None
-    timeout_ms: int = 10_000
+    timeout_ms: int | msgspec.UnsetType = msgspec.UNSET
     idempotent: bool = False
     provider: str = ""
     node: str = ""

@@ -61,6 +61,7 @@ from majula.wire.values import from_exact_json, refusal_json, to_exact_json
 
 _encode = msgspec.json.Encoder().encode
 _MAX_OPEN_REQUESTS = 4096
+_CALL_MS = 10_000  # the timeout of a call that names none
 _CALLING_METHODS = frozenset({"RPC", *raft.FUNCTIONS})
 _UNDERSCORE, _BACKSLASH = b"_\\"
 
@@ -335,14 +336,15 @@ class Packages:
                 node, provider, arguments = self._split_arguments(arguments)
             if not node and isinstance(package.target_node, str):
                 node = package.target_node
-            if package.timeout_ms <= 0:
+            timeout_ms = _CALL_MS if package.timeout_ms is msgspec.UNSET else package.timeout_ms
+            if timeout_ms <= 0:
                 raise InvalidRequest("timeout_ms is more than 0")
             encoding, arguments = self._payload_of(arguments)
             head = headers.Call(
                 self._ask(package),
                 package.fun,
                 encoding,
-                package.timeout_ms,
+                timeout_ms,
                 provider,
                 node,
                 package.idempotent,
@@ -380,7 +382,9 @@ class Packages:
         if not is_object(args):
             raise InvalidRequest("args of REQUEST is an object")
         encoding, args = self._payload_of(args)
-        taken.frames.append(encode_frame(headers.Request(self._ask(package), package.operation, encoding, package.node), args))
+        timeout_ms = 0 if package.timeout_ms is msgspec.UNSET else package.timeout_ms
+        header = headers.Request(self._ask(package), package.operation, encoding, package.node, timeout_ms)
+        taken.frames.append(encode_frame(header, args))
 
     def _result(self, package: Package, taken: Taken) -> None:
         # A result without a call is ignored. The caller may have gone, and clients of the Go API expect no error for that.

@@ -253,6 +253,7 @@ class JsonPackages:
             case headers.Request():
                 asked = {"method": "REQUEST", "id": header.request, "operation": header.operation}
                 asked |= {"node": header.node} if header.node else {}
+                asked |= {"timeout_ms": header.timeout_ms} if header.timeout_ms else {}
                 return [_encode(asked | {"args": msgspec.Raw(self._text(header.encoding, body))})]
             case headers.Hello():
                 self._is_unnamed = not header.client_id

@@ -7,10 +7,12 @@ returning only a part of the answer.
 from __future__ import annotations
 
 import asyncio
+from math import ceil
 from typing import Any, Protocol
 
 import msgspec
 
+from majula import roles
 from majula.api.sdk import events
 from majula.api.sdk.calls import check_timeout
 from majula.api.sdk.session import Session
@@ -36,6 +38,7 @@ from majula.wire.outcomes import NOT_APPLIED, UNKNOWN, outcome_of, with_outcome
 
 ASK_S = 10.0
 """The default timeout of a request. A role that was killed is back within 4 s, and a gateway gives up after 10 s."""
+_MARGIN_S = 0.1  # `_ask_again` passes on slightly less than the default, which is not worth sending.
 
 
 class Ask(Protocol):
@@ -74,7 +77,7 @@ class Requests(Session):
             deadline = self._running_loop().time() + check_timeout(timeout_s)
             body = _encode(operation, request)
             self._outbox.check_size(body)
-            header = Request(0, operation.name, node=node)
+            header = Request(0, operation.name, node=node, timeout_ms=_timeout_ms(operation, request, node, timeout_s))
             is_sent = self._core.can_request
             reply = await self._request(lambda ticket: events.SendRequest(header, ticket, deadline, body, _is_long_poll(request)))
             return _decode(operation, reply)
@@ -263,6 +266,16 @@ class Requests(Session):
             tunnel.CHECK, tunnel.TunnelCheckRequest(name), node=node, timeout_s=timeout_s
         )
         return found.error
+
+
+def _timeout_ms(operation: Operation, request: msgspec.Struct, node: str, timeout_s: float) -> int:
+    """The `timeout_ms` of a REQUEST. Only a change that may go to another node has one, if the gateway would wait longer."""
+    wait_s = getattr(request, operation.wait_field, None)
+    limit_s = ASK_S + wait_s if isinstance(wait_s, (int, float)) else ASK_S  # The gateway refuses any other value.
+    if timeout_s > limit_s - _MARGIN_S or operation.method == "GET":
+        return 0
+    may_travel = bool(node) or operation.role.startswith(roles.RAFT_GROUPS)
+    return ceil(timeout_s * 1000) if may_travel else 0
 
 
 def _is_long_poll(request: msgspec.Struct) -> bool:

@@ -39,7 +39,16 @@ from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolE
 from majula.raft.operations import WRITES
 from majula.system import clock
 from majula.wire import headers as wire
-from majula.wire.frames import MESSAGE_PREFIX_BYTES, Span, decode_header, encode_frame, encode_subscribe, split_run, unpack_length
+from majula.wire.frames import (
+    MESSAGE_PREFIX_BYTES,
+    Span,
+    decode_header,
+    encode_frame,
+    encode_request,
+    encode_subscribe,
+    split_run,
+    unpack_length,
+)
 from majula.wire.signed_tokens import is_signed
 
 _log = logging.getLogger("majula.sdk")
@@ -348,8 +357,7 @@ class Session:
                         self._pinged = (header.number, time.perf_counter())  # uvloop updates its time once a turn
                     # A write waits for the end of the turn: the first of many would take a sync of its own.
                     is_lone = type(header) is wire.Request and self._core.open_requests == 1 and header.operation not in WRITES
-                    frame = encode_subscribe(header) if type(header) is wire.Subscribe else encode_frame(header, body)
-                    self._send(frame, at_once=is_lone)
+                    self._send(_frame_of(header, body), at_once=is_lone)
                 case events.Settle(ticket):
                     self._settle(ticket, effect)
                 case events.Dial(attempt):
@@ -675,3 +683,12 @@ class Session:
             self._end_if_drained()
         self._flows.on_timer(now)
         self._step(events.TimerFired())
+
+
+def _frame_of(header: wire.Header, body: bytes) -> bytes:
+    """Encode a frame without the optional last field that it does not use."""
+    if type(header) is wire.Request:
+        return encode_request(header, body)
+    if type(header) is wire.Subscribe:
+        return encode_subscribe(header)
+    return encode_frame(header, body)

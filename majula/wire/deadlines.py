@@ -24,6 +24,8 @@ _STAMP_DIGITS: Final = 10  # for 79 years since the boot
 STAMP_BYTES: Final = 1 + _STAMP_DIGITS
 """The size of an encoded stamp."""
 
+_CLIENT_FIRST_S: Final = 0.5  # The client's own timer is to fire first, so that its error does not depend on a race.
+
 _Milliseconds = Annotated[int, msgspec.Meta(ge=0)]
 
 
@@ -68,6 +70,13 @@ def read_stamp(stamp: str) -> float | None:
 def encode_stamp(tick: float) -> bytes:
     """Return the last bytes of a CALL header that is sent in this tick, which is `now // TICK_S`."""
     return msgspec.msgpack.encode(make_stamp(tick * TICK_S))
+
+
+def request_limit_s(own_limit_s: float, timeout_ms: int) -> float:
+    """Return after how long a gateway gives up a request. The client's `timeout_ms`, if it has one, can only shorten that."""
+    if timeout_ms <= 0:
+        return own_limit_s
+    return min(own_limit_s, timeout_ms / 1000 + _CLIENT_FIRST_S)
 
 
 def cancel_ask_frame(number: int) -> bytes:

@@ -16,7 +16,7 @@ from itertools import pairwise
 import msgspec
 
 from majula.errors import InvalidRequest, ProtocolError, TooLarge
-from majula.wire.headers import AnyHeader, Call, Encoding, Header, Result, Slow, Subscribe
+from majula.wire.headers import AnyHeader, Call, Encoding, Header, Request, Result, Slow, Subscribe
 from majula.wire.scalars import exact_scalar
 
 _PREFIX = struct.Struct("<IH")
@@ -88,6 +88,14 @@ def encode_subscribe(header: Subscribe) -> bytes:
     if header.held is None:
         head = _encode(msgspec.msgpack.decode(head)[:-1])
     return pack_frame(head)
+
+
+def encode_request(header: Request, body: bytes = b"") -> bytes:
+    """The frame of a REQUEST. It has the last field, `timeout_ms`, only if that is used. Raises as `encode_header`."""
+    head = encode_header(header)
+    if not header.timeout_ms:
+        head = b"\x95" + head[1:-1]  # An array of five, without the one byte of the 0. Decoding would slow each request.
+    return pack_frame(head, body)
 
 
 def encode_slow(header: Slow, body: bytes = b"") -> bytes:

@@ -268,12 +268,14 @@ class Request(Header, frozen=True, array_like=True, tag=11):
     """C>G any other operation by its declared name (`rpc.services`, `node.info` ...); body: its parameters in this encoding.
 
     node: the answering node; empty: the client's own.
+    timeout_ms: how long the client waits, so that no other node or Raft group begins much later; 0: as long as the gateway.
     """
 
     request: int
     operation: str
     encoding: Encoding = 1
     node: str = ""
+    timeout_ms: int = 0
 
 
 class Reply(Header, frozen=True, array_like=True, tag=12):

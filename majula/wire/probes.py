@@ -11,7 +11,7 @@ from typing import Literal
 import msgspec
 
 from majula.errors import ProtocolError
-from majula.wire.frames import encode_frame
+from majula.wire.frames import encode_frame, encode_request
 from majula.wire.headers import Header, Reply, Request
 
 OPERATION = "sessions.probe"
@@ -44,7 +44,7 @@ def is_probe(header: Header | None) -> bool:
 
 def encode_probe(probe: Probe) -> bytes:
     """Return the REQUEST frame."""
-    return encode_frame(Request(0, OPERATION), msgspec.msgpack.encode(probe))
+    return encode_request(Request(0, OPERATION), msgspec.msgpack.encode(probe))
 
 
 def decode_probe(body: bytes) -> Probe:

@@ -4,15 +4,14 @@ import { Calls } from "./calls.js";
 import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkFields, checkName, checkOptions } from "./checks.js";
 import { Consumers } from "./consumer.js";
 import { ConnectionLost, InvalidRequest, throwFromHere } from "./errors.js";
-import { REQUEST } from "./frames.js";
 import { Unproxied, startInTurn } from "./frameworks.js";
 import { kindOf } from "./msgpack.js";
-import { MSGPACK, encodePayload } from "./payloads.js";
+import { encodePayload } from "./payloads.js";
 import { PrivateMessages } from "./private_messages.js";
 import { Provider } from "./provider.js";
 import { RaftGroup } from "./raft.js";
 import { Renewal } from "./renewal.js";
-import { Requests } from "./requests.js";
+import { Requests, operationWriter } from "./requests.js";
 import { Session } from "./session.js";
 import { StandingRequests } from "./standing.js";
 import { Store } from "./store.js";
@@ -230,8 +229,7 @@ class Client extends Unproxied {
     if (kindOf(request) !== "Object") throw new InvalidRequest(`the request of ${operation} must be an object`);
     checkFields(operation, request);
     const { data } = encodePayload(request, session.limits.message_bytes, "the request");
-    /** @type {import("./requests.js").Outgoing["write"]} */
-    const write = (number, _leftMs, body) => session.write([REQUEST, number, operation, MSGPACK, node], body);
+    const write = operationWriter(session, operation, request, node);
     return await this.#requests.send({ write, body: data }, { timeoutMs, signal }).catch(throwFromHere);
   }
 

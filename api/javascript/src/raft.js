@@ -3,9 +3,9 @@ import { IS, WAIT_OPTIONS, checkName, checkOptions, checkValue, rangeOf } from "
 import {
   Compacted, Conflict, ConnectionLost, LimitReached, MajulaError, NotFound, NotNow, errorOfCode, throwFromHere,
 } from "./errors.js";
-import { REQUEST } from "./frames.js";
 import { Unproxied } from "./frameworks.js";
-import { MSGPACK, encodePayload } from "./payloads.js";
+import { encodePayload } from "./payloads.js";
+import { operationWriter } from "./requests.js";
 import { randomId } from "./store.js";
 import { leavable, onAbort, pause } from "./waiting.js";
 
@@ -242,10 +242,11 @@ export class RaftGroup extends Unproxied {
     const session = this.#session;
     const deadline = performance.now() + timeoutMs;
     const { data } = encodePayload({ group: this.name, ...request }, session.limits.message_bytes, "the request");
+    const writeFrame = operationWriter(session, operation, request);
     /** @type {import("./requests.js").Outgoing["write"]} */
-    const write = (number, _leftMs, body) => {
+    const write = (number, leftMs, body) => {
       attempts.sent += 1;
-      session.write([REQUEST, number, operation, MSGPACK, ""], body);
+      writeFrame(number, leftMs, body);
     };
     const outgoing = { write, body: data, isLongPoll: operation === "raft.changes" };
     let loss;

@@ -1,7 +1,7 @@
 // Frames that get an answer: calls, operations and acknowledged publications. Each ends once, with its answer or one error.
 import { ConnectionLost, DeadlineExceeded, LimitReached, RemoteError, errorOfCode } from "./errors.js";
-import { ACK, CANCEL, ERROR, REPLY, RESULT } from "./frames.js";
-import { NO_BYTES, decodePayload } from "./payloads.js";
+import { ACK, CANCEL, ERROR, REPLY, REQUEST, RESULT } from "./frames.js";
+import { MSGPACK, NO_BYTES, decodePayload } from "./payloads.js";
 import { Wait } from "./waiting.js";
 
 /** @import { WaitOptions } from "../types/index.js" */
@@ -10,6 +10,7 @@ import { Wait } from "./waiting.js";
 /** @import { Session } from "./session.js" */
 
 const BACKSTOP_MS = 500; // the gateway reports the deadline of a call; the client's own timer is for one that does not answer
+const GATEWAY_MS = 9900; // a gateway gives up an operation after 10 s; a timeout that is hardly shorter is not worth sending
 const WAITING_FACTOR = 4; // so many times the limit of open calls may wait
 const WAITING_BYTES = 256 << 20;
 const SETTLING_MS = 6000; // for so long after a reconnection, a call waits for a missing provider or node
@@ -273,6 +274,27 @@ export class Requests {
     if (this.#waiting.size) this.#sendWaiting();
     this.#onEnd();
   }
+}
+
+/**
+ * Returns the `write` of an operation. One that may go to another node carries its time left if the gateway would wait longer,
+ * so that it does not begin there long after its error.
+ *
+ * @param {Session} session
+ * @param {string} operation
+ * @param {{ wait_s?: unknown, for_s?: unknown }} request
+ * @param {string} node
+ * @returns {Outgoing["write"]}
+ */
+export function operationWriter(session, operation, request, node = "") {
+  const mayTravel = node !== "" || operation.startsWith("raft.");
+  const waitS = request.wait_s ?? request.for_s;
+  const limitMs = GATEWAY_MS + (typeof waitS === "number" ? waitS * 1000 : 0);
+  return (number, leftMs, body) => {
+    const header = [REQUEST, number, operation, MSGPACK, node];
+    if (mayTravel && leftMs < limitMs) header.push(leftMs);
+    session.write(header, body);
+  };
 }
 
 /** @param {MajulaError} error */

@@ -35,7 +35,7 @@ from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.settings import GatewayLimits
 from majula.operations import all_operations
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
-from majula.wire.deadlines import cancel_ask_frame, make_stamp
+from majula.wire.deadlines import cancel_ask_frame, make_stamp, request_limit_s
 from majula.wire.frames import encode_frame, split_frame
 from majula.wire.headers import Ack, Error, Reply, Request
 from majula.wire.mesh import Ask
@@ -77,7 +77,7 @@ class OutgoingRequests:
         if len(self._pending) >= _OPEN:
             raise Overloaded("too many requests are under way", retry_after_s=1.0)
         self._chores.are_due = True
-        timeout_s = min(ANSWER_S + wait_s, LISTEN_S) + _GRACE_S
+        timeout_s = request_limit_s(min(ANSWER_S + wait_s, LISTEN_S) + _GRACE_S, request.timeout_ms)
         number = self._pending.add(on_answer, 0, node, now + timeout_s).id
         ask = Ask(number, request.operation, request.encoding, source)
         # A late read does no harm, and the check of a stamp can cost a round trip to each node that is asked.

@@ -64,7 +64,7 @@ from majula.raft.view import Groups, GroupView
 from majula.rpc.operations import Service
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
 from majula.wire.calls import AWAY_S
-from majula.wire.deadlines import cancel_ask_frame, make_stamp
+from majula.wire.deadlines import cancel_ask_frame, make_stamp, request_limit_s
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, RAW, Ack, Call, Encoding, Error, Parameter, Reply, Request, Result
 from majula.wire.mesh import Ask
@@ -181,7 +181,7 @@ class GroupRequests:
         """A client's request for one of `GROUP_OPERATIONS`. Raises the error for the client."""
         asked = _Asked(header.request, header.operation, JSON if header.encoding == JSON else MSGPACK)
         try:
-            self._begin(session, asked, header.encoding, body, now, node=header.node)
+            self._begin(session, asked, header, body, now, node=header.node)
         except MajulaError as error:
             raise _stated(error, asked) from None
 
@@ -192,16 +192,16 @@ class GroupRequests:
             raise NoProvider(f"{PROVIDER!r} does not offer {header.function!r}", function=header.function, provider=PROVIDER)
         asked = _Asked(header.call, operation.name, JSON if header.encoding == JSON else MSGPACK, is_call=True)
         try:
-            self._begin(session, asked, header.encoding, body, now)
+            self._begin(session, asked, header, body, now)
         except MajulaError as error:
             raise _stated(error, asked) from None
 
-    def _begin(self, session: Session, asked: _Asked, encoding: Encoding, body: bytes, now: float, *, node: str = "") -> None:
+    def _begin(self, session: Session, asked: _Asked, header: Request | Call, body: bytes, now: float, *, node: str = "") -> None:
         operation = GROUP_OPERATIONS[asked.operation]
         asked.is_write = operation.name in raft.WRITES
-        if encoding == JSON:
+        if header.encoding == JSON:
             body = _from_json(operation.name, body)
-        elif encoding == RAW and body:
+        elif header.encoding == RAW and body:
             raise InvalidRequest(f"the parameters of {operation.name} are MessagePack or JSON")
         address = read_address(operation.name, body)
         group = address.group
@@ -227,7 +227,8 @@ class GroupRequests:
                 raise NotFound(f"no member of the group {group!r} can be reached at node {node[:128]!r}", group=group)
             asked.only = node
         self._last += 1
-        pending = self._pending.add(session, self._last, group, now + asked.within_s, asked, limit=self._limits.pending_calls)
+        deadline = now + request_limit_s(asked.within_s, header.timeout_ms)
+        pending = self._pending.add(session, self._last, group, deadline, asked, limit=self._limits.pending_calls)
         self._chores.are_due = True
         self._kept_bytes += len(body)
         self._send(pending, asked, now)
