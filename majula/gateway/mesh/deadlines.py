@@ -37,6 +37,8 @@ MAX_DOUBT_S: Final = 2.0
 _MIN_DOUBT_S: Final = 0.25  # for a call that seems to have no time to spare, as the round trip may be overrated
 _ENTRY_BYTES: Final = 512  # the memory of a waiting call beside its bytes
 _REPEAT_S: Final = 1.0  # A CLOCK or its answer may be lost.
+# Thousands of calls may each begin at their own time. This pause between two searches of a queue leaves time for other work.
+_PAUSE_PER_CALL_S: Final = 20e-6
 
 Begin = Callable[[RemoteGateway, Call | Ask, bytes, float], None]
 """Serves a call, given its sender, header and body, and the time. It does not raise."""
@@ -117,7 +119,8 @@ class DeadlineGuard:
                 continue
             self._release_due(peer, now)
             if queue.calls:
-                queue.due_at = min(call.begins_at for call in queue.calls.values())
+                first_at = min(call.begins_at for call in queue.calls.values())
+                queue.due_at = max(first_at, now + len(queue.calls) * _PAUSE_PER_CALL_S)
                 self._keep_asking(peer, queue, now)
             else:
                 del self._queues[peer]
@@ -133,7 +136,7 @@ class DeadlineGuard:
         number = header.call if isinstance(header, Call) else -header.number
         queue = self._queues.setdefault(peer, _Queue())
         if number in queue.calls:
-            self._take(peer, number)  # A request to a Raft group is repeated with the same number.
+            return  # It repeats a write to a Raft group, which must keep its place before later writes.
         call.begins_at = now + self._patience_s(peer, call, now)
         call.size_bytes = len(msgpack.encode(header)) + len(call.body) + _ENTRY_BYTES
         queue.calls[number] = call

@@ -6,6 +6,7 @@ from collections import deque
 from itertools import count
 
 import pytest
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from majula.auth.remote_policy import RemoteRule
@@ -14,7 +15,7 @@ from majula.gateway.mesh.remote_clock import TRUSTED_S, RemoteClock
 from majula.wire.calls import STREAM
 from majula.wire.deadlines import CLOCK_TYPE, Clock
 from majula.wire.frames import TYPE_AT, encode_frame, frame_body
-from majula.wire.headers import JSON, Call, Cancel, Register, Request
+from majula.wire.headers import JSON, MSGPACK, Call, Cancel, Register, Request
 from tests.unit.gateway.mesh_world import Mesh, total
 from tests.unit.gateway.raft.cluster import Cluster, error, put
 
@@ -301,8 +302,8 @@ def test_read_causes_no_question():
 
 @pytest.mark.parametrize(("loses_leader", "stall_s"), [(False, 14), (True, 6)])
 def test_write_to_a_group_does_not_begin_after_its_error(loses_leader, stall_s):
-    cluster, stalled = Cluster(leader="a"), []
-    cluster.carries = stalled.append
+    cluster = Cluster(leader="a")
+    resume = stall(cluster)
     client = cluster["b"].client()
     put(client)
     if loses_leader:
@@ -310,9 +311,98 @@ def test_write_to_a_group_does_not_begin_after_its_error(loses_leader, stall_s):
         cluster.connect("b", "a", is_stalled=True)
     cluster.advance(stall_s)
     error(client)
-    cluster.carries = lambda sent: True
-    for sent in stalled:
-        cluster.deliver(sent, "a")
-    cluster.settle()
-    cluster.advance(3)
+    resume()
     assert (cluster.asked("a"), total(cluster, "a", "mesh_held_call_bytes")) == ([], 0)
+
+
+@pytest.mark.parametrize("still_cut", ["", "b"])
+@pytest.mark.parametrize("is_first", [False, True])
+@pytest.mark.parametrize(("timeout_ms", "stall_s", "served"), [(2_000, 1, 1), (2_000, 4, 0), (60_000, 14, 0), (-1, 4, 1)])
+def test_timeout_of_the_client_shortens_the_deadline_of_a_change(timeout_ms, stall_s, served, is_first, still_cut):
+    line = Line(is_first=is_first)
+    line.stalled = "ab"
+    line.caller.send(replace(CHANGE, timeout_ms=timeout_ms), b"{}")
+    line.run(stall_s)
+    line.resume(but=still_cut)
+    line.run(3)
+    assert len(line["b"].asked) == served
+
+
+PUT = msgpack.encode({"group": "orders", "key": "k", "value": 1})
+SHORT_PUT = Request(1, "raft.put", MSGPACK, timeout_ms=1_000)
+
+
+def stall(cluster):
+    """Keep all frames from now on. Return a function that lets them reach the leader `a`."""
+    stalled = []
+    cluster.carries = stalled.append
+
+    def resume():
+        cluster.carries = lambda sent: True
+        for sent in stalled:
+            cluster.deliver(sent, "a")
+        cluster.settle()
+        cluster.advance(3)
+
+    return resume
+
+
+@pytest.mark.parametrize("header", [SHORT_PUT, Call(1, "put", MSGPACK, 1_000, "raft")], ids=["request", "call"])
+@pytest.mark.parametrize(("stall_s", "served"), [(0.5, 1), (3, 0)])
+def test_timeout_of_the_client_shortens_the_deadline_of_a_write(header, stall_s, served):
+    cluster = Cluster(leader="a")
+    resume = stall(cluster)
+    cluster["b"].client().send(header, PUT)
+    cluster.advance(stall_s)
+    resume()
+    assert len(cluster.asked("a")) == served
+
+
+@pytest.mark.parametrize(("leader", "outcome"), [("a", "unknown"), ("", "not_applied")])
+def test_gateway_gives_up_a_write_only_after_its_client(leader, outcome):
+    cluster = Cluster(leader=leader)
+    client = cluster["b"].client()
+    client.send(SHORT_PUT, PUT)
+    cluster.advance(1.25)
+    assert client.headers() == []
+    cluster.advance(0.25)
+    refusal = error(client)
+    assert (refusal.code, refusal.detail["outcome"]) == ("deadline_exceeded", outcome)
+
+
+def test_repeated_write_keeps_its_place_before_a_later_one():
+    cluster = Cluster(leader="a")
+    resume = stall(cluster)
+    client = cluster["b"].client()
+    put(client, 1, value="first")
+    cluster.advance(3)
+    put(client, 2, value="second")
+    cluster.advance(1.5)
+    assert total(cluster, "b", "group_requests_repeated_total") == 1
+    resume()
+    assert [msgpack.decode(request.parameters)["value"] for request in cluster.asked("a")][:2] == ["first", "second"]
+
+
+def test_waiting_calls_are_not_searched_once_for_each_of_them():
+    line = Line(is_first=True)
+    line.stalled = "b"
+    for number in range(300):
+        line.call(1 + number / 1_000)
+    node, searches = line["b"], 0
+    while total(line, "b", "mesh_held_call_bytes"):
+        node.advance(node.switches[0].mesh_ingress.next_deadline() - node.now)
+        searches += 1
+    assert len(line.begun()) == 300
+    assert searches < 120
+
+
+def test_expired_call_does_not_begin_behind_a_timely_one_that_has_overtaken_it():
+    line = Line()
+    line.call()
+    line.stalled = "a"
+    line.call()
+    line.run(14)
+    line.call()
+    line.under_way["a"].rotate()
+    line.resume()
+    assert (line.begun(), total(line, "b", "mesh_expired_calls_total")) == ([2, 2], 1)
