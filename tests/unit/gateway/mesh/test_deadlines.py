@@ -406,3 +406,10 @@ def test_expired_call_does_not_begin_behind_a_timely_one_that_has_overtaken_it()
     line.under_way["a"].rotate()
     line.resume()
     assert (line.begun(), total(line, "b", "mesh_expired_calls_total")) == ([2, 2], 1)
+
+
+def test_earlier_reading_of_the_same_tick_proves_no_age():
+    clock = RemoteClock()
+    clock.observe(10, 100)
+    clock.observe(10, 700)  # The sender has slept between its two calls.
+    assert clock.proven_age_s(10, 700) == 0
