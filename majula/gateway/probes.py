@@ -8,8 +8,9 @@ from majula.errors import Draining
 from majula.gateway.switch import Switch
 from majula.wire.probes import Probe, SessionStatus
 
-ACTIVE_S = 3.0
-"""A session is active for so long after a byte of its client. The client pings up to 1.5 s before it probes."""
+ACTIVE_S = 6.0
+"""A session is active for so long after a byte of its client. The client pings up to 1.5 s before it dials, and on a slow line
+its probe can take 4 s more and still count."""
 
 
 def session_status(switch: Switch, probe: Probe, now: float) -> SessionStatus:
