@@ -286,6 +286,11 @@ class Session:
         self._address = address
         self._connections += 1
 
+    def _use_spare(self) -> None:
+        assert self._spare is not None
+        _log.warning("gateway.silent address=%s; the client moves, and messages under way may be lost", self._address.text)
+        self._use_connection(self._spare.hand_over(self), self._spare.address)
+
     def _start_probes(self) -> None:
         if self._probing is not None:
             self._probing.cancel()  # its answers would be those of an earlier silence
@@ -365,8 +370,7 @@ class Session:
                 case events.ProbeGateways():
                     self._start_probes()
                 case events.UseSpare():
-                    assert self._spare is not None
-                    self._use_connection(self._spare.hand_over(self), self._spare.address)
+                    self._use_spare()
                 case events.Disconnect():
                     self._disconnect()
                 case events.SessionEnded(error):

@@ -17,7 +17,8 @@ from majula.errors import ConnectionLost, DeadlineExceeded, MajulaError
 from majula.gateway import probes
 from majula.gateway.settings import GatewayLimits
 from majula.raft.operations import CHANGES, ChangesRequest
-from majula.wire.probes import Probe, encode_probe
+from majula.wire.frames import FrameReader
+from majula.wire.probes import Probe, encode_probe, encode_status
 from tests.patience import until
 from tests.security.guarded import serve_guarded
 
@@ -152,6 +153,16 @@ async def test_a_client_leaves_a_silent_replica_for_another_behind_the_same_addr
     assert other.gateway.switch.session_of("c")
 
 
+@pytest.mark.parametrize("way", ["majula"])
+async def test_a_move_is_logged_with_the_address_that_was_left(site, caplog):
+    first = await site.balancer(await site.replica("a"))
+    client = await site.client(first, await site.replica("b"))
+    first.gate.clear()
+    await expire_request(client)
+    await until_moved(client)
+    assert f"gateway.silent address={site.url(first)}; the client moves, and messages under way may be lost" in caplog.messages
+
+
 @by_frames
 async def test_a_client_finds_the_replica_behind_a_later_dns_record(site, monkeypatch):
     first = await site.balancer(await site.replica("a"))
@@ -246,6 +257,22 @@ async def test_a_probe_tells_the_status_of_a_session_only_with_its_secret(site, 
     assert len(replica.gateway.switch.sessions) == 1
 
 
+async def test_a_ping_keeps_a_session_active_for_the_slowest_probe_that_counts(tmp_path):
+    async with serve_guarded(tmp_path, auth="none") as replica, connect(f"ws://127.0.0.1:{replica.port}", client_id="c"):
+        switch = replica.gateway.switch
+        session = switch.session_of("c")
+        probed_at = session.askable.heard_at + 1.5 * silence.PONG_S + failover.PROBE_S + failover.GRACE_S
+        assert probes.session_status(switch, Probe("c", session.secret), probed_at) == "active"
+
+
+async def test_the_answer_to_a_probe_may_come_in_pieces():
+    spare = failover.Spare(parse_address("majula://127.0.0.1:1"))
+    reader = FrameReader(limit_bytes=1_000)
+    for byte in encode_status("idle"):
+        spare.frames_received(*reader.feed(bytes([byte])))
+    assert await spare.ask(Probe("c", "")) == "idle"
+
+
 @by_frames
 async def test_a_gateway_that_would_refuse_the_client_refuses_its_probe(site):
     replica = await site.replica("a", auth="token")
@@ -265,3 +292,14 @@ async def test_a_malformed_or_second_probe_ends_the_connection(site):
     assert await spare.ask(Probe("c", "")) == "absent"
     spare.connection.write(encode_probe(Probe("c", "")))
     await until(lambda: spare.connection is None)
+
+
+@pytest.mark.parametrize("way", ["http"])
+async def test_a_client_that_may_not_read_the_name_of_a_node_moves_to_another_address(site):
+    first = await site.balancer(await site.replica("a"))
+    other = await site.replica("b", auth="token")
+    client = await site.client(first, other, token=other.token("publish:t"))
+    first.gate.clear()
+    await expire_request(client)
+    await until_moved(client)
+    assert other.gateway.switch.session_of("c")

@@ -9,7 +9,7 @@ import pytest
 from majula.api.sdk import events
 from majula.api.sdk.session_core import Phase, SessionCore
 from majula.api.sdk.trust import Secret
-from majula.wire.headers import Hello, Ping, Reply, Request, Welcome
+from majula.wire.headers import Error, Hello, Ping, Reconnect, Reply, Request, Welcome
 
 PING = events.Send(Ping(0))
 
@@ -113,3 +113,15 @@ def test_a_client_that_cannot_fail_over_does_not_probe():
 
 def test_clients_do_not_probe_together():
     assert len({OpenSession(seed=seed).ask().until_left("absent") for seed in range(10)}) == 10
+
+
+def test_the_last_error_and_the_pause_of_the_old_gateway_do_not_apply_to_the_next():
+    session = OpenSession().ask()
+    session.tell(events.Received(Error(0, "overloaded", "too busy"), b""))
+    session.tell(events.Received(Reconnect(after_ms=30_000), b""))
+    session.fire()
+    session.fire()
+    assert events.UseSpare() in session.tell(events.Probed("absent"))
+    state = session.tell(events.Lost("reset"))[-1].state
+    assert state.reason == "reset"
+    assert state.retry_in_s < 1
