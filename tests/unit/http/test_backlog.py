@@ -58,6 +58,7 @@ async def test_what_comes_before_a_stream_can_begin_is_bounded_and_the_rest_is_t
     kept = found.count(b'"method":"PUBLISH"') - 1
     told = re.search(rb'"dropped_messages":(\d+)', found)
     assert told is not None
+    assert kept > 0
     assert kept + int(told[1]) == NUMBER
     assert len(found) < (1 << 20) + 10_000
 

@@ -303,3 +303,15 @@ async def test_a_client_that_may_not_read_the_name_of_a_node_moves_to_another_ad
     await expire_request(client)
     await until_moved(client)
     assert other.gateway.switch.session_of("c")
+
+
+@by_frames
+async def test_a_client_notices_the_loss_of_the_connection_to_which_it_has_moved(site):
+    first = await site.balancer(await site.replica("a"))
+    second = await site.balancer(await site.replica("b"))
+    client = await site.client(first, second)
+    first.gate.clear()
+    await expire_request(client)
+    await until_moved(client)
+    await second.close()
+    await until(lambda: client.state.name != "connected")
