@@ -1,10 +1,13 @@
-"""What a gateway refuses from other nodes, and what it forgets about them."""
+"""What a gateway refuses from other nodes, queues for them, and forgets about them."""
 
 from majula.auth.remote_policy import RemoteRule
 from majula.gateway.mesh import outages
+from majula.gateway.settings import GatewayLimits
+from majula.wire.frames import encode_frame
+from majula.wire.headers import Slow
 from tests.sizes import sizes_of
-from tests.unit.gateway.mesh.absent_nodes import Lines, heard
-from tests.unit.gateway.mesh_world import total
+from tests.unit.gateway.mesh.absent_nodes import UNKNOWN_LOSS, Lines, heard, loss
+from tests.unit.gateway.mesh_world import LINK, total
 
 
 def test_denied_publication_does_not_reach_a_member_of_a_queue_group():
@@ -35,3 +38,40 @@ def test_count_of_a_forgotten_node_is_forgotten_too(monkeypatch):
     for node in "bcd":
         lines.leave(node)
     assert sizes_of(lines.switch)["counts.PublicationCounts._totals"] == 1
+
+
+def test_unknown_loss_stays_unknown_when_a_counted_one_joins_its_notice():
+    lines = Lines()
+    reader = lines.reader("b")
+    for notice in (loss(1), UNKNOWN_LOSS, loss(2)):
+        lines.switch.egress.answer(lines.switch.mesh.ingress("b"), encode_frame(notice), lines["a"].now)
+    lines.settle()
+    lines.advance(1.0)
+    assert heard(reader) == [loss(1), Slow(3, between_nodes=True, count_unknown=True)]
+
+
+def test_link_with_new_frames_is_offered_once():
+    lines = Lines()
+    lines.reader("b", "$SYS.link.up")
+    for _ in range(2):
+        lines.switch.publish_own("$SYS.link.up", b"1", lines["a"].now)
+    assert lines.switch.mesh.take_links() == [LINK]
+    assert lines.switch.mesh.take_links() == []
+
+
+def test_one_very_large_frame_at_a_time_is_exempt_from_the_limit_of_a_queue():
+    lines = Lines(limits=GatewayLimits(queue_bytes=10_000))  # A neighbour's queue has four times that.
+    lines.reader("b")
+    lines.is_blocked = True
+    lines.publish(1, size=15_000)
+    lines.publish(2, size=24_000)
+    lines.publish(3, size=21_000)
+    lines.publish(4, size=90_000)
+    assert lines.figure("mesh_dropped_messages_total") == 1
+    lines.publish(5, size=15_000)
+    assert lines.figure("mesh_dropped_messages_total") == 2
+
+    lines.is_blocked = False
+    lines.settle()
+    lines.publish(6, size=90_000)
+    assert lines.figure("mesh_dropped_messages_total") == 2
