@@ -33,10 +33,11 @@ class EarlyPublication:
         groups: the queue groups that have got it.
     """
 
-    __slots__ = ("frame", "groups", "messages", "position")
+    __slots__ = ("frame", "groups", "messages", "position", "topic")
 
-    def __init__(self, position: int, frame: bytes, messages: int, groups: tuple[str, ...]) -> None:
+    def __init__(self, position: int, topic: str, frame: bytes, messages: int, groups: tuple[str, ...]) -> None:
         self.position = position
+        self.topic = topic
         self.frame = frame
         self.messages = messages
         self.groups = groups
@@ -79,8 +80,9 @@ class EarlyPublications:
     def add(self, header: Publish, frame: bytes, messages: int, groups: tuple[str, ...]) -> None:
         """Keep a publication that these queue groups have got already."""
         self._count += 1
-        self._bytes += len(frame) + _ENTRY_BYTES
-        self.by_topic.setdefault(header.topic, []).append(EarlyPublication(self._count, frame, messages, groups))
+        self._bytes += len(frame) + len(header.topic) + _ENTRY_BYTES
+        publication = EarlyPublication(self._count, header.topic, frame, messages, groups)
+        self.by_topic.setdefault(header.topic, []).append(publication)
         if self._bytes >= MAX_EARLY_BYTES or len(self.by_topic) >= MAX_EARLY_TOPICS:
             self.is_full = True
             self._on_rerouted()

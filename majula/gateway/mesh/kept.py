@@ -6,7 +6,7 @@ Nothing is acknowledged while a path works, so frames leave only by their age, o
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Container, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterator, Mapping
 from heapq import merge
 from itertools import takewhile
 from math import ceil, inf
@@ -56,11 +56,13 @@ class KeptFrames:
 
     Attributes:
         age_at: when to call `age`.
+        lagging_nodes: returns the nodes that are known or likely to lack publications.
     """
 
     def __init__(self, reachable: Container[str]) -> None:
         self.bytes = 0
         self.age_at = inf
+        self.lagging_nodes: Callable[[], Collection[str]] = tuple
         self._reachable = reachable
         self._histories: dict[Target, _History] = {}
 
@@ -139,13 +141,14 @@ class KeptFrames:
         """Drop the oldest frames of the targets that have the most, so that a flood to one node costs the others nothing.
 
         Reachable nodes need their recent frames for the next move, so these come first. The frames for outages share what is
-        left, which is at least a sixteenth.
+        left, which is at least a sixteenth. Lagging nodes have a claim to half of that, because the older frames of all
+        other nodes have most likely arrived.
         """
         needed = {history: self._needed_bytes(target, history) for target, history in self._histories.items()}
         first_shares = _fair_shares(needed, MAX_KEPT_BYTES * 14 // 16)
         # Older frames are of no use to a target that loses recent ones.
         spare = {history: history.bytes - size for history, size in needed.items() if first_shares[history] == size}
-        second_shares = _fair_shares(spare, MAX_KEPT_BYTES * 15 // 16 - sum(first_shares.values()))
+        second_shares = self._share_spare_room(spare, MAX_KEPT_BYTES * 15 // 16 - sum(first_shares.values()))
 
         for history, first_share in first_shares.items():
             limit_bytes = first_share + second_shares.get(history, 0)
@@ -153,6 +156,14 @@ class KeptFrames:
             while history.bytes > limit_bytes:
                 self._remove(history, next(oldest))
         self._drop_empty()
+
+    def _share_spare_room(self, wanted: Mapping[_History, int], room_bytes: int) -> dict[_History, int]:
+        lagging = self.lagging_nodes()
+        lacked = [history for destinations, history in self._publications() if among(destinations, lagging)]
+        claims = _fair_shares({history: wanted.get(history, 0) for history in lacked}, room_bytes // 2)
+        unmet = {history: size - claims.get(history, 0) for history, size in wanted.items()}
+        shares = _fair_shares(unmet, room_bytes - sum(claims.values()))
+        return {history: share + claims.get(history, 0) for history, share in shares.items()}
 
     def _needed_bytes(self, target: Target, history: _History) -> int:
         if isinstance(target, tuple) and not any(node in self._reachable for node in target):

@@ -87,10 +87,12 @@ class Reordering:
 
     Attributes:
         until: when to give the missing ones up.
+        extended_s: how long the wait has been extended since the last progress, while the path worked.
     """
 
     def __init__(self, delivered: int, now: float) -> None:
         self.until = now + MOVED_S
+        self.extended_s = 0.0
         self.bytes = 0
         self._delivered = delivered
         self._last = 0  # the number up to which copies are awaited
@@ -113,6 +115,7 @@ class Reordering:
         self.bytes += len(body) + _ENTRY_BYTES
         ready = self._take(sequence) if predecessor <= self._delivered else []
         if ready or is_copy:
+            self.extended_s = 0.0
             do_copies_follow = max(sequence, self._delivered) < self._last
             self.until = now + (MISSING_S if do_copies_follow else MOVED_S)
         return ready

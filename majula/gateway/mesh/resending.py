@@ -30,6 +30,8 @@ _MIN_REPEAT_S: Final = 0.2
 _MAX_REPEAT_S: Final = 5.0
 # The frames that are sent within this time after a move may take a former path too.
 _SETTLING_S: Final = 1.0
+# By default, a link is congested at 1,000 frames and drops publications at 3,000. Several batches leave before its report comes.
+_MAX_BATCH_COPIES: Final = 250
 
 
 class _Move(Struct):
@@ -170,19 +172,24 @@ class Resending:
         """Return the nodes that have not said yet which publications they lack."""
         return (move.remote.node for move in self._moves.values() if move.names_publication and move.remote.is_open)
 
+    def awaited_nodes(self) -> set[str]:
+        """Return those of the asked nodes whose answer is required."""
+        required = (move for move in self._moves.values() if move.needs_answer)
+        return {move.remote.node for move in required if move.names_publication and move.remote.is_open}
+
     def nodes_with_gaps(self) -> Collection[str]:
         """Return the nodes that may lack publications."""
         return self._gaps.keys()
 
     def take_copies(self, nodes: Iterable[str], limit_bytes: int) -> list[LackedFrame]:
-        """Return the next copies for these nodes with gaps, at least `limit_bytes` if they lack so much."""
+        """Return the next batch of copies for these nodes with gaps. Only its last copy may exceed `limit_bytes`."""
         gaps = {node: self._gaps[node] for node in nodes}
         copies = []
         for copy in self._kept.publications_after(gaps):
             copies.append(copy)
             self._gaps |= dict.fromkeys(copy.destinations, copy.sequence)
             limit_bytes -= len(frame_body(copy.forward))
-            if limit_bytes <= 0:
+            if limit_bytes <= 0 or len(copies) >= _MAX_BATCH_COPIES:
                 break
         else:
             for node in gaps:

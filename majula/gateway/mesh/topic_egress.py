@@ -74,6 +74,7 @@ class TopicEgress:
         self._hops = hops
         self._links = links
         self._kept = kept
+        self._kept.lagging_nodes = self._lagging_nodes
         self._resending = resending
         self._outages = outages
         self._encode_header = encode_header
@@ -157,7 +158,8 @@ class TopicEgress:
     def _queue_mark(self, route: MeshRoute) -> None:
         route.needs_mark = False
         queue = route.queue
-        if queue is not None:
+        # A detached node gets one MARK when it is attached. A kept one would bring each node the counts of all others.
+        if queue is not None and queue is not self._unsent:
             queue.append(route, self.counts.take_mark(route.destinations))
             self._schedule(queue)
 
@@ -175,6 +177,10 @@ class TopicEgress:
 
     def is_detached(self, node: str) -> bool:
         return node in self._absent or node in self._returning
+
+    def _lagging_nodes(self) -> set[str]:
+        stalled = (node for node, hop in self._hops.items() if hop.is_stalled)
+        return {*stalled, *self._absent, *self._returning, *self._resending.asked_nodes(), *self._resending.nodes_with_gaps()}
 
     def node_left(self, node: str, row: Hop) -> None:
         """Keep the publications for a node that has become absent, if it can catch up."""
@@ -267,6 +273,7 @@ class TopicEgress:
         if node in self._returning:
             if not self._resending.is_asking(ingress):
                 self._attach(ingress, now)
+                self._resending.require_answer(ingress, now)  # The copies follow that answer, so a drain waits for it.
         elif node in self._resending.nodes_with_gaps():
             self._pause(self._links.neighbour(self._hops[node]), now + _COPIES_WAIT_S)
             self.resume_queues(now)
@@ -420,7 +427,7 @@ class TopicEgress:
         for route in self.find_routes(self.counts.take_due(now)):
             if route.queue is None:
                 unreachable += route.destinations
-            elif route.queue is not self._unsent:  # A detached node gets one MARK when it is attached.
+            else:
                 self._queue_mark(route)
         return unreachable
 
@@ -432,7 +439,7 @@ class TopicEgress:
     def under_way(self) -> bool:
         """Return whether publications wait for a node whose path works."""
         busy = (queue for queue in self._links.neighbours() if queue.waiting or queue.has_copies or queue in self._paused_until)
-        nodes = {queue.peer for queue in busy} | self._returning
+        nodes = {queue.peer for queue in busy} | self._returning | self._resending.awaited_nodes()
         return not all(map(self._is_stalled, nodes))
 
     def statistics(self) -> dict[str, int]:

@@ -17,7 +17,7 @@ from majula.auth.remote_policy import Rights
 from majula.errors import MajulaError, ProtocolError
 from majula.gateway.mesh.pacing import Pacer
 from majula.gateway.mesh.peers import RemoteGateway
-from majula.gateway.mesh.reordering import MOVED_S, Reordering, read_predecessor
+from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering, read_predecessor
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS
 from majula.messages.base import Role
 from majula.topics.names import SYSTEM_PREFIX, TOPIC_BYTES
@@ -228,6 +228,7 @@ class TopicIngress:
             if publisher.role in lost_roles:
                 self._chores.are_due = True
                 reordering.until = now
+                reordering.extended_s = 0.0
 
     # --- the order
 
@@ -283,6 +284,10 @@ class TopicIngress:
             publisher.delivered_at = now
             self._pacer.add(publisher, body)
         self._deliver_due(now)
+
+    def has_backlog(self) -> bool:
+        """Return whether publications wait only for their pace."""
+        return bool(self._pacer.backlogs)
 
     def _deliver_due(self, now: float) -> None:
         self._chores.are_due = True
@@ -383,7 +388,10 @@ class TopicIngress:
         for publisher, reordering in list(self._reorderings.items()):
             if now < reordering.until:
                 continue
-            if self._mesh.outages.may_send_copies(publisher.node, now):
+            # A path that stalls every few seconds has one endless outage, so the time in which it works is limited.
+            if publisher.node in self._mesh.hops and not self._mesh.is_stalled(publisher.node):
+                reordering.extended_s += MOVED_S
+            if reordering.extended_s < MISSING_S and self._mesh.outages.may_send_copies(publisher.node, now):
                 reordering.until = now + MOVED_S
             else:
                 self._give_up(publisher, now)

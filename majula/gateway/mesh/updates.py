@@ -6,12 +6,13 @@ node or restarts, so the gateway remembers them. Those of a node that links are 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from majula.gateway.mesh.early import EarlyPublication
-from majula.gateway.mesh.peers import RemoteGateway
+from majula.gateway.mesh.peers import MeshRoute, RemoteGateway
+from majula.gateway.routes import GroupRoute
 from majula.wire.frames import encode_frame, split_frame
 from majula.wire.headers import Publish, Slow
 
@@ -140,25 +141,41 @@ class MeshUpdates:
                 wanted += publications
         wanted.sort(key=attrgetter("position"))
 
-        for node in readers:
+        missing = self._readers_of_missed(nodes)
+        for node in readers | missing:
             ingress = self._mesh.ingress(node)
             if ingress is not None and self._mesh.hops[node].resends:
                 # The path is so new that other nodes may still drop our frames.
                 self._mesh.topics.detach(ingress, now)
-        for publication in wanted:
-            self._replay_one(publication, readers, now)
+        if readers:
+            # Events of the node may wait for a link. If the replay overtook their MARK, the counts would show a loss.
+            self._mesh.topics.reroute()
+            self._publish_again(wanted, readers, now)
 
-        for node in self._readers_of_missed(nodes):
+        for node in missing:
             ingress = self._mesh.ingress(node)
-            if ingress is not None:
+            if ingress is None:
+                self._outages.begin(node, now).is_uncounted = True
+            else:
                 self._announce_unknown_loss(ingress, now)
 
-    def _replay_one(self, publication: EarlyPublication, nodes: Collection[str], now: float) -> None:
+    def _publish_again(self, publications: list[EarlyPublication], nodes: set[str], now: float) -> None:
+        # Finding a route takes a step for each subscribed node of the mesh, so it is not repeated for each publication.
+        by_topic: dict[str, tuple[tuple[MeshRoute, ...], tuple[GroupRoute, ...]]] = {}
+        for publication in publications:
+            if publication.topic not in by_topic:
+                by_topic[publication.topic] = self._routes.find_far(Publish(publication.topic), nodes)
+            mesh_routes, groups = by_topic[publication.topic]
+            for mesh_route in mesh_routes:
+                self._mesh.topics.publish(mesh_route, publication.frame, publication.messages, now)
+            if any(group.group.name not in publication.groups for group in groups):
+                self._share_again(publication, nodes, now)
+
+    def _share_again(self, publication: EarlyPublication, nodes: set[str], now: float) -> None:
+        """Give a publication to the queue groups that have not got it. Their routes depend on its whole header."""
         header, run = split_frame(publication.frame)
         assert isinstance(header, Publish)
-        mesh_routes, groups = self._routes.find_far(header, nodes)
-        for mesh_route in mesh_routes:
-            self._mesh.topics.publish(mesh_route, publication.frame, publication.messages, now)
+        _, groups = self._routes.find_far(header, nodes)
         for group in groups:
             if group.group.name not in publication.groups:
                 publication.groups += (group.group.name,)
