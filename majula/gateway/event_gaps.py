@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from majula.gateway.egress import Egress
+from majula.gateway.mesh.egress import MeshEgress
 from majula.gateway.mesh.peers import Peer
 from majula.gateway.routes import Routes
 from majula.messages.base import Role
@@ -26,9 +27,10 @@ class EventGaps:
         peers: the other gateways of this node and of other nodes, by role.
     """
 
-    def __init__(self, *, routes: Routes, egress: Egress, peers: Mapping[Role, Peer]) -> None:
+    def __init__(self, *, routes: Routes, egress: Egress, mesh: MeshEgress, peers: Mapping[Role, Peer]) -> None:
         self._routes = routes
         self._egress = egress
+        self._mesh = mesh
         self._peers = peers
 
     def announce(self, topic: str, count: int, now: float) -> None:
@@ -47,6 +49,10 @@ class EventGaps:
             # Another node does not say which of its gateways have plain subscribers, so each of them gets the notice.
             if role in gateways or peer.node in nodes:
                 self._egress.answer(peer, frame, now)
+        for node in nodes:
+            # The notice would not outlast an outage, although the other events do. So all subscribers there are told later.
+            if node in self._mesh.outages.absent_since or self._mesh.is_stalled(node):
+                self._mesh.outages.begin(node, now).is_uncounted = True
 
     def notify(self, topic: str, count: int) -> None:
         """Tell the topic's subscribers at this gateway. That includes every member of a queue group."""

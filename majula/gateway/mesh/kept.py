@@ -117,11 +117,16 @@ class KeptFrames:
 
     def age(self, catch_up_s: float, now: float) -> None:
         """End a period, and drop the frames that have had their time."""
+        # If the process was stopped, the timer comes several periods late.
+        missed_periods = 0
+        if self.age_at:
+            missed_periods = int((now - self.age_at) // KEPT_S)
         for target, history in self._histories.items():
             periods = 1
             if isinstance(target, tuple):
                 periods += ceil(catch_up_s / KEPT_S)
-            self._end_period(history, periods)
+            for _ in range(1 + min(missed_periods, periods)):
+                self._end_period(history, periods)
         self._drop_empty()
         self.age_at = inf
         if self._histories:

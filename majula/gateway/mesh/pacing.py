@@ -11,6 +11,9 @@ from collections.abc import Iterator
 from math import inf
 from typing import Final, Generic, TypeVar
 
+from majula.errors import ProtocolError
+from majula.wire.frames import count_run, find_frames
+
 S = TypeVar("S")
 """The type of the senders."""
 
@@ -20,31 +23,34 @@ BYTES_PER_S: Final = 2 << 20
 """Eight times the highest rate of which a sender can keep two minutes."""
 _STEP_S: Final = 0.02
 # The memory of a waiting body beside its bytes.
-_ENTRY_BYTES: Final = 64
+_ENTRY_BYTES: Final = 128
+# A subscriber's queue holds 4 MiB or 65,536 messages, so a smaller message takes as much of it as one of this size.
+_MIN_MESSAGE_BYTES: Final = 64
 
 
 class Pacer(Generic[S]):
     """The bodies of FORWARDs that are in order, and wait for their delivery.
 
     Attributes:
-        backlogs: the bodies by their senders, which are served round-robin.
+        backlogs: the bodies and their weights by their senders, which are served round-robin.
         due_at: when to call `take_due`.
     """
 
     def __init__(self) -> None:
-        self.backlogs: dict[S, deque[bytes]] = {}
+        self.backlogs: dict[S, deque[tuple[bytes, int]]] = {}
         self.bytes = 0
         self.due_at = inf
         self._credit_bytes = 0.0
         self._credited_at = -inf
 
     def add(self, sender: S, body: bytes) -> None:
-        self.backlogs.setdefault(sender, deque()).append(body)
-        self.bytes += len(body) + _ENTRY_BYTES
+        size = _weigh(body)
+        self.backlogs.setdefault(sender, deque()).append((body, size))
+        self.bytes += size
 
-    def credit(self, size: int) -> None:
+    def credit(self, body: bytes) -> None:
         """Speed up by the size of a new publication. Otherwise, the backlog of a fast sender would never end."""
-        self._credit_bytes += size + _ENTRY_BYTES
+        self._credit_bytes += _weigh(body)
 
     def take_due(self, limit_bytes: int, now: float) -> Iterator[tuple[S, bytes]]:
         """Return the bodies whose time has come, and more as long as over `limit_bytes` wait."""
@@ -53,10 +59,9 @@ class Pacer(Generic[S]):
         while self.backlogs and (self._credit_bytes > 0 or self.bytes > limit_bytes):
             sender = next(iter(self.backlogs))
             backlog = self.backlogs.pop(sender)
-            body = backlog.popleft()
+            body, size = backlog.popleft()
             if backlog:
                 self.backlogs[sender] = backlog
-            size = len(body) + _ENTRY_BYTES
             self.bytes -= size
             # The debt is bounded, so that no long pause follows a huge message, or what was beyond the limit.
             self._credit_bytes = max(self._credit_bytes - size, -BURST_BYTES)
@@ -66,7 +71,16 @@ class Pacer(Generic[S]):
         if self.backlogs:
             self.due_at = now + _STEP_S
 
-    def take_all(self, sender: S) -> deque[bytes]:
+    def take_all(self, sender: S) -> list[bytes]:
         backlog = self.backlogs.pop(sender, deque())
-        self.bytes -= sum(len(body) + _ENTRY_BYTES for body in backlog)
-        return backlog
+        self.bytes -= sum(size for _, size in backlog)
+        return [body for body, _ in backlog]
+
+
+def _weigh(body: bytes) -> int:
+    """Return the bytes for which a body counts."""
+    try:
+        messages = sum(count_run(body, begin, end) for _, begin, end in find_frames(body, 0, len(body)) if begin < end)
+    except ProtocolError:
+        messages = 0  # Its delivery will refuse it.
+    return max(len(body), messages * _MIN_MESSAGE_BYTES) + _ENTRY_BYTES

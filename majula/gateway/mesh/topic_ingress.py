@@ -121,7 +121,6 @@ class TopicIngress:
 
         self._node_id = switch.node_id
         self._chores = switch.chores
-        self._peers = switch.peers
         self._mesh = switch.mesh
         self._routes = switch.routes
         self._publishing = switch.publishing
@@ -158,7 +157,7 @@ class TopicIngress:
         if publisher in self._reorderings or not (is_next or self._may_skip_to(publisher, sequence, chunk[body:end], now)):
             self._reorder(publisher, forward, chunk[body:end], now)
         elif publisher in self._pacer.backlogs:
-            self._pacer.credit(end - body)
+            self._pacer.credit(chunk[body:end])
             self._pace(publisher, [(sequence, chunk[body:end])], now)
         else:
             publisher.delivered = sequence
@@ -311,19 +310,14 @@ class TopicIngress:
         elif missing > 0 and not publisher.was_interrupted:
             # Either a predecessor of this gateway has got these messages, or they were lost together with the first MARK.
             self._unexplained[publisher] = missing
-            self._ask_for_explanation(publisher, now)
+            self._mesh.request_received(publisher.role, now)
         publisher.messages = sent
         publisher.has_marked = True
 
     def ask_for_explanations(self, now: float) -> None:
         """Ask again about the first MARKs of senders, because some may have become reachable."""
         for publisher in self._unexplained:
-            self._ask_for_explanation(publisher, now)
-
-    def _ask_for_explanation(self, publisher: Publisher, now: float) -> None:
-        peer = self._peers.get(publisher.role)
-        if isinstance(peer, RemoteGateway) and self._mesh.hops[peer.node].resends:
-            self._mesh.request_received(peer, now)
+            self._mesh.request_received(publisher.role, now)
 
     def explained(self, publisher: Publisher, life: int, earlier_messages: int | None, now: float) -> None:
         """Take `Received.earlier_messages` from this life of the sender."""

@@ -180,6 +180,9 @@ class MeshUpdates:
             if group.group.name not in publication.groups:
                 publication.groups += (group.group.name,)
                 self._switch.publishing.share(group, run, publication.messages, now)
+                # If the new path drops these unicasts, the answer has them sent again.
+                for role, _ in group.group.far:
+                    self._mesh.request_received(role, now)
 
     def _readers_of_missed(self, nodes: set[str]) -> set[str]:
         if self._early.misses_any_topic():

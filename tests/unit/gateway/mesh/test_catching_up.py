@@ -145,3 +145,46 @@ def test_copies_for_a_node_do_not_grow_with_the_number_of_absent_nodes():
         return sum(len(frame) for _, forward, _, frame in lines.forwards() if forward.flags == COPY)
 
     assert copied_bytes("bcdefgh") == copied_bytes("b") > 0
+
+
+def test_many_tiny_messages_are_paced_by_their_number():
+    lines = Lines(2)
+    reader = lines.reader("b")
+    reader.reads = False  # only when the test asks
+    lines.leave("b")
+    for _ in range(100):
+        lines.writer.publish("t", *[b"1"] * 1_000)
+    lines.link("b")
+    received = []
+    for _ in range(8):
+        lines.advance(0.5)
+        received += heard(reader)
+    assert received == [1] * 100_000
+
+
+def test_publisher_that_was_stopped_for_a_day_sends_nothing_so_late():
+    lines = Lines(2)
+    reader = lines.reader("b")
+    lines.down.add("b")
+    lines.publish(1)
+    lines.advance(2.0)
+    for node in lines.nodes.values():
+        node.now += 86_400.0
+    lines.advance(0.0)
+    lines.come_back("b", losses=1)
+    lines.advance(10.0)
+    assert heard(reader) == [loss(1)]
+
+
+@pytest.mark.parametrize("is_absent", [True, False])
+def test_node_is_told_of_events_that_were_dropped_during_its_outage(is_absent):
+    lines = Lines(2)
+    reader = lines.reader("b", "$SYS.client.joined")
+    lines.down.add("b")
+    lines.connect("a", "b", is_stalled=True)
+    if is_absent:
+        lines.leave("b")
+    lines.switch.event_gaps.announce("$SYS.client.joined", 5, lines["a"].now)
+    lines.leave("b")
+    lines.come_back("b")
+    assert heard(reader) == [UNKNOWN_LOSS]

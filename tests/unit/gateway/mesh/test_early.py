@@ -55,8 +55,9 @@ def test_restarted_gateway_waits_for_the_table_of_subscriptions(lines):
     assert heard(reader) == [1]
 
 
-def test_path_that_drops_its_first_frames_loses_none_of_them(lines):
-    reader = lines.reader("b")
+@pytest.mark.parametrize("queue", ["", "workers"])
+def test_path_that_drops_its_first_frames_loses_none_of_them(lines, queue):
+    reader = lines.reader("b", queue=queue)
     lines.publish(1)
     lines.link("b")
     lines.down.add("b")
