@@ -91,7 +91,7 @@ _QUESTIONS = {
 
 
 def main() -> int:
-    """Returns 0, 1 when something could not be started or `crowd` has missed a must, 130 after Ctrl-C."""
+    """Returns 0, 1 when something could not be started or `crowd` or `routine` has missed a must, 130 after Ctrl-C."""
     parser = _parser()
     arguments = parser.parse_args()
     scope.interrupt_on_signals()

@@ -1,4 +1,4 @@
-"""What Majula has to reach, and how a figure compares with it. A miss is printed; only `crowd` also fails by it."""
+"""What Majula has to reach, and how a figure compares with it. A miss is printed; only `crowd` and `routine` fail by it."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """What programs see of routine work on a mesh, and of a bad home line: `python -m benchmarks routine`.
 
-docs/benchmarks.md has the results. `make test-alone` runs all events but `cut` and `outage`, and fails at each forbidden error.
+docs/benchmarks.md has the results. The command exits with 1 if it misses a target.
+`make test-alone` runs all events but `reset`, `cut` and `outage`, and fails at each forbidden error.
 It checks no times, so its retried calls, appends and keys have a timeout of 30 s.
 
 The mesh
@@ -23,13 +24,15 @@ Forbidden errors
 ----------------
 The tables mark an error with `!` unless it is a known cost of its event. `journal.Figures` defines the errors.
 
-- No event excuses a wrong result, a lost job, message or key, or a feature that never resumes.
+- No event excuses a wrong result, a lost job, message or key, a repeated or reordered publication, or a feature that
+  never resumes.
 - A restart, a deploy or a change of settings may cause errors only in the features that `events.EVENTS` lists for it.
 - `stall`, `queue` and `loss` may only delay work. No publication may be lost, and a call, stream, append or key may fail only by
   its deadline. A kind of visitor may have as many errors as it has through ssh. The voter at `home` may be cut off from its
   group, so keys and the lock may be `unavailable` there, and the lock may be lost. No other feature may fail.
-- `cut` may fail every feature but the idle login.
-- `outage` may fail every feature, but the table of targets expects each to work again within 15 s.
+- `reset` and `cut` may fail every feature but publications and the idle login.
+- `outage` may fail every feature, but the table of targets expects each to work again within 15 s. It also expects that
+  the notices to each subscriber count at least the publications that it has lost.
 - Only `cut` and `outage` may repeat a job, because they outlast its lease.
 
 Read in this order:

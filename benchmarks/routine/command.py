@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import shutil
 import time
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -25,6 +25,7 @@ _AFTER_S = 10.0
 _WAIT_S = 40.0  # longer than the lease of a job
 _RESUMES_S = 15.0
 _NOT_RESUMED = targets.Target(title=f"features that do not work everywhere within {_RESUMES_S:g} s", must=0, is_ceiling=True)
+_UNTOLD = targets.Target(title="lost publications that were not told", must=0, is_ceiling=True)
 _WITH_DEADLINE = ("retried", "calls", "streams", "jobs", "keys")
 _OF_A_CUT_OFF_VOTER = (("keys", Unavailable.code), ("lock", Unavailable.code), ("lock", "lock_lost"))
 
@@ -60,7 +61,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--logs", type=Path, metavar="FOLDER", help="keep the logs of the nodes and programs there")
 
 
-def run(arguments: argparse.Namespace) -> None:
+def run(arguments: argparse.Namespace) -> int:
+    """Returns 1 if a must is missed or this machine can have none of the meshes, else 0."""
     record = RoutineRun(machine=machine.describe(), began=report.now())
     path = arguments.out or report.RESULTS / f"routine-{record.began}.json"
     events_of: dict[type[Mesh], list[str]] = {}
@@ -87,6 +89,7 @@ def run(arguments: argparse.Namespace) -> None:
     finally:
         report.write(record, path)
         print(f"\n{render(record)}\nRecord: {path}", flush=True)
+    return 1 if misses(record) or not record.events else 0
 
 
 def measure(mesh: Mesh, event: str, after_s: float = _AFTER_S) -> Outcome:
@@ -167,19 +170,37 @@ def not_resumed(outcome: Outcome) -> list[str]:
     return [name for name, figures in outcome.features.items() if figures.resumed_s is None or figures.resumed_s > _RESUMES_S]
 
 
-def render(record: RoutineRun) -> str:
-    tables, verdicts = [], []
+def misses(record: RoutineRun) -> list[str]:
+    """Each must that Majula has missed."""
+    return [
+        f"{title}: {target.title}"
+        for title, target, measured in _judged(record)
+        if target.must is not None and target.shortfall(measured, target.must) > 0
+    ]
+
+
+def _judged(record: RoutineRun) -> Iterator[tuple[str, targets.Target, float]]:
+    """Each figure that has a target, with the title of its event."""
     for title, outcome in record.events.items():
-        event = title.partition(" on ")[0]
-        late_s = max(0.0, *(figures.late_s or 0.0 for figures in outcome.features.values()))
-        errors = sum(forbidden_errors(event, outcome).values())
-        rows = [targets.ROUTINE_ERRORS.row(errors)]
+        event = _event_of(title)
+        yield title, targets.ROUTINE_ERRORS, sum(forbidden_errors(event, outcome).values())
         if not outcome.ssh:  # on a bad line, the backoff of TCP decides when a pause ends
-            rows.append(targets.ROUTINE_LATE.row(late_s))
+            yield title, targets.ROUTINE_LATE, max(0.0, *(figures.late_s or 0.0 for figures in outcome.features.values()))
         if EVENTS[event].is_outage:
-            rows.append(_NOT_RESUMED.row(len(not_resumed(outcome))))
-        verdicts += [[f"{title}: {figure}", *cells] for figure, *cells in rows]
-        tables.append(render_event(event, outcome))
+            yield title, _NOT_RESUMED, len(not_resumed(outcome))
+            yield title, _UNTOLD, outcome.features["publications"].untold
+
+
+def _event_of(title: str) -> str:
+    return title.partition(" on ")[0]
+
+
+def render(record: RoutineRun) -> str:
+    tables = [render_event(_event_of(title), outcome) for title, outcome in record.events.items()]
+    verdicts = []
+    for title, target, measured in _judged(record):
+        figure, *cells = target.row(measured)
+        verdicts.append([f"{title}: {figure}", *cells])
     left_out = [f"{mesh} is left out: {reason}" for mesh, reason in record.left_out.items()]
     return "\n".join([*tables, report.table("targets", targets.HEAD, verdicts), *left_out])
 
@@ -200,6 +221,8 @@ def render_event(event: str, outcome: Outcome) -> str:
     for feature, figures in outcome.features.items():
         title = FEATURES[feature].title
         add(title, figures, [code for code in figures.errors if (feature, code) in forbidden])
+        if figures.notices or figures.untold:
+            lines.append(f"  {title}: {figures.notices} notices of a loss, {figures.untold} lost without one\n")
         if feature in outcome.ssh:
             add(f"{title}, by ssh -R", outcome.ssh[feature])
         if feature in outcome.nats:

@@ -19,7 +19,7 @@ class Event(NamedTuple):
 
     costs: the features that may report errors. Each other one may have as many as it has through ssh, if that runs beside it.
     only_delays: a call may pass its deadline, and the voter at `home` may be cut off from its group.
-    is_outage: the command judges how soon every feature works again.
+    is_outage: the command judges how soon every feature works again, and whether subscribers are told of each loss.
     outlasts_leases: the worker cannot acknowledge a job in time, so the store hands it out again.
     """
 
@@ -76,6 +76,13 @@ def lose_all(seconds: float, mesh: LineMesh) -> float:
     return time.monotonic()
 
 
+def reset_connections(mesh: LineMesh) -> float:
+    """As a router does that reconnects to its provider."""
+    with mesh.idle_logins():
+        mesh.reset_after(5.0)
+    return time.monotonic()
+
+
 def lose_some(mesh: LineMesh) -> float:
     """As Wi-Fi does at the edge of its range."""
     with mesh.idle_logins():
@@ -92,7 +99,7 @@ def fill_queue(mesh: LineMesh) -> float:
 
 _OF_A_NEW_PATH = ("publications",)  # one that is overtaken is dropped, and on a busy machine paths change at any time
 _OF_A_RESTART = (*_OF_A_NEW_PATH, "calls", "streams", "retain", "lock")
-_OF_A_CUT = tuple(name for name in FEATURES if name != "login")
+_OF_A_CUT = tuple(name for name in FEATURES if name not in ("login", "publications"))
 LINE_MESHES = (OneLinkMesh, LineMesh)
 MESHES = {mesh.name: mesh for mesh in (Mesh, *LINE_MESHES)}
 EVENTS = {
@@ -104,6 +111,7 @@ EVENTS = {
     "stall": Event(partial(lose_all, 5.0), meshes=LINE_MESHES, only_delays=True),
     "queue": Event(fill_queue, meshes=LINE_MESHES, only_delays=True),
     "loss": Event(lose_some, meshes=LINE_MESHES, only_delays=True),
+    "reset": Event(reset_connections, _OF_A_CUT, LINE_MESHES),
     "cut": Event(partial(lose_all, 45.0), _OF_A_CUT, LINE_MESHES, outlasts_leases=True),
     "outage": Event(partial(lose_all, 180.0), tuple(FEATURES), LINE_MESHES, is_outage=True, outlasts_leases=True),
 }

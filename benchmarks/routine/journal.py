@@ -15,9 +15,15 @@ from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found
 
 NOTICED_S = 1.0
 """A shorter pause does not count as late: the pace of the load and a busy machine cause such pauses too."""
-NEVER_EXCUSED = ("wrong", "repeated", "never_resumed", "no_work")
+NEVER_EXCUSED = ("wrong", "repeated", "reordered", "never_resumed", "no_work")
 
 _Span = tuple[float, float]
+
+
+class Told(msgspec.Struct, frozen=True, tag=True):
+    """A record: the program's node has told it that so many publications are lost. The count includes those of other topics."""
+
+    count: int
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,6 +34,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
         errors: the counts of exceptions by their code, of HTTP statuses other than 200, and of these kinds:
             `lost`: a confirmed job, message, publication or key has not reached a receiver, or a display lacks the last value.
             `repeated`: a job or a POST was carried out twice, or a message, publication or key has arrived twice.
+            `reordered`: a publication has arrived right after a later one of its sender.
             `wrong`: a wrong result, a stream that ends early without an error, a display that goes back, or two lock holders.
             `no_work`, `never_resumed`: the feature has not worked at some machine before the event, or after it.
         examples: the first error of each code.
@@ -37,6 +44,8 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
         resumed_s: "works again", from the end of the event until a new use has worked at each machine, and a new item has reached
             each receiver. If a later use fails, the time lasts until that one. It is None if the feature never resumes.
         errors_at_home: the failed uses of that machine, which `errors` counts too.
+        notices: how often a subscriber was told of lost publications.
+        untold: the lost publications beyond the number that their subscriber was told.
     """
 
     done: int
@@ -46,6 +55,8 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     late_s: float | None
     resumed_s: float | None = None
     errors_at_home: dict[str, int] = {}
+    notices: int = 0
+    untold: int = 0
 
     @property
     def error_count(self) -> int:
@@ -64,9 +75,10 @@ class Journal:
         self._errors_at_home: dict[str, Counter[str]] = defaultdict(Counter)
         self._failed_at: dict[str, list[float]] = defaultdict(list)  # when the failed uses began
         self._rerouted_at: dict[tuple[str, str], list[float]] = {route: [] for route in ROUTES}
+        self._told: dict[str, list[int]] = defaultdict(list)  # the count of each notice, by machine
         self._duties = Ledger()
 
-    def add(self, machine: str, record: Record | Rerouted, now: float) -> None:
+    def add(self, machine: str, record: Record | Rerouted | Told, now: float) -> None:
         match record:
             case Attempt(error=""):
                 self._uses[record.feature, machine].append((record.began_at, now - FEATURES[record.feature].work_s))
@@ -78,6 +90,8 @@ class Journal:
                     self._errors_at_home[record.feature][code] += 1
             case Rerouted():
                 self._rerouted_at[machine, record.target].append(now)
+            case Told():
+                self._told[machine].append(record.count)
             case Confirmed():
                 self._confirmed_at[record.feature, machine][record.item] = now
             case Found() if record.item in self._found_at[record.feature, machine]:
@@ -114,6 +128,11 @@ class Journal:
         errors = self._errors[feature] + [("lost", text) for text in self._missing(feature)]
         if feature == "lock":
             errors += [("wrong", overlap) for overlap in self._duties.violations()]
+        notices = untold = 0
+        if feature == "publications":
+            errors += [("reordered", text) for text in self._reordered()]
+            notices = sum(len(counts) for counts in self._told.values())
+            untold = sum(self._untold(machine) for machine in MACHINES)
         pauses: list[_Span] = []
         for lane, spans in self._lanes(feature):
             ends = sorted(end for _, end in spans)
@@ -131,7 +150,25 @@ class Journal:
             late_s=max((end - over_at for begin, end in pauses if end - begin >= NOTICED_S), default=None),
             resumed_s=self._resumed_s(feature, over_at),
             errors_at_home=dict(self._errors_at_home[feature]),
+            notices=notices,
+            untold=untold,
         )
+
+    def _reordered(self) -> Iterator[str]:
+        for lane, confirmed_at, found_at in self._deliveries("publications"):
+            places = {item: place for place, item in enumerate(confirmed_at)}
+            arrivals = [item for item in found_at if item in places]
+            for first, second in pairwise(arrivals):
+                if places[second] < places[first]:
+                    yield f"{lane}: {second} after {first}"
+
+    def _untold(self, receiver: str) -> int:
+        found = self._found_at["publications", receiver].keys()
+        losses = [len(self._confirmed_at["publications", sender].keys() - found) for sender in MACHINES]
+        notices = self._told[receiver]
+        # A notice concerns one sender. It counts other topics too, and that surplus must not cover the loss of another sender.
+        with_notice = sorted(losses, reverse=True)[: len(notices)]
+        return sum(losses) - min(sum(with_notice), sum(notices))
 
     def _resumed_s(self, feature: str, over_at: float) -> float | None:
         times = [over_at, *self._failed_at[feature]]

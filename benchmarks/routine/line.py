@@ -93,6 +93,18 @@ class LineMesh(Mesh):
         time.sleep(seconds)
         self._set_loss(0.0)
 
+    def reset_after(self, seconds: float) -> None:
+        """The line loses all packets for so long, and then `home` loses its TCP connections. Their other ends are not told.
+
+        A link by KCP only stalls. `ssh -R` keeps its connection, because it would never dial again.
+        """
+        self._set_loss(1.0)
+        time.sleep(seconds)
+        ended = self._spaces["home"].run("ss", "--kill", "--tcp", "--no-header", f"dst {_SERVER} and dport != {_SSHD_PORT}")
+        self._set_loss(0.0)
+        if not ended.strip():
+            raise StartFailed("`ss --kill` has ended no connection: it needs a kernel with CONFIG_INET_DIAG_DESTROY")
+
     def upload(self, seconds: float) -> None:
         """Send from `home` by several TCP connections until the modem's queue overflows, and then for so long."""
         overflowed = self._wire.counts()[0].overflowed

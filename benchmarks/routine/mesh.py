@@ -17,6 +17,7 @@ from typing import ClassVar
 import msgspec
 
 from benchmarks.routine.features import MACHINES, MAJULA, ON_LOOPBACK
+from benchmarks.routine.journal import Told
 from benchmarks.routine.routes import Rerouted
 from benchmarks.scope import Scope, StartFailed, python, tail
 from majula.testing import free_ports
@@ -26,7 +27,7 @@ from tests.netns.long_run.records import Idle, Record
 PATIENCE_S = 90.0
 _POLL_S = 0.1
 _MAJULA = str(Path(sysconfig.get_path("scripts"), "majula"))
-_decode = msgspec.json.Decoder(Record | Rerouted).decode
+_decode = msgspec.json.Decoder(Record | Rerouted | Told).decode
 
 
 def comes_true(is_true: Callable[[], object], within_s: float = PATIENCE_S) -> bool:
@@ -97,7 +98,7 @@ class Mesh:
 
     def __init__(self, scope: Scope) -> None:
         self.scope = scope
-        self.records: queue.SimpleQueue[tuple[Program, Record | Rerouted, float]] = queue.SimpleQueue()
+        self.records: queue.SimpleQueue[tuple[Program, Record | Rerouted | Told, float]] = queue.SimpleQueue()
         self.users: list[Program] = []
         self.workers: list[Program] = []
         self.echo_port = self.web_port = 0  # of the services at home

@@ -14,11 +14,13 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack
 from subprocess import PIPE
 
+import msgspec
 import nats
 from nats.aio.msg import Msg
 
 import majula
 from benchmarks.routine.features import BY_NATS, FEATURES, MACHINES, ON_LOOPBACK, PACE_S, VISITS
+from benchmarks.routine.journal import Told
 from benchmarks.routine.routes import report_route_changes
 from tests.netns.long_run.features import GROUP, SITE, STORE, Failed, Features, expect, offer_functions, receive_messages
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found, Idle, report
@@ -262,8 +264,13 @@ def _described(error: Exception) -> str:
     return f"{error.code if isinstance(error, majula.MajulaError) else type(error).__name__}: {error}"
 
 
+def _report_loss(state: majula.State) -> None:
+    if state.name == "slow":
+        print(msgspec.json.encode(Told(state.dropped)).decode(), flush=True)
+
+
 async def _user(machine: str, tunnel_port: str, proxy_port: str, timeout_s: str, *login: str) -> None:
-    async with majula.connect(client_id=machine) as client, asyncio.TaskGroup() as tasks:
+    async with majula.connect(client_id=machine, on_state=_report_loss) as client, asyncio.TaskGroup() as tasks:
         load = Load(client, machine, tunnel_port, proxy_port, login)
         load.timeout = {"timeout_s": int(timeout_s)} if int(timeout_s) else {}
         receiver = Receiver(client, machine)

@@ -2,9 +2,10 @@
 
 import pytest
 
-from benchmarks.routine.command import Outcome, forbidden_errors, not_resumed
+from benchmarks.machine import describe
+from benchmarks.routine.command import Outcome, RoutineRun, forbidden_errors, misses, not_resumed
 from benchmarks.routine.features import MACHINES
-from benchmarks.routine.journal import Figures, Journal
+from benchmarks.routine.journal import Figures, Journal, Told
 from benchmarks.routine.routes import Rerouted
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found
 
@@ -102,6 +103,59 @@ def test_a_weak_line_excuses_only_the_voter_that_it_cuts_off(feature: str, code:
     outcome = Outcome(5, {feature: figures(journal, feature)})
     assert forbidden_errors("stall", outcome) == {(feature, code): 1}
     assert forbidden_errors("settings", outcome) == {(feature, code): 3}
+
+
+def published(*arrivals: str) -> Journal:
+    """`home` publishes `first` and `second` amid steady work. Only at `vps`, they arrive as given."""
+    journal = Journal()
+    for sender in MACHINES:
+        for now in (step / 2 for step in range(40)):
+            journal.add(sender, Attempt(sender, "publications", now), now)
+            journal.add(sender, Confirmed("publications", f"{sender}/{now}"), now)
+            for receiver in MACHINES:
+                journal.add(receiver, Found("publications", f"{sender}/{now}"), now)
+    for item in ("first", "second"):
+        journal.add("home", Confirmed("publications", item), 20)
+    for receiver in MACHINES:
+        for item in arrivals if receiver == "vps" else ("first", "second"):
+            journal.add(receiver, Found("publications", item), 20)
+    return journal
+
+
+def missed(event: str, journal: Journal) -> list[str]:
+    outcome = Outcome(5, {"publications": figures(journal, "publications")})
+    return misses(RoutineRun(machine=describe(), began="now", events={event: outcome}))
+
+
+@pytest.mark.parametrize("event", ["reset", "cut"])
+def test_a_notice_excuses_no_lost_publication_in_a_short_outage(event: str) -> None:
+    assert missed(event, published("first", "second")) == []
+    journal = published("second")
+    journal.add("vps", Told(1), 20)
+    assert missed(event, journal) == [f"{event}: errors that the event must not cause"]
+
+
+@pytest.mark.parametrize(("arrivals", "code"), [("first second second", "repeated"), ("second first", "reordered")])
+def test_no_event_excuses_a_repeated_or_reordered_publication(arrivals: str, code: str) -> None:
+    outcome = Outcome(5, {"publications": figures(published(*arrivals.split()), "publications")})
+    assert forbidden_errors("outage", outcome) == {("publications", code): 1}
+
+
+def test_after_an_outage_the_subscriber_itself_must_be_told_of_each_loss() -> None:
+    journal = published()
+    journal.add("laptop", Told(2), 20)
+    journal.add("vps", Told(1), 20)
+    assert missed("outage", journal) == ["outage: lost publications that were not told"]
+    journal.add("vps", Told(1), 20)
+    assert missed("outage", journal) == []
+
+
+def test_one_notice_does_not_cover_the_losses_of_two_senders() -> None:
+    journal = published()
+    journal.add("laptop", Confirmed("publications", "third"), 20)
+    for receiver in MACHINES:
+        journal.add(receiver, Told(9), 20)
+    assert figures(journal, "publications").untold == 1
 
 
 def test_the_journal_waits_for_the_last_publication_and_for_no_earlier_one() -> None:
