@@ -140,6 +140,7 @@ async def test_dialer_with_a_new_address_behind_the_same_nat_replaces_its_stalle
         laptop.run("ip", "address", "del", "10.250.0.1/32", "dev", "lo")
         assert (await anext(endings)).payload["fields"]["reason"] == "duplicate"  # after the whole stall it would be `silent`
         await load.goes_on()
+    assert load.received == list(range(len(load.received)))
 
 
 async def test_last_release_takes_a_stall_between_newer_nodes_for_a_lost_link(network, tmp_path):
