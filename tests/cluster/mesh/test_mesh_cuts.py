@@ -70,8 +70,8 @@ async def test_topics_and_calls_take_another_way_when_a_link_falls_silent(rig: M
         await rig.until_reached("a", lambda routes: routes.get("b") == "c")
         await load.goes_on()
         _record("link", "silent default", load.silence_s(began), "silence")
-    # Nothing but latency, one clear error, or a gap.
-    assert load.received == sorted(set(load.received))
+    # Nothing but latency, or one clear error of a call.
+    assert load.received == list(range(len(load.received)))
     assert load.wrong == []
     assert set(load.outcomes) <= {"answer", "provider_lost"}
     assert sum(load.outcomes.values()) == load.started

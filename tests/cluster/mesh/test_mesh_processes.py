@@ -63,7 +63,7 @@ async def test_traffic_through_a_node_goes_on_after_its_link_is_killed(rig: Mesh
         await load.goes_on()
         await stream.goes_on()
         record_recovery("link", "SIGKILL in transit", load.silence_s(began), _FILE)
-    assert load.received == sorted(set(load.received))
+    assert load.received == list(range(len(load.received)))
     assert load.wrong == []
     assert set(load.outcomes) <= CLEAR
     assert stream.received == list(range(stream.sent))

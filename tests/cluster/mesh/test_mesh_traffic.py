@@ -106,7 +106,7 @@ async def test_traffic_through_a_node_goes_on_after_gateway_and_links_have_died_
         await stream.goes_on()
         links = await pids_of(node, "link")
         assert links != former and links < await pids_of(node, "gateway")
-    assert load.received == sorted(set(load.received))
+    assert load.received == list(range(len(load.received)))
     assert set(load.outcomes) <= CLEAR
     assert stream.received == list(range(stream.sent))
     assert stream.outcomes == {"delivered": stream.sent}

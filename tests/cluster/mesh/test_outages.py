@@ -255,5 +255,5 @@ async def test_each_loss_beside_a_node_of_0_4_0_is_repaired_or_told(tmp_path, ol
             )
     numbers.assert_once_and_in_order()
     for pair, received in numbers.received.items():
-        if older not in pair:
+        if pair[0] != older:  # the node of the publisher repairs a loss
             assert received == list(range(numbers.sent)), pair
