@@ -448,7 +448,10 @@ class RouterActor(MajulaActor):
                     table_effects += self._tables.flush(table, now)
                 case mesh.OpenTables():
                     for table in self._mesh_tables:
-                        table_effects += self._tables.open_table(table, now)
+                        if table != "mesh.interest":
+                            table_effects += self._tables.open_table(table, now)
+                case mesh.OpenInterest():
+                    table_effects += self._tables.open_table("mesh.interest", now)
                 case mesh.AwaitAcknowledgement(table=table, token=token):
                     table_effects += self._tables.confirm(table, token, now)
                 case mesh.SetAcknowledged(complete=version):

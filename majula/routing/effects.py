@@ -40,7 +40,11 @@ class Flush(Struct, frozen=True):
 
 
 class OpenTables(Struct, frozen=True):
-    """The other nodes and their tables are known. Open the tables that were published closed."""
+    """The other nodes and their tables are known. Open the tables that were published closed, except `mesh.interest`."""
+
+
+class OpenInterest(Struct, frozen=True):
+    """The gateways know which nodes are reachable. Open `mesh.interest`."""
 
 
 class AwaitAcknowledgement(Struct, frozen=True):
@@ -71,4 +75,15 @@ class Answer(Struct, frozen=True):
     answer: Struct | MajulaError
 
 
-Effect = SendToRole | SendFrames | Put | Flush | OpenTables | AwaitAcknowledgement | SetAcknowledged | ReportEvent | Answer
+Effect = (
+    SendToRole
+    | SendFrames
+    | Put
+    | Flush
+    | OpenTables
+    | OpenInterest
+    | AwaitAcknowledgement
+    | SetAcknowledged
+    | ReportEvent
+    | Answer
+)

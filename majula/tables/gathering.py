@@ -251,7 +251,8 @@ class GatheredTable:
     def _is_heard(self) -> bool:
         """The copies of all running owners are complete."""
         remote = self.remote
-        if remote is not None and remote.is_awaited and remote.mesh.address is not None and not remote.mesh.holder.is_current:
+        # A router that is down is awaited too. A table without the other nodes would cut them off although their links work.
+        if remote is not None and remote.is_awaited and not remote.mesh.holder.is_current:
             return False
         return all(entry.holder.is_current for entry in self._owners.values())
 

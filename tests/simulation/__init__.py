@@ -8,5 +8,6 @@
 - `kcp`: two ends of a KCP conversation on a bad path.
 - `raft`: members of a group, and its clients; `raft_history` says what must hold, `raft_bugs` shows that the rest is noticed.
 - `election`: candidates at nodes that restart and are split, with and without a Raft group behind them.
+- `outages`: publications between nodes through stalls, cuts and restarts; `outage_promise` says what must hold.
 - `__main__`: `python -m tests.simulation tables --seed 0x5EED --until 900 --trace` replays one run.
 """

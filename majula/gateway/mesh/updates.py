@@ -7,6 +7,7 @@ node or restarts, so the gateway remembers them. Those of a node that links are 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from math import inf
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -40,6 +41,9 @@ class MeshUpdates:
         self._routes = switch.routes
         self._interests = switch.routes.interests
         self._early = switch.routes.early
+        # The nodes whose gateways were replaced in an outage that is not over yet.
+        self._recovering: set[str] = set()
+        self._recovered_at = inf
 
     def apply_forwarding(self, entries: Mapping[str, bytes], removed: Iterable[str], now: float) -> None:
         """Apply a change of the table `forwarding`. `ForwardingChanges` defines when a gateway is gone, lost or stalled."""
@@ -64,8 +68,9 @@ class MeshUpdates:
         switch.mesh_ingress.topics.paths_lost((*changes.gone, *changes.lost), now)
         for ingress in changes.uncounted_to:
             self._announce_unknown_loss(ingress, now)
-        if any(not self._routes.policy.rights(node).grants.denies_all("publish") for node in changes.uncounted_from):
-            switch.notify_subscribers(_UNKNOWN_LOSS, now)
+        self._notify_of_unknown_loss(changes.uncounted_from, now)
+        self._recovering.update(changes.uncounted_from)
+        self._end_recoveries(now)
         for node in (*entries, *changes.forgotten):
             if not self._is_cut_off(node):
                 self._interests.forget_remembered(node)
@@ -83,17 +88,20 @@ class MeshUpdates:
             self._stop_counting(self._interests.longest_remembered(), now)
         if not self.has_interest:
             self.has_interest = True
+            self._replay_to_local_gateways(now)
             self._replay_to_synced(self._mesh.hops, now)
 
     def next_deadline(self) -> float:
         """Return when `on_timer` must be called next, or `inf` if nothing is due."""
-        return min(self._early.ends_at, self._mesh.next_deadline())
+        return min(self._early.ends_at, self._recovered_at, self._mesh.next_deadline())
 
     def on_timer(self, now: float) -> None:
         if now >= self._early.ends_at:
             # A node that has not finished syncing gets what matches its subscriptions so far.
             self._replay((self._mesh.hops.keys() | self._outages.absent_since.keys()) - self._early.known_nodes, now)
             self._early.close()
+        if now >= self._recovered_at:
+            self._end_recoveries(now)
         for node in self._mesh.on_timer(now):
             if self._outages.is_past_counting(node, now):
                 self._stop_counting(node, now)
@@ -112,10 +120,31 @@ class MeshUpdates:
         self._interests.forget_remembered(node)
         self._outages.begin(node, now).is_uncounted = True
 
+    def _end_recoveries(self, now: float) -> None:
+        """Repeat the notice when an outage is over, because a new gateway loses publications until it has our subscriptions."""
+        ends_at = {node: outage.ends_at for node in self._recovering if (outage := self._outages.get(node, now))}
+        self._notify_of_unknown_loss(self._recovering.difference(ends_at), now)
+        self._recovering = set(ends_at)
+        self._recovered_at = min(ends_at.values(), default=inf)
+
+    def _notify_of_unknown_loss(self, nodes: Iterable[str], now: float) -> None:
+        if any(not self._routes.policy.rights(node).grants.denies_all("publish") for node in nodes):
+            self._switch.notify_subscribers(_UNKNOWN_LOSS, now)
+
     def _announce_unknown_loss(self, ingress: RemoteGateway, now: float) -> None:
         self._switch.egress.answer(ingress, _UNKNOWN_LOSS, now)
 
     # --- the first publications of this gateway
+
+    def _replay_to_local_gateways(self, now: float) -> None:
+        """A gateway serves without `interest` if the table is late. The subscribers at the node's other gateways missed that."""
+        kept = [publication for publications in self._early.by_topic.values() for publication in publications]
+        kept.sort(key=attrgetter("position"))
+        for publication in kept:
+            for role in self._interests.subscribers(publication.topic).gateways:
+                peer = self._switch.peers.get(role)
+                if peer is not None:
+                    self._switch.egress.publish(peer, publication.frame, publication.messages, now)
 
     def _replay_to_synced(self, nodes: Iterable[str], now: float) -> None:
         if not self._early.is_open or not self.has_interest:

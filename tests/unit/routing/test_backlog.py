@@ -13,7 +13,8 @@ from majula.hangs import MAX_EXCUSED_S
 from majula.messages.link import Received, Up
 from majula.messages.supervision import RoleEntry, Roles, Start
 from majula.routing.backlog import LIMIT_BYTES, TURN_BYTES, Backlog
-from majula.routing.effects import OpenTables
+from majula.routing.effects import AwaitAcknowledgement, OpenInterest, OpenTables
+from majula.routing.forwarding import FORWARDING
 from majula.routing.node import CATCH_UP_S, OPEN_AT_LAST_S, RouterCore
 from majula.routing.settings import RouterSettings
 
@@ -84,6 +85,18 @@ def test_tables_of_a_predecessor_stay_for_a_while_if_messages_wait(is_restarted,
     core.has_backlog = has_backlog
     core.timer(age_s)
     assert (OpenTables() in core.take_effects(age_s)) == opens
+
+
+@pytest.mark.parametrize("answer", [RouterCore.acknowledged, RouterCore.unacknowledged])
+def test_a_restarted_router_opens_the_subscriptions_after_the_forwarding_table(answer):
+    core = new_core(is_restarted=True)
+    core.timer(OPEN_AT_LAST_S)
+    effects = core.take_effects(OPEN_AT_LAST_S)
+    assert OpenInterest() not in effects
+    (awaited,) = [effect for effect in effects if isinstance(effect, AwaitAcknowledgement)]
+    assert awaited.table == FORWARDING
+    answer(core, awaited.token)
+    assert OpenInterest() in core.take_effects(OPEN_AT_LAST_S)
 
 
 @pytest.mark.parametrize("is_restarted", [True, False])

@@ -185,6 +185,20 @@ def test_restarted_owner_opens_when_it_has_heard_of_other_nodes_too() -> None:
     assert not any(removed), "nothing was ever missing"
 
 
+def test_restarted_owner_waits_for_a_router_that_is_down() -> None:
+    node = mesh_office()
+    node.tells(FAR)
+    node.leave("owner")
+    node.leave(roles.ROUTER)
+    node.join("owner", 2)
+    node.introduce()
+    node.tick(1.0)
+    assert node.merged("gateway:1") == {"a": b"n2"}
+    node.join(roles.ROUTER, 2)
+    node.introduce()
+    assert node.actors["gateway:1"].is_current("merged")
+
+
 def test_first_life_of_an_owner_opens_without_the_router() -> None:
     node = mesh_office(without="owner")
     node.held = {roles.ROUTER}

@@ -451,6 +451,18 @@ class TestNotices:
         lines.settle()
         assert heard(reader) == ([UNKNOWN_LOSS] if is_told else [])
 
+    def test_notice_of_a_replaced_gateway_is_repeated_once_the_path_has_worked_for_a_while(self):
+        lines = Lines()
+        reader = lines.reader("b")
+        lines.leave("b")
+        lines.connect("b", "a", gateways={"gateway:1": 2}, is_syncing=True)
+        lines.settle()
+        lines.advance(2 * RECOVERY_S)
+        assert heard(reader) == [UNKNOWN_LOSS]
+        lines.connect("b", "a", is_syncing=False)
+        lines.advance(3 * RECOVERY_S)
+        assert heard(reader) == [UNKNOWN_LOSS]
+
     def test_restart_after_the_outage_or_of_a_node_that_may_not_publish_is_no_gap(self):
         lines = Lines(policy=denying("c", "publish:*"))
         reader = lines.reader("b")
