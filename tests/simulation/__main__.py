@@ -5,6 +5,8 @@ once and lets every seed go on from there; it can be split by `--seed`.
 
 Quiet meshes, cut for a second to an hour: `python -m tests.simulation absences --runs 150`.
 
+Publications through stalls, cuts and restarts: `python -m tests.simulation outages --runs 300`.
+
 Groups: `python -m tests.simulation raft --runs 100`. `--bug 'pre-vote is missing'` breaks the core in one place, `--bugs` in
 each known place, one after the other, and tells which seed finds it.
 """
@@ -16,7 +18,7 @@ import sys
 import time
 from dataclasses import replace
 
-from tests.simulation import absences, claims, election, flow, kcp, raft, raft_bugs, retained, routing, streams, tables
+from tests.simulation import absences, claims, election, flow, kcp, outages, raft, raft_bugs, retained, routing, streams, tables
 from tests.simulation.mesh import RoutingPlan
 from tests.simulation.network import SimulationFailure
 from tests.simulation.node import Plan
@@ -30,11 +32,13 @@ SCENARIOS = {
     "streams": streams.run,
     "election": election.run,
 }
+# The seed alone decides a run of these.
+HISTORIES = {"absences": absences.run, "outages": outages.run}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
-    parser.add_argument("what", choices=sorted([*SCENARIOS, "absences", "raft", "routing"]))
+    parser.add_argument("what", choices=sorted([*SCENARIOS, *HISTORIES, "raft", "routing"]))
     parser.add_argument("--seed", type=lambda text: int(text, 0), default=1)
     parser.add_argument("--runs", type=int, default=1, help="so many seeds, from --seed on")
     parser.add_argument("--gateways", type=int, default=3)
@@ -53,8 +57,8 @@ def main() -> int:
     arguments = parser.parse_args()
     if arguments.what == "routing":
         return _route(arguments)
-    if arguments.what == "absences":
-        return _run_absences(arguments)
+    if arguments.what in HISTORIES:
+        return _run_histories(arguments)
     if arguments.what == "raft":
         return _run_groups(arguments)
     began, steps = time.monotonic(), 0
@@ -95,11 +99,11 @@ def _route(arguments: argparse.Namespace) -> int:
     return min(failed, 1)
 
 
-def _run_absences(arguments: argparse.Namespace) -> int:
+def _run_histories(arguments: argparse.Namespace) -> int:
     failed = 0
     for seed in range(arguments.seed, arguments.seed + arguments.runs):
         try:
-            absences.run(seed, trace=arguments.trace)
+            HISTORIES[arguments.what](seed, trace=arguments.trace)
         except SimulationFailure as failure:
             print(failure, flush=True)
             failed += 1
