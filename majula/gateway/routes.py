@@ -158,7 +158,7 @@ class Routes:
         if header.request:
             # Subscribers get the header without the number. It concerns the publisher only, and equal headers are cheap.
             header = msgspec.structs.replace(header, request=0)
-        route = self._make_early(header) if self.early.is_open else self._make(header, self.interests.subscribers(header.topic))
+        route = self._make_for_client(header)
         if asked is header and header.headers is None:
             self._refresh()
             _keep(self._by_header, header_bytes, route)
@@ -226,9 +226,12 @@ class Routes:
         own = {"headers": sum(map(len, known)), "header_misses_total": self._misses}
         return self.interests.statistics() | own
 
-    def _make_early(self, header: Publish) -> Route:
-        """The route of a publication while the gateway starts. Unknown nodes must first get what is kept for them."""
-        subscribers = self.interests.subscribers(header.topic).at_nodes(self.early.known_nodes)
+    def _make_for_client(self, header: Publish) -> Route:
+        subscribers = self.interests.subscribers(header.topic)
+        if not self.early.is_open:
+            return self._make(header, subscribers)
+        # The gateway has just started. The nodes that it does not know yet must first get what is kept for them.
+        subscribers = subscribers.at_nodes(self.early.known_nodes)
         if self.early.is_full:
             self.early.add_missed(header.topic)
             return self._make(header, subscribers)
@@ -241,7 +244,9 @@ class Routes:
 
     def _make(self, header: Publish, subscribers: Subscribers[Session], early: EarlyPublications | None = None) -> Route:
         peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
-        groups = tuple(route for group in subscribers.groups if (route := self._group_route(group, header)).shares)
+        group_routes = [self._group_route(group, header) for group in subscribers.groups]
+        # A group without a usable member is left out, so that `early` does not take it for served.
+        groups = tuple(route for route in group_routes if route.shares)
         nodes = [node for node in subscribers.nodes if self._may_read(node, header.topic)]
         return Route(header, subscribers, peers, groups, self._mesh.find_routes(nodes), followers=self.followers, early=early)
 

@@ -93,7 +93,10 @@ class RemoteOutbox(Outbox):
 
     def admit_results(self) -> None:
         """Let new results into the queue only while the interactive lane takes them. Call it when its window has changed."""
-        self.result_limit_bytes = self._open_limit_bytes if self._may_leave(0) else 0
+        if self._may_leave(0):
+            self.result_limit_bytes = self._open_limit_bytes
+        else:
+            self.result_limit_bytes = 0
 
     def fits(self, size: int) -> bool:
         if size < LARGE_CALL_BYTES:

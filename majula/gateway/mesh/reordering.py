@@ -37,15 +37,18 @@ class Numbering:
         self._last: dict[str, int] = {}  # by destination
 
     def take(self, destinations: tuple[str, ...]) -> tuple[int, After | None]:
-        """The number of the next FORWARD to these nodes, and its AFTER if it needs one."""
+        """Return the number of the next FORWARD to these nodes, and its AFTER if it needs one."""
         self.count += 1
         last = self._last
         predecessor = last.get(destinations[0], 0)
         is_common = len(destinations) == 1 or all(last.get(node) == predecessor for node in destinations)
         if predecessor and is_common:
-            sequence, after = predecessor + 1, None
+            sequence = predecessor + 1
+            after = None
         else:
-            sequence, after = self.count, self._after(destinations)
+            # No node has had so high a number.
+            sequence = self.count
+            after = self._after(destinations)
         for node in destinations:
             last[node] = sequence
         return sequence, after
@@ -61,13 +64,14 @@ class Numbering:
             usual, nodes = Counter(numbers.values()).most_common(1)[0]
             if len(numbers) - nodes <= NAMED_NODES:
                 others = usual
-            else:  # too low a predecessor only hides a gap, but too high a one would make a node wait
+            else:
+                # Too low a predecessor only hides a gap, but too high a one would make a node wait.
                 numbers = dict(nlargest(NAMED_NODES, numbers.items(), key=itemgetter(1)))
         return After(others, {node: number for node, number in numbers.items() if number != others})
 
 
 def read_predecessor(node: str, sequence: int, body: bytes) -> int:
-    """The number of the FORWARD that must come to `node` before this one.
+    """Return the number of the FORWARD that must come to `node` before this one.
 
     Raises:
         ProtocolError: the body is malformed.
@@ -110,14 +114,20 @@ class Reordering:
     def receive(self, sequence: int, predecessor: int, body: bytes, now: float, *, is_copy: bool) -> list[tuple[int, bytes]]:
         """Take a frame. Returns those to deliver now, in order; a number may occur twice."""
         if sequence > self._last and not is_copy:
-            predecessor = max(predecessor, self._last)  # an AFTER may have had no room for this node
+            predecessor = max(predecessor, self._last)  # An AFTER may have had no room for this node.
         heappush(self._waiting, (sequence, predecessor, body))
         self.bytes += len(body) + _ENTRY_BYTES
-        ready = self._take(sequence) if predecessor <= self._delivered else []
+        ready = []
+        if predecessor <= self._delivered:
+            ready = self._take(sequence)
+
+        # Only progress extends the wait. New publications keep coming even if no copy ever does.
         if ready or is_copy:
             self.extended_s = 0.0
-            do_copies_follow = max(sequence, self._delivered) < self._last
-            self.until = now + (MISSING_S if do_copies_follow else MOVED_S)
+            if max(sequence, self._delivered) < self._last:
+                self.until = now + MISSING_S  # More copies follow.
+            else:
+                self.until = now + MOVED_S
         return ready
 
     def take_all(self) -> list[tuple[int, bytes]]:
@@ -125,7 +135,7 @@ class Reordering:
         return self._take(inf)
 
     def _take(self, last: float) -> list[tuple[int, bytes]]:
-        """The frames up to this number, and those that follow them without a gap."""
+        """Return the frames up to this number, and those that follow them without a gap."""
         taken = []
         while self._waiting:
             sequence, predecessor, body = self._waiting[0]
