@@ -2,7 +2,7 @@
 
 1. No publication arrives twice, or after a later one of the same session.
 2. A publication arrives, or a notice comes after it was published. The counts add up to the losses.
-   A count may be unknown only after the crash of a gateway, or `COUNTED_S` beyond `catch_up_s`.
+   A count may be unknown only after the crash of a gateway or a restart of its own node, or `COUNTED_S` beyond `catch_up_s`.
 3. Nothing is lost if the faults last no longer than `catch_up_s`, and no gateway restarts at either end. Nor is anything told.
 4. A gateway that has just started loses nothing if the faults end within `START_S`.
 
@@ -147,7 +147,8 @@ class Episode:
         if not all(notice.between_nodes for notice in notices):
             yield f"wrong cause: {subscriber} was told that it reads too slowly"
         longest_absence_s = self.mended_at - self.first_fault_at + MOST_S
-        is_countable = not self.crashes and longest_absence_s < self.catch_up_s + COUNTED_S
+        has_restarted = any(node is subscriber.gateway.node for node, _ in self.halts)
+        is_countable = not self.crashes and not has_restarted and longest_absence_s < self.catch_up_s + COUNTED_S
         if is_countable and any(notice.count_unknown for notice in notices):
             yield f"vague notice: {subscriber} was told of an unknown number after a short outage"
         told = sum(notice.dropped_messages for notice in notices if not notice.count_unknown)
