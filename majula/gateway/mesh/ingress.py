@@ -128,8 +128,8 @@ class _EarlyFrames(NamedTuple):
 class MeshIngress:
     """Takes the FORWARDs for one gateway."""
 
-    def __init__(self, switch: Switch) -> None:
-        self.topics = TopicIngress(switch)
+    def __init__(self, switch: Switch, now: float) -> None:
+        self.topics = TopicIngress(switch, now)
         self._returned = ReturnedForwards(switch)
         self._deadlines = DeadlineGuard(mesh=switch.mesh, chores=switch.chores, begin=self._begin_call)
 
@@ -174,6 +174,7 @@ class MeshIngress:
 
     def ingress_changed(self, now: float) -> None:
         """Note that this gateway has become the ingress gateway, or is no longer."""
+        self.topics.ingress_since = now
         for sender in self._senders.values():
             self.topics.interrupt(sender.publisher, now)
 

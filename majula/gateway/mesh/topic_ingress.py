@@ -37,6 +37,8 @@ _LOSSY_S = 5.0
 _OVERTAKEN_S = 45.0
 # Seconds between two notices of missing messages. Each subscriber gets them, so a lying node could cause many.
 _REPORT_S = 0.25
+# After a restart, the first MARKs come within this time unless a line is cut. Subscribers expect a gap around their reconnection.
+_RELINKING_S = 10.0
 # JavaScript cannot represent a larger count.
 _MAX_COUNT = 1 << 53
 
@@ -111,13 +113,15 @@ class TopicIngress:
     Attributes:
         invalid, late, denied: the frames that were ever dropped for these reasons.
         missing: the messages that were ever found to be lost.
+        ingress_since: when this gateway has started, or last become the ingress gateway.
     """
 
-    def __init__(self, switch: Switch) -> None:
+    def __init__(self, switch: Switch, now: float) -> None:
         self.invalid = 0
         self.late = 0
         self.denied = 0
         self.missing = 0
+        self.ingress_since = now
 
         self._node_id = switch.node_id
         self._chores = switch.chores
@@ -322,8 +326,12 @@ class TopicIngress:
     def explained(self, publisher: Publisher, life: int, earlier_messages: int | None, now: float) -> None:
         """Take `Received.earlier_messages` from this life of the sender."""
         unexplained = self._unexplained.pop(publisher, 0)
-        if life == publisher.life and earlier_messages is not None:
-            self._count_missing(publisher, unexplained - earlier_messages, now)
+        if not unexplained or life != publisher.life or earlier_messages is None:
+            return
+        self._count_missing(publisher, unexplained - earlier_messages, now)
+        if earlier_messages and now >= self.ingress_since + _RELINKING_S:
+            # This gateway has started during an outage. The sender went on publishing to its predecessor, for all we know.
+            self.receive_slow(publisher, Slow(1, count_unknown=True), b"", now)
 
     def _count_missing(self, publisher: Publisher, messages: int, now: float) -> None:
         # Subscribers do not miss what the policy would have kept from them.

@@ -493,3 +493,18 @@ class TestNotices:
         lines.publish(1)
         lines.come_back("b", gateways={"gateway:1": 2})
         assert heard(reader) == [UNKNOWN_LOSS]
+
+    @pytest.mark.parametrize("has_published", [True, False])
+    def test_subscriber_whose_node_has_restarted_long_before_the_link_returns_is_told_once(self, has_published):
+        lines = Lines()
+        lines.reader("b")
+        lines.leave("b")
+        lines.nodes["b"] = Node(node_id="b", boot_epoch=2, now=lines["a"].now, settle_all=lines.settle)
+        reader = lines.reader("b")
+        lines.advance(15.0)
+        if has_published:
+            lines.publish(1)
+        lines.come_back("b", boot_epoch=2)
+        lines["b"].switches[0].mesh.request_received("a/gateway:1", lines["b"].now)
+        lines.advance(10.0)
+        assert heard(reader) == ([UNKNOWN_LOSS] if has_published else [])
