@@ -46,7 +46,6 @@ class Capture:
         self._lost_at = -inf
         self._reason = ""  # of the last loss
         self._gap_at = -inf
-        self._gap_reason = ""
         self._deaf = ""  # why it has no subscription just now
         self.has_listened = asyncio.Event()
         self.stored = 0
@@ -64,10 +63,11 @@ class Capture:
 
     @property
     def warning(self) -> str:
-        """The last loss between nodes, if it was reported within the last minute."""
+        """A loss between nodes, if one was reported within the last minute."""
         if self._loop.time() - self._gap_at >= _PROBLEM_S:
             return ""
-        return f"captured messages may be missing: {self._gap_reason}"
+        # One outage can cause several notices, so the number of the last one would be too low.
+        return "captured messages may be missing: a loss between nodes was reported, on the captured topics or on others"
 
     def note_loss(self, loss: State) -> None:
         """Take the state `slow` of the store's client."""
@@ -75,7 +75,6 @@ class Capture:
             # Every subscriber gets this notice, so the messages may all belong to other topics.
             self.gaps += 1
             self._gap_at = self._loop.time()
-            self._gap_reason = loss.reason
         else:
             self._lose(loss.dropped, "they came faster than the store read them")
 

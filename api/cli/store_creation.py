@@ -35,6 +35,7 @@ async def create_patiently(
     try:
         answer = await change()
     except DeadlineExceeded as late:
+        click.echo(f"the node has not answered in time; asking it for up to {MAX_START_S:.0f} s whether it has {name}", err=True)
         try:
             async with asyncio.timeout(MAX_START_S):
                 remaining = await _until_answered(partial(change, dry_run=True))

@@ -447,6 +447,8 @@ class SessionCore:
         ticket = self._take_ticket(header.request)
         if ticket is not None:
             return [Settle(ticket, error=error)]
+        if header.request and isinstance(error, DeadlineExceeded):
+            return []  # The request has expired here a moment earlier, and its caller has that error.
         self._last_error = error
         # Two refusals are not worth a log line. CLOSE: the next state reports it. RECEIPT: a client repeats its receipts after
         # each reconnection, and a new gateway refuses them where the client may not send; the sender then repeats its messages.

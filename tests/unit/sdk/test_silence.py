@@ -125,3 +125,13 @@ def test_the_last_error_and_the_pause_of_the_old_gateway_do_not_apply_to_the_nex
     state = session.tell(events.Lost("reset"))[-1].state
     assert state.reason == "reset"
     assert state.retry_in_s < 1
+
+
+@pytest.mark.parametrize(
+    ("number", "code", "is_reported"), [(1, "deadline_exceeded", False), (1, "conflict", True), (0, "deadline_exceeded", True)]
+)
+def test_the_gateways_timeout_of_an_expired_request_is_not_reported_again(number, code, is_reported):
+    session = OpenSession().ask()
+    session.fire()
+    effects = session.tell(events.Received(Error(number, code, "too late"), b""))
+    assert any(isinstance(effect, events.Refused) for effect in effects) == is_reported

@@ -13,7 +13,7 @@ async def capture():
 
 async def test_a_loss_between_nodes_is_a_warning_and_not_counted_as_lost(capture):
     capture.note_loss(State("slow", "30 messages were lost between nodes", dropped=30, between_nodes=True))
-    assert capture.warning == "captured messages may be missing: 30 messages were lost between nodes"
+    assert capture.warning.startswith("captured messages may be missing: a loss between nodes was reported")
     assert (capture.problem, capture.lost, capture.gaps) == ("", 0, 1)
 
 
