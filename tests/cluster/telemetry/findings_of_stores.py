@@ -87,7 +87,7 @@ async def dead_letters_and_captured_messages_find_no_room(stage):
         await client.store(name).consume("operator", lambda _: None)
 
 
-@scene(Expected(findings.CAPTURE_GAP, "store:meters", "lost between nodes"))
+@scene(Expected(findings.CAPTURE_GAP, "store:meters", "a loss between nodes"))
 async def publications_of_another_topic_are_lost_between_nodes(stage):
     meters = {"name": "meters", "capture": ["meter"]}
     a, b = await stage.pair({"stores": [meters], "environment": {"LOSES_FRAMES_WITH": "unlucky"}})
