@@ -18,6 +18,8 @@ _REFUSALS_BEFORE_BEGINNING = frozenset({Overloaded.code, Draining.code, NoProvid
 _SPACES = frozenset({b" ", b"\t", b"\r", b"\n"})
 ABSENT = msgspec.Raw(b"")
 """A missing field; compare by identity."""
+DEFAULT_TIMEOUT_MS = 10_000
+"""The timeout of a call that names none."""
 
 
 class PayloadAliases(msgspec.Struct, kw_only=True):
@@ -54,7 +56,7 @@ class Package(PayloadAliases):
     retain: bool = False
     ack: bool = False
     headers: dict[str, str] | None = None
-    timeout_ms: int | msgspec.UnsetType = msgspec.UNSET
+    timeout_ms: int = DEFAULT_TIMEOUT_MS
     idempotent: bool = False
     provider: str = ""
     node: str = ""

@@ -23,6 +23,7 @@ import msgspec
 from majula.api.packages import election, frp, mappings, private, raft, signaling, transfer
 from majula.api.packages.package import (
     ABSENT,
+    DEFAULT_TIMEOUT_MS,
     Failure,
     IncomingCall,
     Package,
@@ -61,7 +62,6 @@ from majula.wire.values import from_exact_json, refusal_json, to_exact_json
 
 _encode = msgspec.json.Encoder().encode
 _MAX_OPEN_REQUESTS = 4096
-_CALL_MS = 10_000  # the timeout of a call that names none
 _CALLING_METHODS = frozenset({"RPC", *raft.FUNCTIONS})
 _UNDERSCORE, _BACKSLASH = b"_\\"
 
@@ -336,15 +336,14 @@ class Packages:
                 node, provider, arguments = self._split_arguments(arguments)
             if not node and isinstance(package.target_node, str):
                 node = package.target_node
-            timeout_ms = _CALL_MS if package.timeout_ms is msgspec.UNSET else package.timeout_ms
-            if timeout_ms <= 0:
+            if package.timeout_ms <= 0:
                 raise InvalidRequest("timeout_ms is more than 0")
             encoding, arguments = self._payload_of(arguments)
             head = headers.Call(
                 self._ask(package),
                 package.fun,
                 encoding,
-                timeout_ms,
+                package.timeout_ms,
                 provider,
                 node,
                 package.idempotent,
@@ -382,7 +381,9 @@ class Packages:
         if not is_object(args):
             raise InvalidRequest("args of REQUEST is an object")
         encoding, args = self._payload_of(args)
-        timeout_ms = 0 if package.timeout_ms is msgspec.UNSET else package.timeout_ms
+        timeout_ms = package.timeout_ms
+        if timeout_ms == DEFAULT_TIMEOUT_MS:
+            timeout_ms = 0  # The default is that of calls, and must not cut short a request that asks to wait.
         header = headers.Request(self._ask(package), package.operation, encoding, package.node, timeout_ms)
         taken.frames.append(encode_frame(header, args))
 
