@@ -393,10 +393,10 @@ def test_a_request_may_name_the_node_that_is_to_answer() -> None:
     assert frame == (headers.Request(1, "links.list", headers.JSON, "b"), b"{}")
 
 
-@pytest.mark.parametrize("timeout_ms", [2_000, 10_000])
-def test_a_request_may_name_its_timeout(timeout_ms: int) -> None:
+@pytest.mark.parametrize(("timeout_ms", "expected_ms"), [(2_000, 2_000), (10_000, 0), (20_000, 20_000)])
+def test_a_request_may_name_its_timeout(timeout_ms: int, expected_ms: int) -> None:
     (frame,), _ = taken(packages(), {"method": "REQUEST", "operation": "raft.put", "timeout_ms": timeout_ms, "id": 7})
-    assert frame == (headers.Request(1, "raft.put", headers.JSON, "", timeout_ms), b"{}")
+    assert frame == (headers.Request(1, "raft.put", headers.JSON, "", expected_ms), b"{}")
 
 
 def test_the_answer_of_a_request_comes_as_reply() -> None:
