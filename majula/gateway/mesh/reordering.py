@@ -114,7 +114,7 @@ class Reordering:
     def receive(self, sequence: int, predecessor: int, body: bytes, now: float, *, is_copy: bool) -> list[tuple[int, bytes]]:
         """Take a frame. Returns those to deliver now, in order; a number may occur twice."""
         if sequence > self._last and not is_copy:
-            predecessor = max(predecessor, self._last)  # An AFTER may have had no room for this node.
+            predecessor = max(predecessor, self._last)  # An AFTER names few nodes, and may have left this one out.
         heappush(self._waiting, (sequence, predecessor, body))
         self.bytes += len(body) + _ENTRY_BYTES
         ready = []
