@@ -1,4 +1,4 @@
-"""Three nodes with default settings, whose lines lose every packet for a while."""
+"""Three nodes with default timeouts, whose lines lose every packet for a while."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -23,7 +23,9 @@ def places(network):
 async def triangle(request, shared_network, tmp_path_factory):
     shared_network.merge()
     folder = tmp_path_factory.mktemp("stalls")
-    async with MeshRig(folder, TRIANGLE, places=places(shared_network), is_encrypted=True, protocol=request.param) as mesh:
+    # Only a stall may move the routes of a. Without the weight, the slow first round trips of a busy start can do so too.
+    weights, where = {("c", "b"): 1000}, places(shared_network)
+    async with MeshRig(folder, TRIANGLE, weights=weights, places=where, is_encrypted=True, protocol=request.param) as mesh:
         yield mesh
 
 

@@ -38,6 +38,7 @@ class MeshRig:
         folder: each node has one below it.
         dials: links.
         relays: those of `dials` that go through a relay.
+        weights: of the dialing channels, by dial.
         more: lines of configuration, by node, or for every node under the name `*`.
         is_encrypted: TLS between nodes.
         protocol: of all channels; relays carry only TCP.
@@ -54,6 +55,7 @@ class MeshRig:
         dials: Sequence[Dial] = PAIR,
         *,
         relays: Collection[Dial] = (),
+        weights: Mapping[Dial, float] | None = None,
         more: Mapping[str, str] | None = None,
         is_encrypted: bool = False,
         protocol: str = "tcp",
@@ -64,7 +66,7 @@ class MeshRig:
         self._folder, self.dials, self._through = folder, tuple(dials), frozenset(relays)
         self._more, self._is_encrypted, self._gateways = dict(more or {}), is_encrypted, gateways
         self._protocol, self._module = protocol, module
-        self._places = dict(places or {})
+        self._places, self._weights = dict(places or {}), dict(weights or {})
         self.token = secrets.token_hex(32)
         self.nodes: dict[str, NodeRig] = {}
         self.relays: dict[Dial, Relay] = {}
@@ -132,7 +134,8 @@ class MeshRig:
                 relay = self.relays.get(dial)
                 far = self._dialed.get(dial[1], {}).get(name) or self._places.get(dial[1], ((), "127.0.0.1"))[1]
                 target = f"127.0.0.1:{relay.port}" if relay else f"{far}:{self.ports[dial[1]]}"
-                lines.append(f"  - {{type: client, remote_addr: '{target}', peer_id: '{dial[1]}', {options}}}")
+                weight = f", weight: {self._weights[dial]}" if dial in self._weights else ""
+                lines.append(f"  - {{type: client, remote_addr: '{target}', peer_id: '{dial[1]}', {options}{weight}}}")
         return "\n".join(lines)
 
     # --- looking
