@@ -25,6 +25,7 @@ from majula.errors import (
 )
 from majula.findings import Finding
 from majula.operations import END, ClientName, Operation
+from majula.wire.headers import RAW, Encoding
 from majula.wire.reserved import DEAD_SUFFIX
 
 PREFIX: Final = "@store."
@@ -52,6 +53,10 @@ LATEST_TIME: Final = 1e10
 """The latest time that a sender may state, in seconds since 1970. Every client can show it as a date."""
 ERROR_CHARACTERS: Final = 1_000
 """How many characters of its error a dead letter keeps."""
+MAX_FOLLOWS: Final = 256
+"""The most that one session follows at a time. Its open requests for a history count too."""
+MAX_PAGE_MESSAGES: Final = 1_024
+"""The most messages of one read for followers."""
 
 NAME: Final = f"^[A-Za-z0-9_-]{{1,64}}{END}"
 """The pattern of the names of stores and consumers. JetStream accepts the same names."""
@@ -70,10 +75,14 @@ RetrySeconds = Annotated[float, msgspec.Meta(ge=0, le=LONGEST_RETRY_S)]
 WaitSeconds = Annotated[float, msgspec.Meta(ge=0, le=60)]
 FetchLimit = Annotated[int, msgspec.Meta(ge=1, le=MOST_MESSAGES)]
 Receipts = Annotated[list[str], msgspec.Meta(max_length=MOST_UNSETTLED)]
+FollowedTopic = Annotated[str, msgspec.Meta(min_length=1, max_length=256)]
+CursorText = Annotated[str, msgspec.Meta(max_length=64)]
+Slot = Annotated[int, msgspec.Meta(ge=0, le=MAX_FOLLOWS - 1)]
+Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 
 
-def function_of(store: str, verb: Verb) -> str:
-    """The name by which a function of a store is called."""
+def function_of(store: str, verb: Literal[Verb, "follow"]) -> str:
+    """The name by which a function of a store is called. `follow` is only the object of a scope."""
     return f"{PREFIX}{store}.{verb}"
 
 
@@ -277,6 +286,104 @@ class StorePeekRequest(StoreRequest, frozen=True):
 
     start: SequenceNumber = 1
     limit: FetchLimit = 100
+
+
+class FollowRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A request for the operation `stores.follow`. Without `last` and `after`, only new messages come.
+
+    name: the name of a log. topic: a topic, or a pattern with `*` and `>`. last: begin with so many stored messages.
+    after: begin after this cursor, and ignore `last`. slot: tells apart the follows of one session that have the same `name` and
+    `topic`. A request with the same three replaces the earlier one.
+    """
+
+    name: Name
+    topic: FollowedTopic
+    last: Count = 0
+    after: CursorText = ""
+    slot: Slot = 0
+
+
+class FollowAnswer(msgspec.Struct, frozen=True):
+    """The store has answered, and the messages follow. cursor: where they begin; empty while the store searches for `last`."""
+
+    cursor: str
+
+
+class UnfollowRequest(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A request for the operation `stores.unfollow`. name, topic, slot: as in the request for `stores.follow`."""
+
+    name: Name
+    topic: FollowedTopic
+    slot: Slot = 0
+
+
+class HistoryRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A request for the operation `stores.history`.
+
+    name: the name of a log. topic: a topic, or a pattern with `*` and `>`. before: the cursor of a message or of an earlier
+    answer; empty: the end of the log. limit: the most messages.
+    """
+
+    name: Name
+    topic: FollowedTopic
+    before: CursorText = ""
+    limit: FetchLimit = 50
+
+
+class LogEntry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+    """A message of a log, as its followers get it.
+
+    topic, headers, id: the values that were appended. sequence: its number in the log. cursor: its place, for `after` and
+    `before`. stored_at: seconds since 1970. payload: its value, unless it has `data`. data: its bytes; base64 in JSON. An answer
+    in MessagePack has every payload here. encoding: what `data` is: 0 plain bytes, 1 MessagePack, 2 JSON.
+    """
+
+    topic: str
+    sequence: int
+    cursor: str
+    stored_at: float
+    payload: Any = None
+    data: bytes | None = None
+    encoding: Encoding = RAW
+    headers: dict[str, str] | None = None
+    id: str = ""
+
+
+class HistoryAnswer(msgspec.Struct, frozen=True):
+    """Earlier messages of a topic.
+
+    messages: the oldest first. They may be fewer than `limit`, or none, although there are more. cursor: `before` of the next
+    request. has_more: the log has earlier messages, of any topic. gap: the log no longer has the place of `before`, or has been
+    replaced, so messages may be missing.
+    """
+
+    messages: list[LogEntry]
+    cursor: str
+    has_more: bool
+    gap: bool
+
+
+class FollowError(msgspec.Struct, frozen=True):
+    """Why a follow has ended. code, message, detail: as in any error."""
+
+    code: str
+    message: str
+    detail: dict[str, Any] = {}
+
+
+class FollowedBatch(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The body of a FOLLOWED frame.
+
+    messages: the next ones, perhaps none. cursor: where to go on after them; empty: it has not changed. gap: messages may be
+    missing before these. problem: why the gateway cannot read the log now; it keeps trying, and a batch without a problem
+    follows. error: the follow has ended.
+    """
+
+    messages: list[LogEntry]
+    cursor: str = ""
+    gap: bool = False
+    problem: str = ""
+    error: FollowError | None = None
 
 
 class ConsumerLine(msgspec.Struct, frozen=True):
@@ -521,6 +628,44 @@ PEEK = Operation(
     errors=_CALL_ERRORS,
 )
 
+FOLLOW = Operation(
+    name="stores.follow",
+    summary="Receive the stored messages of a topic in a log, and then its new ones. It also needs `subscribe` for the topic.",
+    request=FollowRequest,
+    example='{"name": "chat", "topic": "room.7", "last": 50}',
+    answer=FollowAnswer,
+    scope="call",
+    scope_field="=" + function_of("{name}", "follow"),
+    path="/stores/{name}/follow",
+    method="GET",
+    streams=True,
+    errors=_CALL_ERRORS,
+)
+
+UNFOLLOW = Operation(
+    name="stores.unfollow",
+    summary="End a follow of this session, if it has one.",
+    request=UnfollowRequest,
+    example='{"name": "chat", "topic": "room.7"}',
+    answer=None,
+    scope="",
+    path="",
+    idempotent=True,
+)
+
+HISTORY = Operation(
+    name="stores.history",
+    summary="Read earlier messages of a topic in a log. It also needs `subscribe` for the topic.",
+    request=HistoryRequest,
+    example='{"name": "chat", "topic": "room.7"}',
+    answer=HistoryAnswer,
+    scope="call",
+    scope_field="=" + function_of("{name}", "follow"),
+    path="/stores/{name}/history",
+    method="GET",
+    errors=_CALL_ERRORS,
+)
+
 LIST = Operation(
     name="stores.list",
     summary="List the stores that a node offers, with their sizes and the backlogs of their consumers.",
@@ -596,4 +741,4 @@ REMOVE = Operation(
     also_resources=lambda request: [("store", request.name + DEAD)],
 )
 
-OPERATIONS = (APPEND, FETCH, SETTLE, PEEK, LIST, ACCEPT_LOSS, RETRY, PURGE, BACKUP, REMOVE)
+OPERATIONS = (APPEND, FETCH, SETTLE, PEEK, FOLLOW, UNFOLLOW, HISTORY, LIST, ACCEPT_LOSS, RETRY, PURGE, BACKUP, REMOVE)

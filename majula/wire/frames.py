@@ -329,6 +329,7 @@ CALL_TYPE = 8
 RESULT_TYPE = 9
 SEND_TYPE = 20
 RECEIPT_TYPE = 21
+FOLLOWED_TYPE = 23
 
 
 def read_header(chunk: bytes, span: Span) -> AnyHeader:

@@ -420,6 +420,17 @@ class Hold(Header, frozen=True, array_like=True, tag=22):
     provider: str = ""
 
 
+class Followed(Header, frozen=True, array_like=True, tag=23):
+    """G>C, only after the REPLY to `stores.follow`: news of a log. The body is a `FollowedBatch` in MessagePack.
+
+    name, topic, slot: the values of the request.
+    """
+
+    name: str
+    topic: str
+    slot: int = 0
+
+
 AnyHeader = (
     Hello
     | Welcome
@@ -443,6 +454,7 @@ AnyHeader = (
     | Send
     | Receipt
     | Hold
+    | Followed
 )
 
 
