@@ -31,7 +31,7 @@ from majula.api.sdk.client import Client
 from majula.api.sdk.incoming import current_call
 from majula.api.sdk.provider import Refusal
 from majula.api.sdk.state import State
-from majula.errors import Conflict, InvalidRequest, MajulaError, Unavailable
+from majula.errors import Conflict, Draining, InvalidRequest, MajulaError, Unavailable
 from majula.findings import Finding
 from majula.inventory import store_entry
 from majula.messages.base import Address, Message
@@ -76,6 +76,7 @@ class StoreActor(MajulaActor):
         self._is_connected = False
         self._has_damaged_copy = False
         self._retrying = asyncio.Lock()
+        self._is_stopping = asyncio.Event()
         self._started_at = self.loop.time()
         self._unread_reported = 0
         self._unread_reported_at = -inf
@@ -129,6 +130,7 @@ class StoreActor(MajulaActor):
 
         The answers of the last fetches must pass the gateway before that drains. A stuck engine does not hold up the stop.
         """
+        self._is_stopping.set()
         with suppress(MajulaError, TimeoutError):
             async with asyncio.timeout(_LAST_FETCHES_S):
                 await self._fetches.finish()
@@ -140,6 +142,7 @@ class StoreActor(MajulaActor):
             await self._capture.flush()
 
     async def on_stop(self) -> None:
+        self._is_stopping.set()
         self._watching.cancel()  # it would report the closed client as a problem
         if self._client is not None:
             await self._client.close()
@@ -206,7 +209,19 @@ class StoreActor(MajulaActor):
     async def _fetch(self, request: FetchRequest) -> object:
         call = current_call()
         request = msgspec.structs.replace(request, wait_s=min(request.wait_s, max(0.0, call.remaining_s - _ANSWER_S)))
+        if request.scan is not None:
+            return await self._scan(request.scan, request.wait_s)
         return await self._fetches.fetch(request, call.headers.get(declared.FETCH_HEADER, ""))
+
+    async def _scan(self, scan: declared.Scan, wait_s: float) -> declared.ScanAnswer:
+        name = self._store.name
+        if self._store.kind != "log":
+            raise InvalidRequest(f"the store {name} is a queue, which deletes what is done: only a log can be followed")
+        if not isinstance(self._engine, SqliteEngine):
+            raise InvalidRequest(f"the log {name} is on JetStream: only a log on SQLite can be followed; use `consume`")
+        if self._is_stopping.is_set():
+            raise Draining(f"the store {name} is stopping")
+        return await self._engine.scan(scan, message_bytes=self._config.message_bytes, wait_s=wait_s, stop=self._is_stopping)
 
     async def _bury(self, message: NewMessage) -> None:
         await self._handover.append(self._store.name + declared.DEAD, [message], _BURY_S)

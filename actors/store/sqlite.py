@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -17,7 +17,7 @@ from majula.errors import MajulaError, Overloaded, Unavailable
 from majula.inventory import Entry
 from majula.store.database import Database, Request
 from majula.store.engine import Contents, Delivery, Record, Settling
-from majula.store.operations import BackupAnswer, Start
+from majula.store.operations import BackupAnswer, Scan, ScanAnswer, Start
 from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.tables import Tables
@@ -31,6 +31,7 @@ _STALLED_S: Final = 10.0
 # What may wait for the disk.
 _WAITING_BYTES: Final = 64 << 20
 _WAITING_REQUESTS: Final = 16_384
+_MAX_SEARCHES: Final = 2  # scans for a topic in one commit, which appends share
 
 
 @asynccontextmanager
@@ -71,6 +72,9 @@ class SqliteEngine:
         self._waiting: list[tuple[Request, asyncio.Future[Any]]] = []
         self._waiting_bytes = 0
         self._must_tidy = True
+        self._must_index = False
+        """Each commit takes a step of indexing, from a scan until the index is whole. Only the store's thread sets it."""
+        self._searches = asyncio.Semaphore(_MAX_SEARCHES)
         self._crash: asyncio.Future[Exception | None] = self._loop.create_future()
         """The unexpected error of a commit; None: the engine was closed without one."""
         self._written = asyncio.Event()
@@ -136,7 +140,7 @@ class SqliteEngine:
             self._written.set()
             self._written = asyncio.Event()
         self._busy_since = None
-        if self._waiting or self._must_tidy:
+        if self._waiting or self._must_tidy or self._must_index:
             self._begin_commit()
 
     def _commit(self, requests: list[Request], *, tidies: bool, may_defer: bool) -> list[Any]:
@@ -145,7 +149,17 @@ class SqliteEngine:
         if tidies:
             self._database.tidy(clock.now())
             chores += [Tables.expire, Tables.forget_removed_schedules]
-        return self._database.commit([*chores, *requests], clock.now(), time.time(), may_defer=may_defer)[len(chores) :]
+        if self._must_index:
+            chores.append(self._index_topics)
+            may_defer = False
+        results = self._database.commit([*chores, *requests], clock.now(), time.time(), may_defer=may_defer)
+        if self._must_index and self._database.problem:  # else a step that fails would be repeated without a pause
+            self._must_index = False
+        return results[len(chores) :]
+
+    def _index_topics(self, tables: Tables) -> None:
+        tables.index_topics()
+        self._must_index = tables.needs_indexing()
 
     async def _between_commits(self, function: Callable[[float, float], T]) -> T:
         """Call a function in the thread, with the steady clock and the wall clock."""
@@ -237,6 +251,24 @@ class SqliteEngine:
 
     async def peek(self, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
         return await self._ask(lambda tables: tables.peek(start, limit, limit_bytes))
+
+    async def scan(self, scan: Scan, *, message_bytes: int, wait_s: float, stop: asyncio.Event) -> ScanAnswer:
+        """Read a page of a log. At its end, wait for news up to `wait_s`, or until `stop` is set."""
+
+        def request(tables: Tables) -> ScanAnswer:
+            self._must_index = tables.needs_indexing()
+            return tables.scan(scan, message_bytes)
+
+        deadline = self._loop.time() + wait_s
+        while True:
+            written = self._written
+            async with self._searches if scan.topic else nullcontext():
+                answer = await self._ask(request, may_defer=True)
+            if answer.cursor != scan.cursor or self._loop.time() >= deadline or stop.is_set():
+                return answer
+            with suppress(TimeoutError):
+                async with _until(deadline, stop):
+                    await written.wait()
 
     async def delete(self, sequences: Sequence[int]) -> None:
         await self._ask(lambda tables: tables.delete(sequences))

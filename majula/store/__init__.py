@@ -14,6 +14,7 @@ are those of calls. In reading order:
     offers       whether several nodes may offer one store
     tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
     receipts     how it names a delivery
+    scans        how it reads a log for followers; `cursors` are their places, and `topic_index` finds their messages
     database     its transactions; `file` is the format and its damage, `lineage` tells its write-ahead log from another
     backup       a copy of the file while the store runs
     closed_file  the file of a store that is removed, or has changed its engine

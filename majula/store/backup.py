@@ -17,7 +17,7 @@ import msgspec
 from majula.errors import Unavailable
 from majula.sqlite_file import check_structure, open_read_only
 from majula.store.file import FAILURES, FORMAT, MESSAGES, TOTALS, Corrupt, StoreFile, Totals, checked_row, is_damage
-from majula.store.lineage import as_stranger
+from majula.store.lineage import as_backup
 from majula.store.operations import BackupAnswer
 from majula.store.progress import Progress
 from majula.store.waiting import lease_of
@@ -37,7 +37,7 @@ class Copy:
     def read(self, position: int, now: float) -> BackupAnswer:
         self._read_at = now
         part = self._file.read(position, _PART_BYTES)
-        return BackupAnswer(self.number, part if position else as_stranger(part), self.size, self._messages)
+        return BackupAnswer(self.number, part if position else as_backup(part), self.size, self._messages)
 
     def must_end(self, now: float) -> bool:
         """Whether the reader is gone, or the log has grown so much that the disk could soon not hold the checkpoint."""

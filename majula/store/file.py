@@ -4,6 +4,7 @@
     waiting     consumer, sequence, due_at, data: a `Lease`; see `Waiting`
     ids         sequence, stored_at, id: of the last two minutes, also of messages that are gone
     about       name, data: the `Totals` under the empty name, and the `Progress` of each consumer under its name
+    topics      block, hash, sequence: only in a log that was followed; see `topic_index`
 
 `data` is msgpack, `crc` the CRC-32 of the row. The version of the format is SQLite's `user_version`. Times are by the
 store's own clock: see `Totals`.
@@ -35,7 +36,7 @@ from majula.sqlite_file import (
     placed_crc,
 )
 from majula.storage import not_stored, other_case_of, sync_directory
-from majula.store.lineage import Counter, is_foreign
+from majula.store.lineage import Counter, is_backup, is_foreign
 from majula.store.operations import Kind, accept_command
 from majula.store.progress import Progress
 from majula.store.schedules import ScheduleState
@@ -121,7 +122,13 @@ class Totals(msgspec.Struct, array_like=True):
     lost: int | None = 0
     """The messages of the vanished file that this one replaces, until that loss is accepted; None: their number is unknown."""
     schedules: dict[str, ScheduleState] = {}
-    """By name. Earlier versions skip the field and drop it, so the format of the file is the same."""
+    """By name. Earlier versions skip this field and the later ones, and drop them. So the format of the file is the same."""
+    epoch: int = 0
+    """16 bits that change when a backup is opened. Cursors have them, so that readers learn of the restore."""
+    dropped_at: float = 0.0
+    """When the message before the oldest one was stored; 0: unknown. A reader whose cursor has it has missed nothing."""
+    indexed: int = 0
+    """The sequence up to which `TopicIndex` has the messages; 0: it may not exist."""
 
     def note_time(self, now: float, offset_s: float) -> None:
         self.clock = now
@@ -150,6 +157,8 @@ class StoreFile:
         self.path = path
         self.is_full = False
         """The reserve is spent; no messages may be added."""
+        self.is_restored = False
+        """A backup was opened, and has had no commit yet."""
         self._new = path.with_suffix(".new")
         self._reserve = path.with_suffix(".reserve")
         self._inode = 0
@@ -220,7 +229,9 @@ class StoreFile:
         with ExitStack() as on_failure:
             descriptor = files.open_to_read(self.path)
             on_failure.callback(close_file, descriptor)
-            self._choose_log(files.read_at(descriptor, HEADER_BYTES, 0))
+            header = files.read_at(descriptor, HEADER_BYTES, 0)
+            self._choose_log(header)
+            self.is_restored |= is_backup(header)
             database = on_failure.enter_context(closing(SqliteFile(self.path)))
             version = self._check(database)
             connection = database.connection
@@ -276,6 +287,7 @@ class StoreFile:
             counter.step()
         connection.execute("COMMIT")
         counter.note_commit()
+        self.is_restored = False
         self._changes = connection.total_changes
         self._room_bytes = None
         if self.path.stat().st_ino != self._inode:
@@ -360,6 +372,10 @@ class StoreFile:
             self.spend_reserve()
         if self.is_full:
             raise self.no_room()
+
+    def can_spare(self, size_bytes: int) -> bool:
+        """Whether work that can wait may write so much: the disk would not fill up, and no backup lets SQLite's log grow."""
+        return not (self.is_full or self._is_frozen) and self._free_bytes() > 4 * size_bytes + self._reserve_bytes
 
     def _free_bytes(self) -> float:
         disk = files.disk_of(self.path.parent)

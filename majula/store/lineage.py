@@ -2,7 +2,7 @@
 
 A backup that is put in place after a crash finds the log of a later time there. SQLite would apply that log, and so break the
 file. Therefore each commit raises a counter in the file's header, `application_id`, and each opening sets it to a random number.
-A log is the file's own if it has the file's number, or the next one.
+A log is the file's own if it has the file's number, or the next one. The bit above the counter marks a backup.
 """
 
 from __future__ import annotations
@@ -30,9 +30,14 @@ def is_foreign(log: Path, header: bytes) -> bool:
     return not any((_counter_in(logged) - own) % _NUMBERS <= 2 for logged in headers)
 
 
-def as_stranger(start: bytes) -> bytes:
-    """The first bytes of a file, changed so that no log continues it."""
-    return start[: _COUNTER.start] + _random().to_bytes(4) + start[_COUNTER.stop :]
+def as_backup(start: bytes) -> bytes:
+    """The first bytes of a file, marked as those of a backup, and changed so that no log continues it."""
+    return start[: _COUNTER.start] + (_NUMBERS + _random()).to_bytes(4) + start[_COUNTER.stop :]
+
+
+def is_backup(header: bytes) -> bool:
+    """Whether a file is a backup that no store has opened."""
+    return _counter_in(header) >= _NUMBERS
 
 
 def _counter_in(header: bytes) -> int:

@@ -16,6 +16,7 @@ from majula.errors import (
     Conflict,
     DeadlineExceeded,
     DiskFull,
+    InvalidRequest,
     LimitReached,
     NoProvider,
     NoSuchNode,
@@ -25,8 +26,10 @@ from majula.errors import (
 )
 from majula.findings import Finding
 from majula.operations import END, ClientName, Operation
+from majula.store import cursors
 from majula.wire.headers import RAW, Encoding
 from majula.wire.reserved import DEAD_SUFFIX
+from majula.wire.values import to_inner_json
 
 PREFIX: Final = "@store."
 """The functions of the store NAME are `@store.NAME.VERB`."""
@@ -144,11 +147,27 @@ FETCH_HEADER: Final = "majula-fetch"
 """A header of a worker's fetch: its number, and that of the last one that was answered. Older stores would refuse a field."""
 
 
+class Scan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A gateway's read of a log for its followers. The result is a `ScanAnswer`.
+
+    how: `forward` reads the messages after the cursor, and `backward` those before its message. `seek` only counts those.
+    topic: a topic or pattern; empty: all. cursor: where to begin; empty, unless `forward`: at the end of the log. limit: the most
+    messages. until: the last sequence that `forward` reads.
+    """
+
+    how: Literal["forward", "backward", "seek"]
+    topic: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    cursor: CursorText = ""
+    limit: Annotated[int, msgspec.Meta(ge=0, le=MAX_PAGE_MESSAGES)] = MAX_PAGE_MESSAGES
+    until: Annotated[int, msgspec.Meta(ge=0)] | None = None
+
+
 class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A request for messages of a store. consumer: workers that give the same name share the messages. limit: most messages.
     wait_s: how long to wait for the first one; the call needs a longer timeout. start: where a new consumer of a log begins: at
     the `first` message that is kept, at `new` ones, or at a sequence. worker: a random name of a worker that keeps to `alone`; a
-    `settle` with it ends the wait. peek: show the messages from `start` on, and take none; it needs no `consumer`."""
+    `settle` with it ends the wait. peek: show the messages from `start` on, and take none; it needs no `consumer`.
+    scan: a peek of gateways, for the followers of a log."""
 
     consumer: Name = ""
     limit: FetchLimit = 1
@@ -156,6 +175,7 @@ class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     start: Start = "first"
     worker: Worker = ""
     peek: bool = False
+    scan: Scan | None = None
 
 
 class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
@@ -348,12 +368,39 @@ class LogEntry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     headers: dict[str, str] | None = None
     id: str = ""
 
+    def for_json(self) -> LogEntry:
+        """A copy with its value in `payload`, for an encoder of JSON. Bytes stay in `data`, as do values without a JSON form."""
+        if self.data is None or self.encoding == RAW:
+            return self
+        try:
+            text = to_inner_json(self.encoding, self.data)
+        except InvalidRequest:
+            return self
+        return msgspec.structs.replace(self, payload=msgspec.Raw(text), data=None, encoding=RAW)
+
+
+class ScanAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One page of a log.
+
+    messages: the oldest first. cursor: where the next scan begins. has_more: a bound has ended the page. gap: messages
+    may be missing at the cursor of the request. first: the oldest sequence of the log. count: the messages that `seek` has found.
+    start: after `seek`, the cursor before the oldest of them, or else the end of the log.
+    """
+
+    messages: list[LogEntry]
+    cursor: Annotated[str, msgspec.Meta(pattern=cursors.PATTERN)]
+    has_more: bool
+    gap: bool
+    first: int
+    count: int = 0
+    start: Annotated[str, msgspec.Meta(pattern=cursors.PATTERN)] = ""
+
 
 class HistoryAnswer(msgspec.Struct, frozen=True):
     """Earlier messages of a topic.
 
     messages: the oldest first. They may be fewer than `limit`, or none, although there are more. cursor: `before` of the next
-    request. has_more: the log has earlier messages, of any topic. gap: the log no longer has the place of `before`, or has been
+    request. has_more: the log may have earlier ones. gap: the log no longer has the place of `before`, or has been
     replaced, so messages may be missing.
     """
 

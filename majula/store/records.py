@@ -172,6 +172,14 @@ def omitted(delivery: Delivery) -> FetchedMessage:
     return fetched(msgspec.structs.replace(delivery, record=_without_data(record, headers)))
 
 
+def as_followed(record: Record, message_bytes: int) -> Record:
+    """A record as followers get it. One that was stored under a higher limit, and fits no answer now, is shown as by `peek`."""
+    size = len(_encode((record.topic, record.data, record.headers, record.id)))
+    if size <= message_bytes + STORE_ENVELOPE_BYTES - _FRAMING_BYTES:
+        return record
+    return _without_data(record, {OMITTED: str(len(record.data))})
+
+
 def _without_data(record: Record, headers: dict[str, str]) -> Record:
     encoding, data = encode_value(None)
     return msgspec.structs.replace(record, topic=record.topic[:256], encoding=encoding, data=data, headers=headers, id="")

@@ -1,7 +1,7 @@
 """Queues and logs in the tables of a `StoreFile`: the requests within one transaction of a `Database`. All functions block.
 
-No request reads more rows than it returns or deletes, so its cost does not depend on the backlog. The exception is
-the first append with a delay, which makes an index.
+No request reads more rows than it returns or deletes, so its cost does not depend on the backlog. The exceptions are
+scans, which have bounds of their own, and the first append with a delay, which makes an index.
 """
 
 from __future__ import annotations
@@ -33,11 +33,13 @@ from majula.store.engine import (
     Work,
 )
 from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
-from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, Start
+from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, Scan, ScanAnswer, Start
 from majula.store.progress import Lease, Progress
 from majula.store.receipts import Claim, read_receipts, receipt_head, receipt_tail
+from majula.store.scans import MAX_SCAN_BYTES, MAX_SCAN_ROWS, LogScanner
 from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
+from majula.store.topic_index import BLOCK_BYTES, TopicIndex
 from majula.store.waiting import DELAYED, Waiting
 
 # What one transaction deletes at most, as requests wait meanwhile. A purge must also fit into the reserve of a full disk.
@@ -46,6 +48,7 @@ _PURGED, _PURGED_BYTES = 1_000, 32 << 20
 # Dead letters that are refused come again so seldom that a fetch finds other messages too.
 _BURIALS_PER_S, _LONGEST_BURIAL_S = 10, 3_600.0
 _INDEX_BYTES: Final = 16  # of a message in `UNDELAYED_INDEX`
+_UNINDEXED: Final = 256  # so many messages are cheaper to scan than to index, which takes a commit
 _STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
 _DOUBT_S: Final = 3_600.0  # a wall clock that is behind at the start, and is not set within this time, is taken to be right
 
@@ -83,6 +86,7 @@ class Tables:
         self._file, self._connection, self._settings = file, connection, settings
         self._run = connection.execute
         self._waiting = Waiting(connection)
+        self._topics = TopicIndex(connection)
         self._changed: set[str] = set()
         self._extended: set[str] = set()  # saved with the next change, so that a disk that refuses writes can be read
         self._served_at: float | None = None
@@ -97,6 +101,9 @@ class Tables:
         self._started_at = inf
         has_index = self._run("SELECT 1 FROM sqlite_master WHERE name = 'undelayed'").fetchone()
         self._undelayed_onwards = _UNDELAYED_ONWARDS if has_index else _ONWARDS
+        if file.is_restored and self.totals.kind == "log":
+            self.totals.epoch ^= 1 + secrets.randbelow(0xFFFF)
+            self._changed.add(TOTALS)
 
     def check(self) -> None:
         """Raise ValueError if rows are missing, and Damaged if the store has another kind."""
@@ -482,6 +489,34 @@ class Tables:
             return 0.0
         return round(float(self._now - _decode_record(checked_row(*row)).delay_s - row[1]), 3)
 
+    # --- followers
+
+    def scan(self, scan: Scan, message_bytes: int) -> ScanAnswer:
+        first = self._first()
+        scanner = LogScanner(self._connection, self.totals, first=first, offset_s=self._offset_s, message_bytes=message_bytes)
+        return scanner.scan(scan)
+
+    def needs_indexing(self) -> bool:
+        """Whether `index_topics` has work, and the disk has room for it."""
+        return self.totals.last - self.totals.indexed >= _UNINDEXED and self._file.can_spare(BLOCK_BYTES)
+
+    def index_topics(self) -> None:
+        """Add some of the messages to the index of topics, if that is needed."""
+        if not self.needs_indexing():
+            return
+        topics: list[tuple[int, str]] = []
+        size = 0
+        with closing(self._run(_ONWARDS, (self.totals.indexed + 1, MAX_SCAN_ROWS))) as rows:
+            for row in rows:
+                data = checked_row(*row)
+                topics.append((row[0], _decode_record(data).topic))
+                size += len(data)
+                if size >= MAX_SCAN_BYTES:
+                    break
+        self._topics.add(topics)
+        self.totals.indexed = topics[-1][0] if topics else self.totals.last
+        self._changed.add(TOTALS)
+
     # --- deleting
 
     def delete(self, sequences: Sequence[int]) -> None:
@@ -505,7 +540,9 @@ class Tables:
         return self._drop_oldest(lambda _, count, size: count < _PURGED and size < _PURGED_BYTES, last=last, is_loss=False)
 
     def expire(self) -> None:
-        """Delete some of the messages beyond `max_age_s`, and of the ids that no longer count."""
+        """Delete some of the messages beyond `max_age_s`, and of the ids and rows of the index that no longer count."""
+        if self.totals.indexed and self._file.can_spare(BLOCK_BYTES):
+            self._topics.trim(self._first())
         if max_age_s := self._settings.max_age_s:
             self._drop_oldest(lambda stored_at, count, _: stored_at <= self._now - max_age_s and count < _EXPIRED)
         oldest = self._run("SELECT sequence, stored_at < ? FROM ids ORDER BY sequence LIMIT 1", (self._now - DUPLICATES_S,))
@@ -530,6 +567,7 @@ class Tables:
                 if sequence > last or not goes(stored_at, len(gone), size):
                     break
                 gone.append(sequence)
+                self.totals.dropped_at = stored_at
                 size += length
         if gone:
             self._run("DELETE FROM messages WHERE sequence <= ?", (gone[-1],))

@@ -150,15 +150,23 @@ _LARGE_BYTES = 65_536
 _PAYLOAD_NESTING = jsontext.NESTING - 4  # a package, its result, the list of messages and the message are around it
 
 
+def to_inner_json(encoding: Encoding, data: bytes) -> bytes:
+    """A payload as JSON text that every reader accepts within a list of messages.
+
+    Raises:
+        InvalidRequest: it has no JSON form, two keys of a map would be the same text, or it is nested too deeply.
+    """
+    text = bytes(to_json(encoding, data))
+    jsontext.check(text, nesting=_PAYLOAD_NESTING)
+    return text
+
+
 def to_json_or_msgpack(data: bytes) -> bytes:
-    """A msgpack value as JSON text that every reader accepts. It becomes `{"msgpack": "<base64>"}` if it has no JSON form, if two
-    keys of a map would be the same text, or if it is nested too deeply."""
+    """A msgpack value as `to_inner_json` gives it, or else as `{"msgpack": "<base64>"}`."""
     try:
-        text = bytes(to_json(MSGPACK, data))
-        jsontext.check(text, nesting=_PAYLOAD_NESTING)
+        return to_inner_json(MSGPACK, data)
     except InvalidRequest:
         return to_exact_json(MSGPACK, data)
-    return text
 
 
 def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False) -> bytes:

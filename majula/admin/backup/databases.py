@@ -29,10 +29,11 @@ from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.raft import operations as raft
 from majula.raft.restore import read_member, verify_file
 from majula.raft.store import FILE, Damaged
-from majula.sqlite_file import has_broken_end, log_of
+from majula.sqlite_file import HEADER_BYTES, has_broken_end, log_of
 from majula.storage import not_stored
 from majula.store.backup import find_damage
 from majula.store.file import FAILURES, StoreFile, foreign_log_of, is_damage
+from majula.store.lineage import as_backup
 from majula.store.operations import accept_command
 from majula.system import files
 from majula.wire.backup import START, pack_name, pack_part
@@ -144,7 +145,7 @@ async def _copy_running_store(client: Client, name: str, copy: Path) -> str | No
 
 
 def _apply_log(copy: Path) -> str:
-    """Open the copy of a closed store, and apply its write-ahead log. Returns the damage that this finds."""
+    """Open the copy of a closed store, apply its write-ahead log, and mark it as a backup. Returns the damage that this finds."""
     file = StoreFile(copy)
     try:
         file.open()
@@ -155,6 +156,10 @@ def _apply_log(copy: Path) -> str:
         return str(error)
     finally:
         file.close()
+    with copy.open("r+b") as out:
+        header = as_backup(out.read(HEADER_BYTES))
+        out.seek(0)
+        out.write(header)
     return ""
 
 

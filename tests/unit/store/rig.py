@@ -41,6 +41,22 @@ class Opened:
     def append(self, *data, id="", delay_s=0):
         return self.ask(lambda tables: tables.append([Record("t", 0, one, None, id, delay_s=delay_s) for one in data]))
 
+    def post(self, *topics, data=b"x", encoding=0, headers=None):
+        """Append a message for each topic, a moment after the last ones."""
+        self.now += 0.001
+        return self.ask(lambda tables: tables.append([Record(topic, encoding, data, headers) for topic in topics]))
+
+    def scan(self, scan, message_bytes=1 << 20):
+        return self.ask(lambda tables: tables.scan(scan, message_bytes))
+
+    def purge(self):
+        while self.ask(lambda tables: tables.purge(tables.totals.last)):
+            pass
+
+    def restore(self, content):
+        self.restart()
+        self.path.write_bytes(content)
+
     def fetch(self, limit=256, consumer="c", announces=False):
         return self.ask(lambda tables: tables.fetch(consumer, limit, 1 << 20, "first", announces))[0]
 
