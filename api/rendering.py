@@ -14,6 +14,7 @@ from typing import cast
 
 from majula.api.packages.publications import is_publication
 from majula.gateway.fanout import SharedFrame
+from majula.wire.frames import FOLLOWED_TYPE, TYPE_AT
 
 # Both bounds leave room for a client's whole queue, which is written in parts of 64 KiB.
 _MAX_WRITES = 128
@@ -37,6 +38,10 @@ def render_each_once(frames: list[bytes], encoding: Hashable, render: Callable[[
     return texts
 
 
+def _is_followed(frame: bytes) -> bool:
+    return type(frame) is SharedFrame and frame[TYPE_AT] == FOLLOWED_TYPE
+
+
 class RecentWrites:
     """The bytes that were last written for lists of publications."""
 
@@ -55,7 +60,7 @@ class RecentWrites:
             return known[1]
         written = render(frames)
         # Other frames depend on the connection, and rendering them changes it.
-        if known is None and all(map(is_publication, frames)):
+        if known is None and (all(map(is_publication, frames)) or all(map(_is_followed, frames))):
             size = len(written) + sum(map(len, frames))
             while self._writes and (len(self._writes) >= _MAX_WRITES or self._bytes + size > _MAX_BYTES):
                 _, (_, _, freed) = self._writes.popitem(last=False)

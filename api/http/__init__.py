@@ -6,7 +6,7 @@ Read in the order of a request:
 upgrade. `mapped_request`: a request that goes on to a service instead.
 - `parameters`: path, query and body become an operation's typed request. `routes`: the paths of all operations.
 - `messages`, `rpc`, `calls` (results that are fetched later), `streams` (streamed results), `sessions` (a whole client over
-HTTP), `stores` (jobs), `webhooks` (a whole body as the message): the handlers.
+HTTP), `stores` (jobs), `follow` (a log as events), `webhooks` (a whole body as the message): the handlers.
 - `request_session`: a short session of the gateway for one request; a plain publication needs none. `events`: event streams.
 `responses`: values and errors as HTTP.
 - `nearest`, `recipes`, `go_parameters`: what a wrong guess is told.

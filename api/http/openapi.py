@@ -94,6 +94,7 @@ _STREAMED_RESULT = (
 _STREAMED = {
     "topics.subscribe": 'Each event is `data: {"method": "PUBLISH", "topic": ..., "args": ...}`.',
     "messages.receive": 'Each event is `data: {"method": "PRIVATE_MESSAGE", "args": ...}`.',
+    "stores.follow": "An event is a message with its cursor as `id:`, or is named `cursor`, `gap`, `problem` or `error`.",
     "sessions.events": "Each event has a number (`id:`) and as `data:` one package, as a WebSocket of `majula.v1.json` gets it.",
 }
 
@@ -208,6 +209,9 @@ class _Document:
                 "description": "`id` of the last received event: the stream continues there.",
             }
             parameters.append(_parameter("Last-Event-ID", "header", last))
+        if operation.name == "stores.follow":
+            cursor = {"type": "string", "description": "`id` of the last received event. It takes the place of `after`."}
+            parameters.append(_parameter("Last-Event-ID", "header", cursor))
         if operation.name in self._placed and "node" not in fields:
             parameters.append(_parameter("node", "query", _NODE))
         if operation.method in {"GET", "DELETE"}:

@@ -23,6 +23,7 @@ import msgspec
 
 from majula.api.packages import election, frp, mappings, private, raft, signaling, transfer
 from majula.api.packages.envelopes import check_fields, check_misplaced_options, decode_strictly, read_sound_batch
+from majula.api.packages.followed import followed_package
 from majula.api.packages.package import (
     ABSENT,
     DEFAULT_TIMEOUT_MS,
@@ -628,6 +629,8 @@ class Packages:
                 if self._incoming.pop(header.call, None) is None:
                     return []
                 return [b'{"method":"CANCEL","invokeid":%d}' % header.call]
+            case headers.Followed():
+                return [followed_package(header, bytes(body), is_exact=self._text_of is to_exact_json)]
             case headers.Slow():
                 return [slow_package(header)]
             case headers.Hold():

@@ -10,7 +10,7 @@ Read in this order:
 - `turn_budget`: how the work for many sessions is spread over the turns of the loop. `sweeps`: checks of deadlines.
 - `session_changes`: subscriptions, functions, values to retain. `followers`: subscriptions with `retained`.
   `held_topics`: what they hold from earlier connections. `retained_frames`: the frames that they get.
-- The packages `rpc`, `private` and `raft`: calls, private messages, and requests to Raft groups.
+- The packages `rpc`, `private`, `raft` and `logs`: calls, private messages, requests to Raft groups, and followers of logs.
 - `local_requests`: operations, answered here or by an actor. `operations`: those for clients that have only HTTP.
 - `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `capacity`, `load`: when
   the gateway accepts no more clients. `renewal`: a new token for an open session.

@@ -22,14 +22,13 @@ by which the job knows who was there at the time of its event.
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice
 from math import inf
 from typing import NamedTuple
 
-from majula.gateway.chores import Chores
+from majula.gateway.chores import Chores, Job, Jobs
 from majula.gateway.egress import Egress
 from majula.gateway.fanout import Audiences, Delivery
 from majula.gateway.held_topics import HeldTopics
@@ -55,39 +54,9 @@ _MEMBER_S = 5.0
 _RECENT_TOPICS = 65_536
 # Retained values that wait for one client. Further ones are reported by SLOW. Each is a reference to a topic that exists anyway.
 _BACKLOG = 1 << 18
-# The steps of each kind of job in one turn of the loop; they take about 1 ms. A step is to look up one topic for one follower.
-_TURN_STEPS = 2_048
 # The topics that a job looks up before it yields, and what such a portion costs beside them.
 _PORTION_TOPICS = 120
 _PORTION_STEPS = 8
-
-_Job = Iterator[int]
-
-
-class _Jobs:
-    """Jobs that take turns, at most one for each owner."""
-
-    def __init__(self, chores: Chores) -> None:
-        self._chores = chores
-        self.waiting: OrderedDict[Hashable, _Job] = OrderedDict()
-
-    def start(self, owner: Hashable, job: _Job) -> None:
-        """Start a job, unless its owner has one."""
-        self.waiting.setdefault(owner, job)
-        self._chores.are_due = True
-
-    def run(self) -> None:
-        """Take the steps of one turn. A job that needs more goes behind the others."""
-        left = _TURN_STEPS
-        while self.waiting and left > 0:
-            owner, job = next(iter(self.waiting.items()))
-            left -= 1
-            for steps in job:
-                left -= steps
-                if left <= 0:
-                    self.waiting.move_to_end(owner)
-                    return
-            del self.waiting[owner]
 
 
 class _Follower:
@@ -115,7 +84,7 @@ class _Client:
 
     def __init__(self) -> None:
         self.followers: dict[SubscriptionKey, _Follower] = {}
-        self.replays: dict[_Follower, _Job] = {}
+        self.replays: dict[_Follower, Job] = {}
         self.due: set[str] = set()  # its followers outside queue groups share it, as one frame serves them all
         self.held_count = 0
 
@@ -210,9 +179,9 @@ class Followers:
         self._vanished: dict[str, float] = {}  # when followed values left the table; their removals may be in a later part of it
         self._last_number = 0
         # Each kind has its own steps, so that a crowd of newcomers and a flood of changes do not hold each other up.
-        self._replays = _Jobs(chores)
-        self._announcements = _Jobs(chores)
-        self._sweeps = _Jobs(chores)
+        self._replays = Jobs(chores)
+        self._announcements = Jobs(chores)
+        self._sweeps = Jobs(chores)
 
     def has_lookups(self) -> bool:
         """Whether `look_up` has something to do."""
@@ -385,7 +354,7 @@ class Followers:
         if self._live or self._vanished:
             self._sweeps.start(self, self._sweep(now))
 
-    def _sweep(self, now: float) -> _Job:
+    def _sweep(self, now: float) -> Job:
         for topic in list(self._live):
             live = self._live[topic]
             # While the value waits in a round, it is not known which followers will lose it.
@@ -398,7 +367,7 @@ class Followers:
                 self._lose_track(topic)
             yield _PORTION_STEPS
 
-    def _settle(self, topic: str, live: _Live, now: float) -> _Job:
+    def _settle(self, topic: str, live: _Live, now: float) -> Job:
         """Forget a live value once the table has caught up with it, and send the stored value to the followers that lack it."""
         has_changed = live.stored_version > live.version
         has_caught_up = has_changed or (live.digest is None and live.stored_version == live.version)
@@ -468,7 +437,7 @@ class Followers:
             earlier = subject.changes.get(topic)
             subject.changes[topic] = recipients if earlier is None else earlier.merged(recipients)
 
-    def _send_changes(self, subject: _Subject) -> _Job:
+    def _send_changes(self, subject: _Subject) -> Job:
         """Go round the followers of a subject with all changes that wait. Those that come meanwhile make the next round."""
         while subject.changes:
             changes, changed_at = subject.changes, subject.changed_at
@@ -493,7 +462,7 @@ class Followers:
 
     # --- sending stored values
 
-    def _send(self, follower: _Follower, topics: Iterator[str | None]) -> _Job:
+    def _send(self, follower: _Follower, topics: Iterator[str | None]) -> Job:
         """Put these topics into the backlog of a follower's outbox. None stands for a step that found nothing."""
         while not follower.has_ended and (portion := list(islice(topics, _PORTION_TOPICS))):
             found = [topic for topic in portion if topic and topic not in follower.due]
@@ -530,7 +499,7 @@ class Followers:
             due.clear()  # a set keeps its memory when its members are removed one by one
 
 
-def _replay(client: _Client) -> _Job:
+def _replay(client: _Client) -> Job:
     """The replays of one client, one after the other. They are one job, so that a client with many delays no other client."""
     while client.replays:
         follower, replay = next(iter(client.replays.items()))

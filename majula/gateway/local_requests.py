@@ -39,6 +39,7 @@ from majula.messages.base import Role
 from majula.messages.operations import Caller, OperationRequest, OperationResponse
 from majula.operations import Operation, all_operations
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
+from majula.store.operations import FOLLOW, HISTORY, UNFOLLOW
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, RAW, Ack, Encoding, Error, Reply, Request
 from majula.wire.mistakes import convert
@@ -161,6 +162,8 @@ class LocalRequests:
         if is_elsewhere:
             if operation is RENEW:  # the token must not travel
                 raise InvalidRequest("a session renews its token at its own node")
+            if operation in (FOLLOW, UNFOLLOW, HISTORY):
+                raise InvalidRequest("a client follows a log at its own node, which finds the store: leave out `node`")
             # An older node would refuse an option that it lacks, even an unused one.
             # The operations of `_later` carry a user's message, whose bytes must stay as they are.
             if body and operation.is_change and operation.name not in self._later:

@@ -14,10 +14,11 @@ from majula.errors import NoProvider, PermissionDenied
 from majula.operations import Operation, Resource
 from majula.raft.groups import PROVIDER as RAFT
 from majula.rpc.services import Service
+from majula.store.operations import function_of
 from majula.system.terminal import shell_word
 from majula.topics.names import SYSTEM_LEVEL, SYSTEM_PREFIX
 from majula.wire.headers import Call, Header, Publish, Register, Send, Subscribe
-from majula.wire.reserved import is_reserved, store_of
+from majula.wire.reserved import STORE_PREFIX, is_reserved, store_of
 
 KEPT_HEADERS = 1_024
 """Allowed PUBLISH headers remembered for one session. Beyond this number the memory starts empty."""
@@ -98,6 +99,19 @@ def check_subscribe(grants: Grants, topic: str, *, pattern: bool) -> None:
             raise denied(scope if scope.startswith("-") else "observe:events")
         return
     raise denied(scope)
+
+
+def check_follow(grants: Grants, store: str, pattern: str) -> None:
+    """Check that a client may read these topics of a log. Raises as `check_frame`."""
+    follow = function_of(store, "follow")
+    fetch = function_of(store, "fetch")
+    grants.require("call", follow)
+    grants.require_not_denied("call", fetch)
+    grants.require_store_not_denied(store)
+    if not grants.allows("call", fetch):
+        # A scope for a program's own functions, such as `call:*.*.follow`, must not open the logs.
+        Grants(scope for scope in grants.scopes if scope.pattern.startswith(STORE_PREFIX)).require("call", follow)
+    check_subscribe(grants, pattern, pattern=True)
 
 
 def denied_to_node(node: str, scope: str) -> PermissionDenied:

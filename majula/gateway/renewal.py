@@ -59,6 +59,7 @@ class Renewals:
             subscriptions, functions = self._end_subscriptions(session, now), self._end_functions(session, now)
             switch.calls.end_forbidden(session, now)
             switch.local_requests.end_forbidden(session, now)
+            switch.follows.end_forbidden(session, now)
             switch.group_requests.end_forbidden(session, now)
         answer = SessionRenewAnswer(switch.accounts.expires_in_s(identity), subscriptions, functions)
         self._answer(session, self._under_way.pop(session), answer, now)

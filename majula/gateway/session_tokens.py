@@ -75,6 +75,7 @@ class SessionTokens:
             self._switch.budget.run(partial(self._switch.close, session, _token_ended_error()), now)
             if session.is_open:
                 session.withdraw_rights()
+                self._switch.follows.end(session)
 
     def end_signed_sessions(self, now: float) -> None:
         """Close the sessions whose signed tokens have become invalid. Call it once a second, and after `issuers_changed`."""

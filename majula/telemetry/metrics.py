@@ -220,6 +220,8 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "functions": Metric("Functions that clients have registered."),
         "retained": Metric("Retained values that are known."),
         "retaining": Metric("Retained values on their way to the topic manager."),
+        "log_readers": Metric("Follows of logs, and open requests for their history."),
+        "unreachable_logs": Metric("Followed logs that cannot be read at the moment."),
         "confirmations": Metric("Requests that wait until their change is acknowledged everywhere."),
         "private_messages_total": _count("Private messages that were routed."),
         "private_unrouted_total": _count("Private messages to clients that were not connected."),

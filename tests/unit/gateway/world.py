@@ -222,7 +222,7 @@ class Node:
 
 
 def _deadline_of_chores(switch: Switch) -> float:
-    parts = (switch.local_requests, switch.messages, switch.outgoing_requests, switch.mesh_ingress)
+    parts = (switch.local_requests, switch.messages, switch.outgoing_requests, switch.mesh_ingress, switch.follows)
     return min(part.next_deadline() for part in parts)
 
 

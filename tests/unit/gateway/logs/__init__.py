@@ -1,0 +1,1 @@
+"""Followers of logs in a gateway."""
