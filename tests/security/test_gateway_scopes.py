@@ -42,6 +42,7 @@ OPEN_TO_ANYBODY = {"sessions.open", "sessions.close", "sessions.events", "sessio
     "cluster.join",
     "cluster.renew",
     "sessions.renew",  # the new token is its proof
+    "stores.unfollow",  # it ends only a follow of the session itself
 }
 """Their rights are those of the session or call itself: its secret, or a name that cannot be guessed; see A16. Who joins
 has an invite, who renews a registered key."""

@@ -85,7 +85,7 @@ def test_nothing_is_served_that_no_operation_declares() -> None:
 def test_operations_that_change_something_are_not_served_for_get_below_v1() -> None:
     changing = {"publish", "call", "register", "send"}
     suspects = [op.name for op in OUTER_OPERATIONS if op.method == "GET" and (op.scope in changing or not op.idempotent)]
-    assert suspects == ["stores.peek"]  # It needs the right to fetch, but takes nothing.
+    assert suspects == ["stores.peek", "stores.follow", "stores.history"]  # They need a right to call, but take nothing.
 
 
 def test_the_names_in_a_path_are_parameters_of_its_operation() -> None:
