@@ -57,6 +57,7 @@ nav:
       - docs/migration.md
   - Stores, keys and locks:
       - docs/guides/stores.md
+      - docs/guides/follow.md
       - docs/guides/schedules.md
       - docs/guides/webhooks.md
       - docs/guides/jetstream.md
@@ -96,6 +97,7 @@ nav:
       - docs/reference/topics.md
       - docs/reference/rpc.md
       - docs/reference/stores.md
+      - docs/reference/follow.md
       - docs/reference/http-details.md
       - docs/reference/javascript.md
       - docs/reference/tunnels.md

@@ -1,4 +1,4 @@
-"""A followed log as an event stream. The id of each event is a cursor, so `Last-Event-ID` resumes."""
+"""A followed log as an event stream, and its history. The id of each event is a cursor, so `Last-Event-ID` resumes."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ import msgspec
 from aiohttp import web
 
 from majula.api.http.events import one_line, respond, take_frames, wake_stream
-from majula.api.http.request_session import attach_for
-from majula.api.http.responses import error_body
+from majula.api.http.request_session import attach_for, attached
+from majula.api.http.responses import error_body, json_answer
 from majula.api.packages.followed import batch_for_json
 from majula.api.rendering import WRITES, render_each_once
 from majula.errors import InvalidRequest, MajulaError, PermissionDenied, Unauthorized, from_code
 from majula.gateway.session import Session
 from majula.gateway.transport import GatewayContext
-from majula.store.operations import FOLLOW, FollowAnswer, FollowedBatch, FollowRequest
+from majula.store.operations import FOLLOW, HISTORY, SCAN_S, FollowAnswer, FollowedBatch, FollowRequest, HistoryRequest
 from majula.wire.frames import split_frame
-from majula.wire.headers import MSGPACK, Error, Followed, Reply, Request
+from majula.wire.headers import JSON, MSGPACK, Error, Followed, Reply, Request
 
 _encode = msgspec.json.Encoder().encode
 
@@ -36,6 +36,13 @@ async def follow(context: GatewayContext, http: web.Request, request: FollowRequ
         return await respond(http, stream, b"")
     finally:
         stream.close()
+
+
+async def history(context: GatewayContext, http: web.Request, request: HistoryRequest) -> web.StreamResponse:
+    """Serve `GET /majula/v1/stores/{name}/history`, which no other node can answer."""
+    with attached(context, http) as asker:
+        _, body = await asker.ask(Request(0, HISTORY.name, JSON), _encode(request), wait_s=SCAN_S)
+    return json_answer(msgspec.Raw(body))
 
 
 class _FollowStream:

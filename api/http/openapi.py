@@ -210,7 +210,7 @@ class _Document:
             }
             parameters.append(_parameter("Last-Event-ID", "header", last))
         if operation.name == "stores.follow":
-            cursor = {"type": "string", "description": "`id` of the last received event. It takes the place of `after`."}
+            cursor = fields["after"] | {"description": "`id` of the last received event. It takes the place of `after`."}
             parameters.append(_parameter("Last-Event-ID", "header", cursor))
         if operation.name in self._placed and "node" not in fields:
             parameters.append(_parameter("node", "query", _NODE))

@@ -52,7 +52,6 @@ from majula.identity.operations import JOIN, RENEW
 from majula.operations import Operation, all_operations
 from majula.raft.operations import WRITES
 from majula.rpc.operations import CALL
-from majula.store.operations import HISTORY
 from majula.telemetry.operations import METRICS, MetricsAnswer
 from majula.tunnel import operations as tunnel
 from majula.wire.headers import JSON, Reply
@@ -118,6 +117,7 @@ REST_HANDLERS: Mapping[str, RestHandler] = {
     "stores.settle": stores.settle,
     "stores.peek": stores.peek,
     "stores.follow": follow.follow,
+    "stores.history": follow.history,
 }
 """The handlers below `/majula/v1`, by operation name."""
 
@@ -142,7 +142,7 @@ _OPENING_TUNNELS = frozenset({tunnel.ADD.name, tunnel.OPEN.name, tunnel.START.na
 
 def is_remote(operation: Operation) -> bool:
     """Whether another node can answer the operation, named by the parameter `node`."""
-    return operation.name not in REST_HANDLERS and operation.frame is WireRequest and operation is not HISTORY
+    return operation.name not in REST_HANDLERS and operation.frame is WireRequest
 
 
 def template(operation: Operation) -> str:

@@ -16,7 +16,9 @@ from majula.operations import END
 
 # The letter names the form, and keeps a command line from taking a cursor for an option.
 _FORM: Final = "c"
-PATTERN: Final = f"^{_FORM}[A-Za-z0-9_-]{{28}}{END}"
+_TEXT: Final = _FORM + "[A-Za-z0-9_-]{28}"
+PATTERN: Final = f"^{_TEXT}{END}"
+OPTIONAL_PATTERN: Final = f"^(?:{_TEXT})?{END}"
 
 _FIELDS: Final = struct.Struct(">IHd7s")
 _is_cursor = re.compile(PATTERN).match

@@ -60,6 +60,8 @@ MAX_FOLLOWS: Final = 256
 """The most that one session follows at a time. Its open requests for a history count too."""
 MAX_PAGE_MESSAGES: Final = 1_024
 """The most messages of one read for followers."""
+SCAN_S: Final = 30.0
+"""The time for such a read. It shares a slow link with others; a link that is lost fails it earlier."""
 
 NAME: Final = f"^[A-Za-z0-9_-]{{1,64}}{END}"
 """The pattern of the names of stores and consumers. JetStream accepts the same names."""
@@ -78,8 +80,11 @@ RetrySeconds = Annotated[float, msgspec.Meta(ge=0, le=LONGEST_RETRY_S)]
 WaitSeconds = Annotated[float, msgspec.Meta(ge=0, le=60)]
 FetchLimit = Annotated[int, msgspec.Meta(ge=1, le=MOST_MESSAGES)]
 Receipts = Annotated[list[str], msgspec.Meta(max_length=MOST_UNSETTLED)]
-FollowedTopic = Annotated[str, msgspec.Meta(min_length=1, max_length=256)]
-CursorText = Annotated[str, msgspec.Meta(max_length=64)]
+# These patterns are for the OpenAPI document. The gateway checks the texts itself, with more precise errors.
+_LEVEL = r"(?:[^\u0000-\u0020\u007f-\u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000.*>]+|\*)"
+_FOLLOWED = rf"^(?:{_LEVEL}\.)*(?:{_LEVEL}|>){END}"
+FollowedTopic = Annotated[str, msgspec.Meta(min_length=1, max_length=256, extra_json_schema={"pattern": _FOLLOWED})]
+CursorText = Annotated[str, msgspec.Meta(max_length=64, extra_json_schema={"pattern": cursors.OPTIONAL_PATTERN})]
 Slot = Annotated[int, msgspec.Meta(ge=0, le=MAX_FOLLOWS - 1)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 

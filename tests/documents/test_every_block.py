@@ -50,6 +50,7 @@ RUN_BY = {
     "docs/guides/security.md": ("documents/test_operation.py", "console yaml"),
     "docs/guides/signaling.md": ("netns/test_machines.py", "console yaml"),
     "docs/guides/stores.md": ("documents/test_from_nothing.py", "console python text"),
+    "docs/guides/follow.md": ("documents/test_guides.py", "console python text"),
     "docs/guides/streams.md": ("documents/test_guides.py", "console python text"),
     "docs/guides/sync.md": ("documents/test_guides.py", "python text"),
     "docs/guides/systems.md": ("netns/test_machines.py", "console"),

@@ -26,7 +26,7 @@ from tests.patience import POLL_S
 PORT = "18080"
 GUIDES_AFTER_UP = (
     *("sdk", "sync", "topics", "rpc", "types", "streams", "messages", "middleware", "presence"),
-    *("http", "websocket", "../coming-from"),
+    *("http", "websocket", "../coming-from", "follow"),
 )
 CONTINUED_IN = {"http": "docs/reference/http-details.md"}
 """Reference pages whose examples use what their guide has set up."""

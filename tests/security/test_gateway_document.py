@@ -108,6 +108,7 @@ async def test_without_a_token_only_health_and_the_pages_answer_and_a_node_with_
 async def test_streams_answer_what_the_document_says(node: SyncNode, web: aiohttp.ClientSession) -> None:
     async with web.post("/majula/v1/sessions", json={}) as response:
         opened = await response.json()
+    await asyncio.to_thread(lambda: node.connect().create_store("followed", kind="log"))
     for path, methods in (await document(web))["paths"].items():
         for method, operation in methods.items():
             kinds = operation["responses"].get("200", {}).get("content", {})
@@ -118,8 +119,8 @@ async def test_streams_answer_what_the_document_says(node: SyncNode, web: aiohtt
                 async with web.post(path, json=call, headers={"Accept": "text/event-stream"}) as stream:
                     assert (stream.status, stream.content_type) == (200, "text/event-stream"), path
                 continue
-            filled = path.format(topic="t", client="c", session=opened["session"])
-            query = {"topic": "t"} if "/sub" in path else {}
+            filled = path.format(topic="t", client="c", name="followed", session=opened["session"])
+            query = {"topic": "t"} if "/sub" in path or "/follow" in path else {}
             headers = {"Majula-Session": opened["secret"]}
             async with web.request(method, filled, params=query, headers=headers) as stream:
                 if "{client}" not in path and path.endswith("/h"):
@@ -129,6 +130,7 @@ async def test_streams_answer_what_the_document_says(node: SyncNode, web: aiohtt
                 assert (await stream.content.readuntil(b"\n\n")).startswith(b":")
             async with web.request(method, filled, params={"topic": "x" * 300, "nonsense": "1"}) as refused:
                 assert str(refused.status) in operation["responses"]
+    await asyncio.to_thread(lambda: node.connect().remove_store("followed"))
 
 
 @pytest.mark.parametrize("path", ["/majula/health", "/majula/ready"])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -13,14 +13,11 @@ from majula.gateway.accounts import Identity
 from majula.gateway.exchange import Exchange
 from majula.gateway.session import ConnectRequest, Session
 from majula.messages.base import DECODE_ERRORS
-from majula.store.operations import FetchRequest, Scan, ScanAnswer, function_of
+from majula.store.operations import SCAN_S, FetchRequest, Scan, ScanAnswer, function_of
 from majula.wire.headers import MSGPACK, AnyHeader, Call, Error, Result
 
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
-
-# The pages of all open calls must pass a slow link within this time. A link that is lost fails its calls earlier.
-_ANSWER_S: Final = 30.0
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(ScanAnswer).decode
@@ -45,7 +42,7 @@ class StoreCalls:
 
     def scan(self, scan: Scan, on_answer: OnAnswer, now: float, *, wait_s: float = 0.0) -> None:
         """Begin a read. Its callback is called in a later flush."""
-        header = Call(0, function_of(self._name, "fetch"), MSGPACK, round(1_000 * (_ANSWER_S + wait_s)))
+        header = Call(0, function_of(self._name, "fetch"), MSGPACK, round(1_000 * (SCAN_S + wait_s)))
         body = _encode(FetchRequest(wait_s=wait_s, peek=True, scan=scan))
         self._exchange.ask(header, body, now, partial(self._receive, on_answer))
 

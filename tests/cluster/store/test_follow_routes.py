@@ -142,7 +142,7 @@ async def test_the_first_read_builds_the_index(page):
 
 async def test_a_revoked_token_ends_the_stream(page):
     async with page.get() as stream:
-        await page.near.revoke_token(page.token.id)
+        await page.near.revoke_token(page.token.token.id)
         await page.log.append("room.7", 1)
         name, _, error = await next_event(stream)
         assert (name, error["code"], await next_event(stream)) == ("error", "unauthorized", None)

@@ -1,7 +1,8 @@
-"""The routes of a node of today, for a store at a node of 0.2.0."""
+"""A node of today, with a store at a node of an earlier release."""
 
 import pytest
 
+from majula import InvalidRequest, NewMessage
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.store_rig import post
 from tests.releases import release_tree
@@ -21,3 +22,24 @@ async def test_the_store_takes_the_defaults_that_generated_clients_send(tmp_path
         assert "delay_s" in (await post(node, "stores/jobs/append?raw=true&delay_s=1"))["error"]
         fetched = await post(node, "stores/jobs/fetch", consumer="w", limit=9, wait_s=0.0, start="first", worker="")
         assert [job["topic"] for job in fetched["messages"]] == ["t", "webhook"]
+
+
+async def test_a_log_of_0_4_0_is_followed_after_the_upgrade_and_after_a_way_back(tmp_path):
+    old = {"b": (("env", f"PYTHONPATH={release_tree('0.4.0')}"), "127.0.0.1")}
+    more = {"*": PATIENT, "b": "stores: [{name: chat, kind: log}]"}
+    topics = []
+    for places in (old, {}, old, {}):
+        async with MeshRig(tmp_path, more=more, places=places) as mesh:
+            log = (await mesh.client("a")).store("chat")
+            await log.forget("nobody", timeout_s=60)
+            for topic in ("room.7", "room.8"):
+                await log.append_many([NewMessage(topic, len(topics) + at) for at in range(200)])
+                topics += [topic] * 200
+            if places:
+                with pytest.raises(InvalidRequest, match="the node of the store chat is too old for `follow`"):
+                    await log.follow("room.7")
+                continue
+            for pattern in (">", "room.7"):
+                wanted = [at for at, topic in enumerate(topics) if pattern in (">", topic)]
+                async with log.follow(pattern, last=9_999) as follower:
+                    assert [(await anext(follower)).payload for _ in wanted] == wanted

@@ -122,7 +122,7 @@ def test_in_any_order_of_events_each_follower_gets_ascending_values_and_ends_wit
 ):
     monkeypatch.setattr("majula.gateway.routes.MAX_DIRECT_SESSIONS", direct_sessions)
     monkeypatch.setattr("majula.gateway.turn_budget.MAX_SLICE_STEPS", 1)
-    monkeypatch.setattr("majula.gateway.followers._TURN_STEPS", turn_steps)
+    monkeypatch.setattr("majula.gateway.chores._TURN_STEPS", turn_steps)
     for seed in range(400):
         random = Random(seed)
         values = {sequence: random.choice([b"", bytes([sequence]), bytes([sequence])]) for sequence in range(1, 9)}

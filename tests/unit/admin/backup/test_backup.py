@@ -40,6 +40,7 @@ from majula.raft.effects import Write
 from majula.raft.store import RETURNING, Store, read_state
 from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLETE, USAGE, NodeExit
 from majula.signaling.forward_proxy import ProxyVariables
+from majula.store.lineage import is_backup
 from majula.system import files
 from tests.named import REPOSITORY
 from tests.small_disk import mounted
@@ -204,6 +205,7 @@ def test_backup_has_what_a_killed_store_left_in_its_log_and_changes_no_file(data
     enter("bob")
     place_files(RestoreOptions("a.tar"))
     assert messages_in(folders.data_dir()) == messages_in(data) > 1
+    assert is_backup((folders.data_dir() / "stores/jobs.sqlite3").read_bytes())
 
 
 def test_backup_finds_the_log_of_a_linked_store_beside_its_target(data: Path, enter: Enter, tmp_path: Path) -> None:
