@@ -153,7 +153,7 @@ class Conflict(CallerError):
 
 
 class Compacted(CallerError):
-    """The changes after this revision are no longer kept; read the keys again, and continue from there."""
+    """The changes after this revision or cursor are no longer kept; read the present state, and continue from there."""
 
     code = "compacted"
     status = 410

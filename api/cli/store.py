@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import math
+import sys
 import time
 from collections.abc import Collection
 from functools import partial
@@ -29,6 +30,7 @@ from majula.config import operations as config
 from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, NotFound
 from majula.operations import rfc3339
 from majula.store import operations as stores
+from majula.system.terminal import is_terminal
 from majula.wire.values import encode_value, to_json_or_msgpack
 
 if TYPE_CHECKING:
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
 _BATCH = 64
 _WAIT_S = 10.0
 _AFTER_EMPTY_S = 0.05
+_PROBLEM_CHECK_S = 0.5
 _CELL_CHARACTERS = 200
 _SEQUENCE = Integer(1, 1 << 53)  # what JSON carries exactly
 _SEQUENCE_DIGITS = 16
@@ -464,6 +467,112 @@ def _row_of(message: majula.StoredMessage, *, is_dead: bool) -> dict[str, object
 
 def _cut(text: str) -> str:
     return text if len(text) <= _CELL_CHARACTERS else f"{text[:_CELL_CHARACTERS]}…"
+
+
+@store.command("follow")
+@click.argument("name", type=_name)
+@click.argument("topic")
+@click.option("--last", type=Integer(0), default=0, help="Begin with this number of stored messages. Default: only new ones.")
+@click.option("--after", default="", metavar="CURSOR", help="Begin after this cursor, and ignore --last.")
+@click.option("--count", type=Integer(1), help="End after this number of messages.")
+@click.option("--for", "for_s", type=Duration(lasts=True), help="End after this time, such as 30s.")
+@node_options
+def follow(options: NodeOptions, *, name: str, topic: str, last: int, after: str, count: int | None, for_s: float | None) -> None:
+    """Print the messages of TOPIC in the log NAME until Ctrl-C.
+
+    TOPIC may be a pattern. Each message comes once and in order, also across outages. Standard error tells of outages and of
+    possible gaps, and at the end names the cursor for --after. With --json, each message has its cursor.
+    """
+
+    async def run() -> None:
+        async with connect(options) as client:
+            on_gap = partial(_warn_of_gap, name)
+            follower = await client.store(name).follow(topic, last=last, after=after, on_gap=on_gap, timeout_s=options.timeout_s)
+            if is_terminal(sys.stderr):
+                click.echo(f"following {printable(topic)} in {name}", err=True)
+            try:
+                await _print_followed(options, follower, count=count, for_s=for_s)
+            except (MajulaError, asyncio.CancelledError):  # After a failed write, the cursor would be past an unprinted message.
+                _print_cursor(follower)
+                raise
+            _print_cursor(follower)
+
+    with unfinished(count is not None):
+        asyncio.run(run())
+
+
+async def _print_followed(options: NodeOptions, follower: majula.Follower, *, count: int | None, for_s: float | None) -> None:
+    ends_at = time.monotonic() + (for_s or math.inf)
+    printed = 0
+    is_stalled = False
+    while printed != count and (left_s := ends_at - time.monotonic()) > 0:
+        try:
+            message = await follower.receive(timeout_s=min(left_s, _PROBLEM_CHECK_S))
+        except DeadlineExceeded:
+            message = None
+        if message is None and follower.problem and not is_stalled:
+            is_stalled = True
+            click.echo(f"warning: waiting for the log: {printable(follower.problem)}", err=True)
+        elif is_stalled and not follower.problem:
+            is_stalled = False
+            click.echo("the log answers again", err=True)
+        if message is not None:
+            _print_log_message(options, message)
+            printed += 1
+            await asyncio.sleep(0)  # Ctrl-C and the gateway's pings must not wait for the end of a backlog.
+    if count is not None and printed < count:
+        raise DeadlineExceeded(f"{count - printed} of {count} messages did not arrive within {for_s:g} s")
+
+
+def _print_cursor(follower: majula.Follower) -> None:
+    if follower.cursor:
+        click.echo(f"go on with --after {printable(follower.cursor)}", err=True)
+
+
+def _warn_of_gap(name: str) -> None:
+    click.echo(f"warning: messages may be missing here: the log {name} has dropped them or was replaced", err=True)
+
+
+def _print_log_message(options: NodeOptions, message: majula.LogMessage) -> None:
+    try:
+        payload = message.payload
+    except InvalidRequest as error:
+        click.echo(f"warning: message {message.sequence} is shown as bytes: {printable(error.message)}", err=True)
+        payload = message.data
+    if options.as_json:
+        line = {"sequence": message.sequence, "topic": message.topic, "payload": _payload_json(payload)}
+        line |= {"headers": message.headers, "id": message.id, "stored_at": message.stored_at, "cursor": message.cursor}
+        print_json(line, is_line=True)
+    else:
+        click.echo(f"{message.sequence}  {printable(message.topic)}  {printable(_payload_text(payload))}")
+
+
+@store.command("history")
+@click.argument("name", type=_name)
+@click.argument("topic")
+@click.option("--before", default="", metavar="CURSOR", help="End before this cursor. Default: at the end of the log.")
+@click.option("--count", "limit", type=Integer(1), default=50, show_default=True, help="Maximum number of messages.")
+@node_options
+def history(options: NodeOptions, *, name: str, topic: str, before: str, limit: int) -> None:
+    """Print the last messages of TOPIC in the log NAME.
+
+    TOPIC may be a pattern. The oldest message comes first. Standard error names the cursor for the page before them.
+    """
+
+    async def run() -> majula.History:
+        async with connect(options) as client:
+            source: majula.Store = client.store(name)
+            return await source.history(topic, before=before, limit=limit, timeout_s=options.timeout_s)
+
+    messages = asyncio.run(run())
+    if messages.gap:
+        _warn_of_gap(name)
+    for message in messages:
+        _print_log_message(options, message)
+    if messages.has_more:
+        click.echo(f"there may be more: go on with --before {printable(messages.cursor)}", err=True)
+    elif not messages and not options.as_json:
+        click.echo(f"{name} has no {'earlier ' if before else ''}messages of {printable(topic)}")
 
 
 @store.command("retry")

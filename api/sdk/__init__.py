@@ -9,6 +9,7 @@
   handler gets and raises. `verdicts`: what it tells the store. `awaited_threads`: work that outlasts a cancelled handler.
   `failures`: what it reads from an exception. `children`: its child processes. `child`: the inside of one.
   `prefetch`: how many short jobs it fetches for them in advance.
+- `follower`: what `store.follow` and `store.history` return. `feeds`: the requests and frames that keep a follower supplied.
 - `backup_file`: the file that the backup of a store or a Raft group is written to.
 - `store_operations`: the steps of a store's creation, of a retry of dead letters, and of a backup.
 - `config_changes`: read a node's configuration and change it, beside other clients.
@@ -49,6 +50,7 @@ from majula.api.sdk.client import Client, connect
 from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.election import Duty
 from majula.api.sdk.event_loop import run
+from majula.api.sdk.follower import Follower, History, LogMessage
 from majula.api.sdk.incoming import IncomingCall, current_call
 from majula.api.sdk.jobs import GiveUp, RetryLater, StoredMessage
 from majula.api.sdk.message import Message, PrivateMessage
@@ -66,8 +68,11 @@ __all__ = [
     "Client",
     "Consumer",
     "Duty",
+    "Follower",
     "GiveUp",
+    "History",
     "IncomingCall",
+    "LogMessage",
     "Message",
     "NewMessage",
     "PrivateMessage",

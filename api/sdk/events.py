@@ -14,7 +14,7 @@ from majula.wire.headers import Encoding, Header, Register, Subscribe
 from majula.wire.probes import SessionStatus
 
 Ticket = Hashable
-"""Identifies a waiting caller, who gets exactly one `Settle`. None: nobody waits."""
+"""Identifies a waiting caller, who gets exactly one `Settle`: a future or a callback. None: nobody waits."""
 
 DesiredKey = tuple[object, ...]
 """Identifies a subscription or function at the gateway: see `session_core.desired_key`."""

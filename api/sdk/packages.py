@@ -99,6 +99,8 @@ class _Package(msgspec.Struct):
     timeout_ms: int = 10_000  # older gateways do not send it
     hold_ms: int = 0
     is_for_path: bool = False
+    name: str = ""
+    slot: int = 0
     packages: list[_Package] | None = None
 
 
@@ -352,6 +354,9 @@ class JsonPackages:
                 return _arrival(package)
             case "RECEIPT":
                 return _acknowledgement(package)
+            case "FOLLOWED":
+                _, batch = _payload(package.args)  # It is MessagePack, because this client has registered with `msgpack`.
+                return encode_frame(headers.Followed(package.name, package.topic, package.slot), batch)
             case "CANCEL":
                 self._serving.pop(package.invokeid, None)
                 return encode_frame(headers.Cancel(package.invokeid))

@@ -22,6 +22,7 @@ from majula.api.sdk.callbacks import Tasks, end_program, is_usable, wait_for_tas
 from majula.api.sdk.calls import USUAL_CALLS, Caller, Expectations, check_timeout
 from majula.api.sdk.consumer import Consumer, close_consumers
 from majula.api.sdk.failover import ProbeRound, Spare
+from majula.api.sdk.feeds import Feeds
 from majula.api.sdk.flows import Flows
 from majula.api.sdk.functions import Function
 from majula.api.sdk.interests import Interests, Route
@@ -123,6 +124,7 @@ class Session:
         )
         self._answers.find, self._answers.begin = self._provider.find, self._provider.receive
         self._flows = Flows(random=self._random, spawn=self.spawn, schedule_flush=self._schedule_flush, flush=self._flush)
+        self._feeds = Feeds(step=self._step, running_loop=self._running_loop, random=self._random)
         self._held: set[asyncio.Future[Any]] = set()  # the call that holds each stream which this client reads
         self._consumers: set[Consumer] = set()  # the running workers of stores
         self._worker_error: MajulaError | None = None  # why the first broken one has ended
@@ -333,6 +335,7 @@ class Session:
         self._step(events.Close())
         self._provider.close()
         self._flows.close()
+        self._feeds.close(error)
         for subscription in (*self._interests, *self._stopped_iterators):
             subscription.cut_off(error)
         report_lost(self._outbox, was_connected=self._core.welcome is not None)
@@ -460,6 +463,7 @@ class Session:
             self._renewing.cancel()
         self._outbox.end_session()
         self._flows.suspend()
+        self._feeds.end_session(error)
         self._provider.end_session()
         self._answers.end_session()
         self._caller.end_session(error, for_good=self._core.phase is Phase.CLOSED)
@@ -482,6 +486,7 @@ class Session:
         if self._ready is not None and not self._ready.done():
             self._ready.set_result(None)
         self._caller.resume(now, limit=limits.get("pending_calls", USUAL_CALLS), is_user=is_signed(self._token.reveal()))
+        self._running_loop().call_soon(self._feeds.resume)  # Their requests must not enter the core amid its effects.
         self._flush()
 
     def _drop_withdrawn(self, key: events.DesiredKey, error: MajulaError) -> None:
@@ -508,7 +513,9 @@ class Session:
             raise
 
     def _settle(self, ticket: events.Ticket, effect: events.Settle) -> None:
-        if not isinstance(ticket, asyncio.Future):
+        if callable(ticket):
+            ticket(effect)
+        elif not isinstance(ticket, asyncio.Future):
             if effect.error is not None and self._core.phase is not Phase.CLOSED:
                 _log.error("register.refused code=%s error=%s", effect.error.code, effect.error)
         elif not ticket.done():
@@ -637,6 +644,8 @@ class Session:
             self._flows.receive(header, self._running_loop().time())
             if header.code:
                 self._set_timer()  # for the next try, which is earlier than a timeout
+        elif type(header) is wire.Followed:
+            self._feeds.receive(header, chunk[body:end])
         elif type(header) is wire.Cancel:
             self._answers.cancel(header.call)
             self._provider.cancel(header.call)

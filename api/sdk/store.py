@@ -1,4 +1,7 @@
-"""`Store`: append messages to a store, and consume them. Each method calls one of the store's four functions."""
+"""`Store`: append messages to a store, and consume or follow them.
+
+`follow` and `history` are operations of the gateway. Each other method calls one of the store's four functions.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,15 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from functools import partial
 from math import inf
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
 from majula.api.sdk.calls import Retry, check_timeout
 from majula.api.sdk.consumer import Consumer
+from majula.api.sdk.feeds import Feeds, final_error, repetition_pause_s
+from majula.api.sdk.follower import EntryReader, Follower, GapCallback, History, LogMessage, UnfitCallback
+from majula.api.sdk.interests import warn_subscriber
 from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage, check_handler, is_number, to_completion
 from majula.api.sdk.middleware import Chain, Passed, Step
 from majula.api.sdk.payloads import PayloadType
@@ -32,6 +38,7 @@ from majula.errors import (
     RemoteError,
     Unavailable,
 )
+from majula.operations import Operation
 from majula.store import operations as declared
 from majula.store.operations import How, NewMessage, Start
 from majula.wire.outcomes import UNKNOWN
@@ -63,6 +70,15 @@ def _checked(request: msgspec.Struct) -> None:
         msgspec.convert(fields, type(request))
     except msgspec.ValidationError as error:
         raise InvalidRequest(str(error)) from None
+
+
+def _check_reading(request: declared.FollowRequest | declared.HistoryRequest) -> None:
+    _checked(request)
+    try:
+        msgspec.msgpack.encode(request)
+    except (TypeError, UnicodeEncodeError) as error:
+        raise InvalidRequest(f"the topic or cursor cannot be sent: {error}") from None
+    warn_subscriber(request.topic)
 
 
 def check_store_name(name: str, *, what: str = "store") -> None:
@@ -112,6 +128,16 @@ class _Numbering(msgspec.Struct):
     answered: int = 0
 
 
+class _Client(Owner, Protocol):
+    """The part of `Client` that a store uses."""
+
+    _feeds: Feeds
+
+    def _check_not_closed(self) -> None: ...
+
+    async def ask(self, operation: Operation, request: msgspec.Struct, *, timeout_s: float) -> Any: ...
+
+
 class Store:
     """A queue or log of messages on disk, at any node of the mesh; made by `client.store(name)`.
 
@@ -122,7 +148,7 @@ class Store:
     def __init__(
         self,
         name: str,
-        client: Owner,
+        client: _Client,
         consumers: set[Consumer],
         middleware: Chain = _NO_MIDDLEWARE,
         on_broken_worker: Callable[[MajulaError], None] | None = None,
@@ -329,6 +355,76 @@ class Store:
         _checked(request)
         return list(await self._fetch(request, timeout_s))
 
+    def follow(
+        self,
+        topic: str,
+        *,
+        last: int = 0,
+        after: str | None = None,
+        on_gap: GapCallback | None = None,
+        type: Any = None,
+        on_error: UnfitCallback | None = None,
+        timeout_s: float = PATIENCE_S,
+    ) -> Follower:
+        """Iterate over the stored messages of a topic in a log, and then over its new ones, each once and in order.
+
+        Without `last` and `after`, only new messages come. Once it has begun, it outlasts lost connections and restarts of the
+        store. Guide: docs/guides/follow.md.
+
+        Await the result to know that the follow is in place. The node's errors come then, or from the iteration.
+
+        Args:
+            topic: a topic, or a pattern with `*` and `>`.
+            last: begin with so many stored messages.
+            after: begin after this cursor of a message or follower, and ignore `last`.
+            on_gap: the iteration calls it without arguments where messages may be missing, as after retention or a purge.
+                Without it, the iteration raises `Compacted` there, and the same follower can be iterated on. It may be async.
+            type: payloads are checked and converted to it. A message that does not fit is logged and left out.
+            on_error: a plain function that the iteration calls with such a message and its error, instead of logging it.
+            timeout_s: seconds to wait for the store at the beginning.
+        Raises:
+            InvalidRequest: the store is not a log on SQLite, the topic or cursor is malformed, or a node is too old.
+            PermissionDenied: the token lacks `call:@store.NAME.follow` or `subscribe:` for the topic, or has lost it.
+            LimitReached: the client has too many followers.
+            NoProvider, Unavailable, DeadlineExceeded, ConnectionLost: the follow has not begun in `timeout_s`.
+        """
+        request = declared.FollowRequest(self._name, topic, last, "" if after is None else after)
+        _check_reading(request)
+        if on_gap is not None and not callable(on_gap):
+            raise InvalidRequest("on_gap is not callable")
+        reader = EntryReader(type, on_error)
+        self._client._check_not_closed()
+        return Follower(self._client._feeds.open(request, check_timeout(timeout_s)), reader, on_gap)
+
+    async def history(
+        self, topic: str, *, before: str | None = None, limit: int = 50, type: Any = None, timeout_s: float = PATIENCE_S
+    ) -> History:
+        """Read earlier messages of a topic in a log, as for scrolling back. Rights and errors are those of `follow`.
+
+        Args:
+            topic: a topic, or a pattern with `*` and `>`.
+            before: the cursor of a message or of an earlier result. None: the end of the log.
+            limit: the number of messages. Fewer come only at the log's beginning, or at a gap.
+            type: payloads are checked and converted to it. A message that does not fit is logged and left out.
+            timeout_s: seconds to keep trying, for each of its requests.
+        Returns:
+            A list of `LogMessage`, the oldest first, with the attributes `cursor`, `has_more` and `gap`.
+        """
+        if not isinstance(limit, int) or limit < 1:
+            raise InvalidRequest(f"limit is a whole number from 1, not {limit!r:.80}")
+        cursor = "" if before is None else before
+        _check_reading(declared.HistoryRequest(self._name, topic, cursor))
+        reader = EntryReader(type, None)
+        messages: list[LogMessage] = []
+        while True:
+            wanted = min(limit - len(messages), declared.MOST_MESSAGES)
+            page = await self._read_page(declared.HistoryRequest(self._name, topic, cursor, wanted), timeout_s)
+            messages += [message for entry in reversed(page.messages) if (message := reader.read(entry))]
+            cursor = page.cursor
+            # Beyond a gap, the messages may be those of another log.
+            if len(messages) >= limit or not page.has_more or page.gap:
+                return History(reversed(messages), cursor=cursor, has_more=page.has_more, gap=page.gap)
+
     async def settle(
         self,
         consumer: str,
@@ -386,6 +482,25 @@ class Store:
             return Fetched(_FETCH_ANSWER.read(answer.encoding, answer.data))
         except InvalidRequest as error:
             raise RemoteError(f"{declared.function_of(self._name, 'fetch')}: {error}", type="ValidationError") from None
+
+    async def _read_page(self, request: declared.HistoryRequest, timeout_s: float) -> declared.HistoryAnswer:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + check_timeout(timeout_s)
+        attempt = 0
+        while True:
+            attempt += 1
+            try:
+                left_s = max(deadline - loop.time(), 1e-3)
+                page: declared.HistoryAnswer = await self._client.ask(declared.HISTORY, request, timeout_s=left_s)
+                return page
+            except MajulaError as error:
+                if final := final_error(error):
+                    raise final from None
+                self._client._check_not_closed()
+                pause_s = repetition_pause_s(attempt, error, _random)
+                if loop.time() + pause_s + _LAST_ATTEMPT_S >= deadline:
+                    raise
+            await asyncio.sleep(pause_s)
 
     def _consuming(self, consumer: str, message: StoredMessage) -> Step:
         return Step("consume", message.topic, message.headers, store=self._name, group=consumer)

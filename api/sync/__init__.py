@@ -3,7 +3,7 @@
 It is the asyncio client of `majula.api.sdk` in a private thread, so behaviour and traffic are the same. Read in this order:
 
 - `entry`: `connect`. `session`: what the generated methods use. `subscription`: a subscription as an iterator.
-- `election`: the duty in an election group. `consumer`: a worker of a store.
+- `election`: the duty in an election group. `consumer`: a worker of a store. `follower`: a follower of a log.
 - `thread`: the thread of the event loop, and the threads of callbacks. `streams`: the thread of a generator.
 - `greenlets`: the event loop under gevent.
 - `make docs` writes `topics`, `rpc`, `requests`, `private_messages`, `operations`, `store` and `client` from the modules of the
@@ -11,6 +11,7 @@ It is the asyncio client of `majula.api.sdk` in a private thread, so behaviour a
 """
 
 from majula.api.sdk.calls import Retry
+from majula.api.sdk.follower import History, LogMessage
 from majula.api.sdk.jobs import GiveUp, RetryLater, StoredMessage
 from majula.api.sdk.message import Message
 from majula.api.sdk.state import State, Statistics
@@ -19,6 +20,7 @@ from majula.api.sync.client import Client
 from majula.api.sync.consumer import Consumer
 from majula.api.sync.election import Duty
 from majula.api.sync.entry import connect
+from majula.api.sync.follower import Follower
 from majula.api.sync.raft_group import RaftGroup
 from majula.api.sync.store import Store
 from majula.api.sync.subscription import Subscription
@@ -27,7 +29,10 @@ __all__ = [
     "Client",
     "Consumer",
     "Duty",
+    "Follower",
     "GiveUp",
+    "History",
+    "LogMessage",
     "Message",
     "RaftGroup",
     "Retry",

@@ -16,7 +16,7 @@ from majula.api.sdk.transfer import Transfer
 from majula.api.streams import LONGEST_S
 from majula.api.sync.election import Duty, on_duty
 from majula.api.sync.subscription import Subscription
-from majula.api.sync.thread import LoopThread
+from majula.api.sync.thread import LoopThread, check_plain
 from majula.election.operations import OVERTIME_MS
 from majula.errors import Cancelled, ConnectionLost, DeadlineExceeded, MajulaError
 from majula.transfer.operations import TransferLine
@@ -48,6 +48,12 @@ class Wrapper(Generic[A]):
 
     def _in_thread(self, callback: Callable[..., Any] | None) -> Any:
         return None if callback is None else self._thread.in_thread(callback)
+
+    def _plain(self, callback: Callable[..., Any] | None) -> Any:
+        """Check a callback that the program's own thread will run."""
+        if callback is not None:
+            check_plain(callback)
+        return callback
 
     def _iterated(self, values: AsyncIterator[T]) -> Iterator[T]:
         while True:

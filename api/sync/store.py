@@ -8,9 +8,11 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from majula.api.sdk import store as asynchronous
+from majula.api.sdk.follower import GapCallback, History, UnfitCallback
 from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage
 from majula.api.sdk.store import PATIENCE_S
 from majula.api.sync.consumer import Consumer
+from majula.api.sync.follower import Follower
 from majula.api.sync.session import Wrapper
 from majula.store.operations import How, NewMessage, Start
 
@@ -164,6 +166,71 @@ class Store(Wrapper[asynchronous.Store]):
             InvalidRequest: the store's node is too old.
         """
         return self._thread.wait(self._async.peek(start, limit=limit, timeout_s=timeout_s))
+
+    def follow(
+        self,
+        topic: str,
+        *,
+        last: int = 0,
+        after: str | None = None,
+        on_gap: GapCallback | None = None,
+        type: Any = None,
+        on_error: UnfitCallback | None = None,
+        timeout_s: float = PATIENCE_S,
+    ) -> Follower:
+        """Iterate over the stored messages of a topic in a log, and then over its new ones, each once and in order.
+
+        Without `last` and `after`, only new messages come. Once it has begun, it outlasts lost connections and restarts of the
+        store. Guide: docs/guides/follow.md.
+
+        It returns when the follow is in place.
+
+        Args:
+            topic: a topic, or a pattern with `*` and `>`.
+            last: begin with so many stored messages.
+            after: begin after this cursor of a message or follower, and ignore `last`.
+            on_gap: the iteration calls it without arguments where messages may be missing, as after retention or a purge.
+                Without it, the iteration raises `Compacted` there, and the same follower can be iterated on.
+            type: payloads are checked and converted to it. A message that does not fit is logged and left out.
+            on_error: a plain function that the iteration calls with such a message and its error, instead of logging it.
+            timeout_s: seconds to wait for the store at the beginning.
+        Raises:
+            InvalidRequest: the store is not a log on SQLite, the topic or cursor is malformed, or a node is too old.
+            PermissionDenied: the token lacks `call:@store.NAME.follow` or `subscribe:` for the topic, or has lost it.
+            LimitReached: the client has too many followers.
+            NoProvider, Unavailable, DeadlineExceeded, ConnectionLost: the follow has not begun in `timeout_s`.
+        """
+        return Follower(
+            self._thread.wait(
+                self._thread.call(
+                    self._async.follow,
+                    topic,
+                    last=last,
+                    after=after,
+                    on_gap=self._plain(on_gap),
+                    type=type,
+                    on_error=self._plain(on_error),
+                    timeout_s=timeout_s,
+                )
+            ),
+            self._thread,
+        )
+
+    def history(
+        self, topic: str, *, before: str | None = None, limit: int = 50, type: Any = None, timeout_s: float = PATIENCE_S
+    ) -> History:
+        """Read earlier messages of a topic in a log, as for scrolling back. Rights and errors are those of `follow`.
+
+        Args:
+            topic: a topic, or a pattern with `*` and `>`.
+            before: the cursor of a message or of an earlier result. None: the end of the log.
+            limit: the number of messages. Fewer come only at the log's beginning, or at a gap.
+            type: payloads are checked and converted to it. A message that does not fit is logged and left out.
+            timeout_s: seconds to keep trying, for each of its requests.
+        Returns:
+            A list of `LogMessage`, the oldest first, with the attributes `cursor`, `has_more` and `gap`.
+        """
+        return self._thread.wait(self._async.history(topic, before=before, limit=limit, type=type, timeout_s=timeout_s))
 
     def settle(
         self,

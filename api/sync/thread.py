@@ -130,7 +130,7 @@ class LoopThread:
         Raises:
             InvalidRequest: the callback is async, or not callable.
         """
-        _check_plain(callback)
+        check_plain(callback)
         if is_generator(callback):
             return generator_in_thread(callback)
 
@@ -153,7 +153,7 @@ class LoopThread:
             InvalidRequest: the handler is async, a generator, or not callable.
         """
         check_handler(handler)
-        _check_plain(handler)
+        check_plain(handler)
 
         async def run(*arguments: Any) -> object:
             value, error = await self._handlers.run(copy_context().run, _outcome, asyncio.current_task(), handler, arguments, {})
@@ -171,12 +171,12 @@ class LoopThread:
         Raises:
             InvalidRequest: the callback is async, or not callable.
         """
-        _check_plain(callback)
+        check_plain(callback)
         return _ThreadCallback(callback, self._loop, self._workers)
 
     def in_order(self, callback: Callable[..., object]) -> Callable[..., None]:
         """A function that runs a plain callback in the reporting thread, in the order of the calls, and returns at once."""
-        _check_plain(callback)
+        check_plain(callback)
 
         def report(*arguments: Any) -> None:
             try:
@@ -317,7 +317,7 @@ class _ThreadCallback(RunCallback):
 
     def wrapped(self, wrap: Callable[[Callable[[Message], object]], Callable[[Message], object]]) -> RunCallback:
         other = copy.copy(self)
-        other._callback = wrap(lambda message: _check_result(self._callback(message)))
+        other._callback = wrap(lambda message: check_result(self._callback(message)))
         return other
 
     def _each(
@@ -329,7 +329,7 @@ class _ThreadCallback(RunCallback):
             message = messages.popleft()
             try:
                 if (result := copy_context().run(self._callback, message)) is not None:
-                    _check_result(result)
+                    check_result(result)
             except BaseException as error:
                 failed.append((message, error))
         return failed
@@ -352,19 +352,19 @@ def _outcome(
     """Result and exception of a callback. It is returned, because a future changes some exceptions, and does not take others."""
     callback_task.set(task)
     try:
-        return _check_result(callback(*arguments, **keywords)), None
+        return check_result(callback(*arguments, **keywords)), None
     except BaseException as error:
         return None, as_exception(error)
 
 
 def _guarded(callback: Callable[..., object], arguments: tuple[Any, ...]) -> None:
     try:
-        _check_result(callback(*arguments))
+        check_result(callback(*arguments))
     except BaseException:
         _log.exception("callback.failed callback=%r", callback)
 
 
-def _check_result(result: R) -> R:
+def check_result(result: R) -> R:
     """Refuse what a plain callback leaves to await, as a lambda around an async function does."""
     if result is not None and is_left(result):
         if inspect.iscoroutine(result):
@@ -373,7 +373,7 @@ def _check_result(result: R) -> R:
     return result
 
 
-def _check_plain(callback: Callable[..., Any]) -> None:
+def check_plain(callback: Callable[..., Any]) -> None:
     if not callable(callback):
         raise InvalidRequest("the callback is not callable")
     if is_async(callback) or inspect.isasyncgenfunction(callback):

@@ -42,11 +42,18 @@ PHRASES = {
     "`threads` of the client. Functions and callbacks do not share its threads.",
     ", and an async handler is cancelled. One that goes on, as a thread does, counts": ". Its thread goes\n"
     "                on, and counts",
+    "Await the result to know that the follow is in place. The node's errors come then, or from the iteration.": "It returns "
+    "when the follow is in place.",
+    "iterated on. It may be async.": "iterated on.",
     "a future to await, to pass to `asyncio.wait`, or to cancel": "a future, as those of `concurrent.futures`",
 }
 """Phrases of the docstrings that are replaced here."""
 
-_WRAPPERS = {"Subscription": "self._in_runs", "Consumer": "handler if processes else self._thread.in_handler_thread"}
+_WRAPPERS = {
+    "Subscription": "self._in_runs",
+    "Consumer": "handler if processes else self._thread.in_handler_thread",
+    "Follower": "self._plain",
+}
 """What moves a callback to a thread, by the result of its method."""
 
 _Method = ast.FunctionDef | ast.AsyncFunctionDef
@@ -63,6 +70,7 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from majula.api.sync.consumer import Consumer
 from majula.api.sync.election import Duty, on_duty
+from majula.api.sync.follower import Follower
 from majula.api.sdk import {module} as asynchronous
 from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.store import PATIENCE_S
@@ -105,7 +113,7 @@ def _imports(tree: ast.Module) -> list[str]:
         node.names = [
             alias
             for alias in node.names
-            if alias.name not in {"ASK_S", "Consumer", "Duty", "Session", "Subscription", "annotations"}
+            if alias.name not in {"ASK_S", "Consumer", "Duty", "Follower", "Session", "Subscription", "annotations"}
         ]
         if isinstance(node, ast.ImportFrom) and (node.module or "").removeprefix("majula.api.sdk.") in MODULES:
             node.module = str(node.module).replace(".sdk.", ".sync.")
@@ -134,7 +142,9 @@ def _method(node: _Method) -> list[str]:
         value = f"self._thread.future({', '.join([name, *given])})"
     else:
         value = f"self._thread.call({', '.join([name, *given])})"
-    if returns in {"Consumer", "RaftGroup", "Store"}:
+    if returns == "Follower":
+        value = f"self._thread.wait({value})"
+    if returns in {"Consumer", "Follower", "RaftGroup", "Store"}:
         value = f"{returns}({value}, self._thread)"
     if returns == "Subscription":
         value = f"self._subscribed({value})"

@@ -26,6 +26,7 @@ class FakeGateway:
     Attributes:
         heard: every header that clients sent, in order.
         answers: per header type a function that takes over its answer; it returns the frames to send, or None for the usual ones.
+        requests: if a test sets it, REQUESTs and their decoded bodies wait here for the test to answer them.
         mute: says nothing at all while True.
     """
 
@@ -35,6 +36,7 @@ class FakeGateway:
         self.sessions: list[FakeSession] = []
         self.heard: list[Header] = []
         self.answers: dict[type[Header], Callable[[FakeSession, Header], list[bytes] | None]] = {}
+        self.requests: asyncio.Queue[tuple[headers.Request, Any]] | None = None
         self.mute = False
         self.connections = 0
         self.limits = {"message_bytes": 1 << 20, "pending_calls": 4_096}
@@ -157,6 +159,8 @@ class FakeSession(asyncio.Protocol):
                             session.send(headers.Cancel(number))
             case headers.Send() | headers.Receipt():
                 self.pass_on(header, body)
+            case headers.Request() if self.gateway.requests is not None:
+                self.gateway.requests.put_nowait((header, msgspec.msgpack.decode(body)))
             case headers.Request():
                 self.send(headers.Reply(header.request), msgspec.msgpack.encode({"services": []}))
             case headers.Ping():
