@@ -39,7 +39,7 @@ MAX_BUFFERED = 16_384
 MAX_BUFFERED_BYTES = 16 << 20
 """The bounds of one follower's buffer. The batch that reaches one of them is still taken whole."""
 
-_REQUEST_S = 15.0  # The gateway gives up earlier, and names the cause.
+_REQUEST_S = declared.SCAN_S + 5  # The first page may take that long over a slow link, and a repetition would begin it anew.
 _PAUSES = Retry(attempts=1 << 62)
 _ANSWER = PayloadType(declared.FollowAnswer)
 _BATCH = PayloadType(FollowedBatch)

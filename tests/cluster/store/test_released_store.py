@@ -2,7 +2,8 @@
 
 import pytest
 
-from majula import InvalidRequest, NewMessage
+from majula import NewMessage
+from majula.errors import InvalidRequest
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.store_rig import post
 from tests.releases import release_tree
