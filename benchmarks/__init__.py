@@ -26,6 +26,7 @@ Read in this order:
 - `raft`        a Raft group beside etcd and PySyncObj, with `raft_clients`; `raftfailover` kills its leader.
 - `election`    how soon the next program is on duty, beside a lease of etcd; it kills `election_holder`.
 - `store`       a store on SQLite beside one nats-server that syncs, and fetches from a small and a large backlog.
+- `history`     a part of `store`: the messages of one topic in a small and a large log, and the build of their index.
 - `jobs`        a part of `store`: a deploy, a restart and a crash, while each `jobs_worker` writes to a `jobs_ledger`.
 - `routine/`    the errors and pauses that programs see while nodes restart, workers are replaced and settings change.
 - `fleet`       whether fifty real members recover from a restart of their server, and from starved processors.
@@ -36,11 +37,11 @@ Read in this order:
 - `javascript`  the JavaScript client beside nats.js, over WebSocket; `javascript_player.mjs` is each side of a case.
 - `payloads`    what objects, models and text cost beside their bare codecs; each side is a `payloads_player`.
 - `users`       5,000 users with signed tokens connect, and return after a restart; `users_player.mjs` plays them.
-- `crowd/`      5,000 WebSocket clients under bursts, arrivals and a restart, beside nats-server; a miss exits with 1.
+- `crowd/`      5,000 clients under bursts, arrivals and a restart, beside nats-server, and 2,000 followers; a miss exits with 1.
 - `before`      an earlier commit beside this checkout and the peers, in one run; each `turn` measures some of its `rows`.
 - `idlelink`    the bytes that an idle link sends; `readings/` those of a device with sparse readings, beside Mosquitto.
 - `sleep`       how soon links return after a suspend; run it as `python -m benchmarks.sleep`.
 - `compact`     what `processes: compact` and `single` save on an idle linked node, and their speed.
 - `memory`      whether a node grows under a mixed `load`; `idle` what an unused node costs.
-- `tests/`      the tests of these modules, and those that run `routine`, `jobs` and `crowd`.
+- `tests/`      the tests of these modules, and those that run `routine`, `jobs`, `history` and `crowd`.
 """

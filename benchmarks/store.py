@@ -3,7 +3,8 @@
 Each round appends messages of 128 bytes with ids, 64 at a time. The cost is the CPU time of this process and the node or server.
 The server syncs each message, as the store does; that needs nats-server 2.10 or newer in PATH. Then a queue is filled to 100,000
 and to 1,000,000 messages. At both sizes a consumer fetches and settles 100 at a time. Last, single messages are appended and
-fetched in turns at an empty queue, and at one with 1,000,000 delayed messages. `benchmarks.prefork` and `benchmarks.jobs` follow.
+fetched in turns at an empty queue, and at one with 1,000,000 delayed messages.
+`benchmarks.history`, `benchmarks.prefork` and `benchmarks.jobs` follow.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from shutil import which
 import msgspec
 
 import majula
-from benchmarks import jobs, machine, node, prefork, report, targets
+from benchmarks import history, jobs, machine, node, prefork, report, targets
 from benchmarks.jetstream import MAJULA, PLAIN, append_all
 from benchmarks.jobs_ledger import Figures
 from benchmarks.scope import Scope
@@ -58,6 +59,7 @@ class StoreRun(msgspec.Struct, kw_only=True):
     backlogs: list[Backlog] = []
     beside_delayed_ms: dict[str, list[float]] = {}
     """Medians without delayed messages and with them, by request."""
+    logs: list[history.LogFigures] = []
     events: dict[str, dict[str, Figures]] = {}
     """The figures of `benchmarks.jobs`, by variant and event."""
     jobs_per_s: dict[str, list[float]] = {}
@@ -67,13 +69,15 @@ class StoreRun(msgspec.Struct, kw_only=True):
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=3, help="default 3")
     parser.add_argument("--messages", type=int, default=3_200, help="of a round (default 3,200)")
-    parser.add_argument("--only", choices=("costs", "prefork", "jobs"), help="one of the three parts (default: all)")
+    parser.add_argument("--only", choices=("costs", "history", "prefork", "jobs"), help="one of the four parts (default: all)")
 
 
 def run(arguments: argparse.Namespace) -> None:
     record = StoreRun(machine=machine.describe(), began=report.now(), syncs=_server_can_sync())
     if arguments.only in (None, "costs"):
         _measure_costs(record, arguments)
+    if arguments.only in (None, "history"):
+        record.logs = history.measure(arguments.pin)
     if arguments.only in (None, "prefork"):
         record.jobs_per_s = prefork.measure(arguments.pin, arguments.rounds)
     if arguments.only in (None, "jobs"):
@@ -113,6 +117,8 @@ def take_turn(order: TurnOrder) -> Slices:
 def render(record: StoreRun) -> str:
     """The parts that were measured, and their targets."""
     parts = [_render_costs(record)] if record.cpu_us else []
+    if record.logs:
+        parts.append(history.render(record.logs))
     if record.jobs_per_s:
         parts.append(prefork.render(record.jobs_per_s))
     if record.events:

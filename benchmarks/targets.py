@@ -226,6 +226,9 @@ CROWD_BURST = Target(title="a delivery in a burst, to NATS", must=1.0, goal=0.3,
 CROWD_BROADCAST = Target(title="a delivery of a single broadcast, to NATS", must=1.8, goal=1.0, is_ceiling=True)
 CROWD_IDLE = Target(title="idle, above a node without clients", must=2.0, goal=0.5, is_ceiling=True, unit=" %")
 CROWD_HEALTH_S = 1.0
+FOLLOW_SINGLE = Target(title="a delivery of a single append, to a publication", must=1.5, is_ceiling=True)
+FOLLOW_BURST = Target(title="a delivery in a burst of appends, to publications", must=1.5, is_ceiling=True)
+FOLLOW_MANY = Target(title="a delivery in a burst by append_many, to publications", must=1.5, is_ceiling=True)
 
 PATH_CALL = Target(title="beside bulk, p50: a call / an echo on its own connection", must=2.0, goal=1.2, is_ceiling=True)
 PATH_RAFT = Target(title="beside bulk: elections and refusals", must=0.0, is_ceiling=True)
@@ -280,6 +283,8 @@ STORE_BACKLOG_TIME = Target(title="time of a fetch, large to small backlog", mus
 STORE_DELAYED_TIME = Target(
     title="time of an append or fetch, many delayed messages to none", must=1.5, is_ceiling=True, unit=" x"
 )
+STORE_HISTORY_TIME = Target(title="time of a history, large to small log", must=2.0, is_ceiling=True, unit=" x")
+STORE_FOLLOW_TIME = Target(title="time of a follow with `last`, large to small log", must=2.0, is_ceiling=True, unit=" x")
 STORE_BACKLOG_MEMORY = Target(title="memory, large to small backlog", must=1.05, is_ceiling=True, unit=" x")
 JOBS_IN_CHILDREN = Target(title="short jobs a second, to Celery's prefork pool", must=1.0, goal=3.0, unit=" x")
 JOBS_HARMED = Target(title="jobs lost, repeated or alone", must=0, is_ceiling=True)

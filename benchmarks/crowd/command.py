@@ -4,6 +4,7 @@ Each client has a personal and a shared topic, at one of two linked servers. No 
 no message may be missing, and the health check must answer within a second. The command exits with 1 if a must is missed.
 The musts apply to clients that ask for BATCH; `unbatched` shows the default layout with clients that do not.
 The scene `arrival` needs a cgroup, and so usually root.
+In the scene `follow`, 2,000 plain clients follow one room of a log. It is played once, at the first layout of `--servers`.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from functools import partial
 
 from benchmarks import cgroup, machine, report
 from benchmarks.crowd.counts import Tally
-from benchmarks.crowd.scenes import IDLE_S, Crowd, Scene
+from benchmarks.crowd.scenes import IDLE_S, Crowd, FollowScene, Scene
 from benchmarks.crowd.servers import LAYOUTS, MajulaPair, NatsPair, Pair
-from benchmarks.crowd.table import COMPARISONS, NATS, SCENES, UNBATCHED, CrowdRun, Outcome, Played, misses, render
+from benchmarks.crowd.table import COMPARISONS, FOLLOW_ROUND, NATS, SCENES, UNBATCHED, CrowdRun, Outcome, Played, misses, render
 from benchmarks.peers.command import names
 from benchmarks.scope import Scope
 
@@ -31,6 +32,7 @@ _GRACE_S = 30.0  # longer than a node drains
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     servers = [*LAYOUTS, *COMPARISONS]
     parser.add_argument("--clients", type=int, default=5_000, help="default 5,000")
+    parser.add_argument("--followers", type=int, default=2_000, help="of the scene follow (default 2,000)")
     parser.add_argument(
         "--servers",
         type=partial(names, servers),
@@ -41,7 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--scenes", type=partial(names, list(SCENES)), default=list(SCENES), metavar="A,B", help=f"of {', '.join(SCENES)}"
     )
-    parser.add_argument("--rounds", type=int, default=3, help="of the scene burst (default 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="of the scenes burst and follow (default 3)")
     parser.add_argument("--javascript", action="store_true", help="JavaScript clients with signed tokens; no comparisons")
     parser.add_argument("--patience", type=float, default=90.0, help="seconds after which a scene has failed (default 90)")
 
@@ -58,10 +60,28 @@ def run(arguments: argparse.Namespace) -> int:
         for server in arguments.servers:
             if server not in COMPARISONS or not record.is_javascript:
                 _Series(server, arguments, record).play()
+        layouts = [server for server in arguments.servers if server in LAYOUTS]
+        if "follow" in arguments.scenes and layouts and not record.is_javascript:
+            _play_follow(layouts[0], arguments, record)
     finally:  # what was measured until Ctrl-C is kept and shown
         report.write(record, path)
         print(f"\n{render(record)}\nRecord: {path}")
     return 1 if misses(record) else 0
+
+
+def _play_follow(layout: str, arguments: argparse.Namespace, record: CrowdRun) -> None:
+    """Publications and appends take turns, so that a change of the machine's speed meets both."""
+    record.followers = arguments.followers
+    with Scope(pinned_cores=arguments.pin, grace_s=_GRACE_S) as scope:
+        pair = MajulaPair(scope, layout, kind="follower")
+        crowd = Crowd(scope, pair, record.followers)
+        for step in ["join", *list(FOLLOW_ROUND) * arguments.rounds, "restart"]:
+            outcome = asyncio.run(FollowScene(pair, crowd).play(getattr(FollowScene, step), arguments.patience))
+            record.follow_steps.append(Played(layout, step, outcome))
+            harms = outcome.harms(record.followers)
+            print(f"{layout}, follow, {step}: {outcome.duration_s:.1f} s", *harms, sep="; ", flush=True)
+            if harms:
+                return  # its late messages would spoil the next step
 
 
 class _Series:
@@ -87,7 +107,7 @@ class _Series:
 
     def _rounds(self, scene: str) -> int:
         """How often a crowd that is in plays this scene."""
-        if scene in ("join", "arrival") or (scene == "idle" and self._server in COMPARISONS):
+        if scene in ("join", "arrival", "follow") or (scene == "idle" and self._server in COMPARISONS):
             return 0
         return self._arguments.rounds if scene == "burst" else 1
 
@@ -128,5 +148,5 @@ class _Series:
         if self._server == NATS:
             return NatsPair(scope)
         if self._server == UNBATCHED:
-            return MajulaPair(scope, "default", wants_batches=False)
+            return MajulaPair(scope, "default", kind=UNBATCHED)
         return MajulaPair(scope, self._server, is_javascript=self._record.is_javascript)

@@ -9,6 +9,9 @@ import msgspec
 
 MARK = "~"
 """Each message has this character once, before its number. The servers send it nowhere else."""
+LOG = "chat"
+ROOM = "room.7"
+"""The only topic of the log, so its sequence numbers have no holes."""
 
 
 class Count(msgspec.Struct, array_like=True, gc=False):
@@ -20,6 +23,8 @@ class Count(msgspec.Struct, array_like=True, gc=False):
         first: the number of the first message that it has received or was told of as dropped.
         dropped: messages that the server has reported as dropped.
         cut_off: how often it has lost a connection on which it was subscribed.
+        sequence, cursor: a follower's place in the log.
+        out_of_sequence: messages of the log that were not the successor of the one before. gaps: those it was told of.
     """
 
     subscribed_at: float = 0.0
@@ -28,6 +33,10 @@ class Count(msgspec.Struct, array_like=True, gc=False):
     received: int = 0
     dropped: int = 0
     cut_off: int = 0
+    sequence: int = 0
+    cursor: str = ""
+    out_of_sequence: int = 0
+    gaps: int = 0
 
     def since(self, earlier: Count) -> Count:
         return msgspec.structs.replace(
@@ -35,6 +44,8 @@ class Count(msgspec.Struct, array_like=True, gc=False):
             received=self.received - earlier.received,
             dropped=self.dropped - earlier.dropped,
             cut_off=self.cut_off - earlier.cut_off,
+            out_of_sequence=self.out_of_sequence - earlier.out_of_sequence,
+            gaps=self.gaps - earlier.gaps,
         )
 
 
@@ -47,6 +58,8 @@ class Tally(msgspec.Struct, frozen=True, kw_only=True):
     dropped: int = 0
     missing: int = 0
     surplus: int = 0
+    out_of_sequence: int = 0
+    gaps: int = 0
 
 
 def tally(counts: Sequence[Count], owed: Sequence[int]) -> Tally:
@@ -59,6 +72,8 @@ def tally(counts: Sequence[Count], owed: Sequence[int]) -> Tally:
         dropped=sum(count.dropped for count in counts),
         missing=sum(-balance for balance in balances if balance < 0),
         surplus=sum(balance for balance in balances if balance > 0),
+        out_of_sequence=sum(count.out_of_sequence for count in counts),
+        gaps=sum(count.gaps for count in counts),
     )
 
 

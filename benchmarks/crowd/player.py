@@ -1,7 +1,7 @@
-"""The plain clients of a crowd: `python -m benchmarks.crowd.player majula|unbatched|nats PORT CLIENTS`.
+"""The plain clients of a crowd: `python -m benchmarks.crowd.player majula|unbatched|follower|nats PORT CLIENTS`.
 
 For each line on its standard input, it prints the `Count` of each client. The clients connect after the first line.
-They share the machine with the server, so they count the marks of messages instead of decoding them.
+They share the machine with the server, so all but followers count the marks of messages instead of decoding them.
 """
 
 from __future__ import annotations
@@ -13,11 +13,12 @@ import re
 import sys
 import time
 from abc import ABC, abstractmethod
+from functools import lru_cache
 
 import msgspec
 import uvloop
 
-from benchmarks.crowd.counts import MARK, Count
+from benchmarks.crowd.counts import LOG, MARK, ROOM, Count
 
 _TEXT, _BINARY, _CLOSE, _PING, _PONG = 1, 2, 8, 9, 10  # RFC 6455, 5.2
 _LENGTH_BYTES = {126: 2, 127: 8}
@@ -97,8 +98,10 @@ class Connection(asyncio.Protocol, ABC):
                 count.first = int(number[1]) - count.dropped
 
     def _send(self, opcode: int, payload: bytes) -> None:
-        """Send up to 125 bytes. A mask of zeros leaves them as they are."""
-        self._transport.write(bytes([0x80 | opcode, 0x80 | len(payload), 0, 0, 0, 0]) + payload)
+        """Send less than 64 KiB. A mask of zeros leaves the bytes as they are."""
+        size = len(payload)
+        length = bytes([0x80 | size]) if size < 126 else bytes([0x80 | 126]) + size.to_bytes(2)
+        self._transport.write(bytes([0x80 | opcode]) + length + bytes(4) + payload)
 
     @abstractmethod
     def _greet(self) -> None: ...
@@ -147,6 +150,80 @@ class UnbatchedConnection(MajulaConnection):
     wants_batches = False
 
 
+class _Entry(msgspec.Struct, gc=False):
+    sequence: int
+
+
+class _Arguments(msgspec.Struct, frozen=True, gc=False):
+    messages: tuple[_Entry, ...] = ()
+    cursor: str = ""
+    gap: bool = False
+    error: object = None
+
+
+class _Package(msgspec.Struct, gc=False):
+    """The fields that a follower reads, of all methods."""
+
+    method: str
+    id: str = ""
+    args: _Arguments = _Arguments()
+    result: _Arguments = _Arguments()
+    error: str = ""
+    dropped_messages: int = 0
+    packages: tuple[_Package, ...] = ()
+
+
+_decode_package = lru_cache(maxsize=64)(msgspec.json.Decoder(_Package).decode)  # most followers get the same bytes
+
+
+class FollowerConnection(MajulaConnection):
+    """The client subscribes to the room, and follows it in the log after the cursor of its earlier connections."""
+
+    def _read_payload(self, payload: bytes) -> None:
+        count = self._count
+        received = count.received
+        decoded = _decode_package(payload)
+        for package in decoded.packages or [decoded]:
+            match package.method:
+                case "SUB_RESULT":
+                    count.received += 1
+                case "FOLLOWED":
+                    self._read_batch(package.args)
+                case "ACK" if package.id == "client":
+                    self._send_package(method="SUBSCRIBE", topic=ROOM, id="room")
+                case "ACK":
+                    request = {"name": LOG, "topic": ROOM, "after": count.cursor}
+                    self._send_package(method="REQUEST", operation="stores.follow", args=request, id="follow")
+                case "REPLY":
+                    count.cursor = package.result.cursor
+                    count.subscribed_at = time.monotonic()
+                case "SLOW":
+                    count.dropped += package.dropped_messages
+                case "ERROR":
+                    self._fail(package.error)
+                case "RECONNECT":
+                    self._transport.close()
+        if count.received > received:
+            count.received_at = time.monotonic()
+
+    def _read_batch(self, batch: _Arguments) -> None:
+        count = self._count
+        for entry in batch.messages:
+            if entry.sequence != count.sequence + 1:
+                count.out_of_sequence += 1
+            count.sequence = entry.sequence
+        count.received += len(batch.messages)
+        count.cursor = batch.cursor or count.cursor
+        if batch.gap:
+            count.gaps += 1
+        if batch.error:
+            self._fail(batch.error)
+
+    def _fail(self, error: object) -> None:
+        print(error, file=sys.stderr)  # a scene that does not finish shows the last line
+        self._transport.close()
+
+
 class NatsConnection(Connection):
     """The client protocol of NATS. The answer to a PING confirms the subscriptions before it."""
 
@@ -188,5 +265,5 @@ def _print(counts: list[Count]) -> None:
 
 
 if __name__ == "__main__":
-    kinds = {"majula": MajulaConnection, "unbatched": UnbatchedConnection, "nats": NatsConnection}
+    kinds = {"majula": MajulaConnection, "unbatched": UnbatchedConnection, "follower": FollowerConnection, "nats": NatsConnection}
     uvloop.run(_play(kinds[sys.argv[1]], int(sys.argv[2]), int(sys.argv[3])))

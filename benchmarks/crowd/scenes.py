@@ -7,13 +7,13 @@ import contextlib
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any
+from typing import Any, Self
 
 import msgspec
 
 import majula
 from benchmarks import machine, node
-from benchmarks.crowd.counts import MARK, Count, are_in, are_served, owed_to_newcomer, tally
+from benchmarks.crowd.counts import LOG, MARK, ROOM, Count, are_in, are_served, owed_to_newcomer, tally
 from benchmarks.crowd.servers import FAR, NEAR, Pair
 from benchmarks.crowd.table import Outcome
 from benchmarks.peers.meter import Meter
@@ -26,9 +26,11 @@ TOPICS = 1_000
 PERSONAL_MESSAGES = 50
 IDLE_S = 40.0  # two rounds of pings
 
+_MESSAGES_PER_CALL = 200
 _SHARED = "prices.all"
 _TICK_S = 1 / 20
 _CALM_S = 5.0  # the work that follows an arrival is no part of being idle
+_REST_S = 2.0
 _LINGER_S = 0.3  # a surplus message, or the log's line about a killed role, comes after the end of a scene
 _POLL_S = 0.05
 _PLAYER_S = 120.0
@@ -107,7 +109,7 @@ class Scene:
         self._idle_percent: float | None = None
         self._start_clocks()
 
-    async def play(self, script: Callable[[Scene], Awaitable[None]], patience_s: float) -> Outcome:
+    async def play(self, script: Callable[[Self], Awaitable[None]], patience_s: float) -> Outcome:
         """A scene that fails or outlasts `patience_s` has an outcome too, which says how far it got."""
         failure = ""
         try:
@@ -120,6 +122,7 @@ class Scene:
             if complaints := text_of(self._crowd.log).splitlines():
                 failure += f" (the crowd's last error: {complaints[-1]})"
         reading = self._meter.read()
+        far_cpu_s = self._far_meter.read().server_s
         await asyncio.sleep(_LINGER_S)
         counts = await self._read()
         active_s = max(max(count.subscribed_at, count.received_at) for count in counts) - self._began_at
@@ -128,8 +131,9 @@ class Scene:
             duration_s=reading.wall_s if failure or active_s <= 0 else active_s,
             # The clock of a process ends with it.
             cpu_s=reading.server_s if set(self._pids) <= set(self._pair.pids()) else None,
+            far_cpu_s=far_cpu_s,
             crowd_cpu_s=reading.partner_s,
-            others_cores=reading.others_cores,
+            others_cores=max(0.0, reading.others_cores - far_cpu_s / reading.wall_s),
             deaths=self._pair.new_deaths(),
             health_s=max(self._probe.times_s, default=None),
             health_failures=self._probe.failures,
@@ -185,11 +189,9 @@ class Scene:
 
     async def restart(self) -> None:
         """After its return, each client gets a message by each of its subscriptions."""
-        # The restart itself costs each client one connection.
-        self._earlier = [msgspec.structs.replace(count, cut_off=count.cut_off + 1) for count in self._earlier]
-        self._pair.restart()  # not in a thread: the processes of a scope end with the thread that has started them
+        self._restart_server()
         async with self._probe.running():
-            await self._until(lambda counts: all(count.subscribed_at > self._began_at for count in counts))
+            await self._until(self._have_returned)
             async with self._pair.connect(NEAR) as client:
                 self._owed = [2] * self._clients
                 await self._deliver(client, [_SHARED, *_personal_topics(self._clients)])
@@ -210,6 +212,11 @@ class Scene:
                     await self._publish(client, _SHARED, number)
                 await self._until(self._are_served)
 
+    def _restart_server(self) -> None:
+        # The restart itself costs each client one connection.
+        self._earlier = [msgspec.structs.replace(count, cut_off=count.cut_off + 1) for count in self._earlier]
+        self._pair.restart()  # not in a thread: the processes of a scope end with the thread that has started them
+
     async def _burst(self, server: int, topics: Sequence[str]) -> None:
         async with self._pair.connect(server) as client:
             self._start_clocks()
@@ -222,9 +229,7 @@ class Scene:
         await self._until(self._are_served)
 
     async def _publish(self, client: Any, topic: str, number: int) -> None:
-        """About 85 bytes of JSON. The time makes each message new to the server's caches."""
-        price = {"mark": f"{MARK}{number}", "price": 101.5 + number, "name": "a bolt", "tags": ["a", "b"], "at": time.time()}
-        await client.publish(topic, self._pair.payload(price))
+        await client.publish(topic, self._pair.payload(_price(number)))
 
     async def _until(self, is_true: Callable[[Sequence[Count]], bool]) -> None:
         while True:
@@ -237,6 +242,9 @@ class Scene:
         await self._crowd.read()
         return [count.since(earlier) for count, earlier in zip(self._crowd.counts, self._earlier, strict=True)]
 
+    def _have_returned(self, counts: Sequence[Count]) -> bool:
+        return all(count.subscribed_at > self._began_at for count in counts)
+
     def _are_served(self, counts: Sequence[Count]) -> bool:
         return are_served(counts, self._owed_to(counts))
 
@@ -246,7 +254,85 @@ class Scene:
     def _start_clocks(self) -> None:
         self._pids = self._pair.pids()
         self._meter = Meter(self._pids, [self._crowd.pid])
+        self._far_meter = Meter(self._pair.far_pids(), [])
         self._began_at = time.monotonic()
+
+
+class FollowScene(Scene):
+    """One step of the scene `follow`. All messages come from the log's node. Steps whose CPU is compared are not probed."""
+
+    async def rest(self) -> None:
+        await asyncio.sleep(_REST_S)
+
+    async def publish_singly(self) -> None:
+        async with self._pair.connect(FAR) as client:
+            await self._send_singly(client.publish)
+
+    async def append_singly(self) -> None:
+        async with self._pair.connect(FAR) as client:
+            await self._send_singly(client.store(LOG).append)
+
+    async def publish_burst(self) -> None:
+        async with self._measured_burst() as (client, prices):
+            for price in prices:
+                await client.publish(ROOM, price)
+
+    async def append_burst(self) -> None:
+        async with self._measured_burst() as (client, prices), asyncio.TaskGroup() as tasks:
+            for price in prices:
+                tasks.create_task(client.store(LOG).append(ROOM, price))
+
+    async def append_many(self) -> None:
+        async with self._measured_burst() as (client, prices), asyncio.TaskGroup() as tasks:
+            messages = [majula.NewMessage(ROOM, price) for price in prices]
+            for first in range(0, len(messages), _MESSAGES_PER_CALL):
+                tasks.create_task(client.store(LOG).append_many(messages[first : first + _MESSAGES_PER_CALL]))
+
+    async def restart(self) -> None:
+        """Each follower is owed every confirmed message. A thread appends them, because the restart blocks this loop."""
+        stop = threading.Event()
+        appending = asyncio.get_running_loop().run_in_executor(None, asyncio.run, self._append_until(stop))
+        try:
+            await self._until(lambda counts: all(count.received for count in counts))
+            self._restart_server()
+            async with self._probe.running():
+                await self._until(self._have_returned)
+                confirmed = self._owed
+                await self._until(lambda counts: are_served(counts, confirmed))
+        finally:
+            stop.set()
+            await appending
+        await self._until(self._are_served)
+
+    async def _append_until(self, stop: threading.Event) -> None:
+        async with self._pair.connect(FAR) as client:
+            confirmed = 0
+            while not stop.is_set():
+                await asyncio.sleep(self._began_at + confirmed * _TICK_S - time.monotonic())
+                await client.store(LOG).append(ROOM, _price(confirmed))
+                confirmed += 1
+                self._owed = [confirmed] * self._clients
+
+    async def _send_singly(self, send: Callable[[str, object], Awaitable[object]]) -> None:
+        self._start_clocks()
+        for number in range(BROADCASTS):
+            self._owed = [number + 1] * self._clients
+            await send(ROOM, _price(number))
+            await self._until(self._are_served)
+
+    @contextlib.asynccontextmanager
+    async def _measured_burst(self) -> AsyncIterator[tuple[Any, list[object]]]:
+        """Yield a client and the payloads to send, and then wait until all followers have them."""
+        self._owed = [BURST_MESSAGES] * self._clients
+        async with self._pair.connect(FAR) as client:
+            self._start_clocks()
+            yield client, [_price(number) for number in range(BURST_MESSAGES)]
+            await self._until(self._are_served)
+
+
+def _price(number: int) -> object:
+    """About 85 bytes of JSON. The time makes each message new to the server's caches."""
+    return {"mark": f"{MARK}{number}", "price": 101.5 + number, "name": "a bolt", "tags": ["a", "b"], "at": time.time()}
 
 
 def _personal_topics(users: int) -> list[str]:

@@ -15,6 +15,7 @@ import msgspec
 
 import majula
 from benchmarks import linked_nodes, machine, node
+from benchmarks.crowd.counts import LOG
 from benchmarks.javascript import find_node
 from benchmarks.peers.variants import nats_server, text_of
 from benchmarks.scope import Scope, python, wait_until
@@ -46,6 +47,7 @@ class Pair(ABC):
     health_port: int
     health_path: str
     _near: subprocess.Popen[bytes]
+    _far: subprocess.Popen[bytes]
     _ready_text: str
 
     def __init__(self, scope: Scope) -> None:
@@ -55,6 +57,9 @@ class Pair(ABC):
     def pids(self) -> list[int]:
         """All processes of the near server."""
         return [self._near.pid, *machine.descendants(self._near.pid)]
+
+    def far_pids(self) -> list[int]:
+        return [self._far.pid, *machine.descendants(self._far.pid)]
 
     def restart(self) -> None:
         """Stop the near server gracefully, start it again, and wait until it is ready."""
@@ -101,23 +106,29 @@ class Pair(ABC):
 
 
 class MajulaPair(Pair):
-    """Two nodes with default settings. With `is_javascript`, the crowd has the JavaScript client and needs signed tokens."""
+    """Two nodes with default settings. With `is_javascript`, the crowd has the JavaScript client and needs signed tokens.
+
+    `kind` names the plain clients, as `player` takes it. For `follower`, the far node has a log.
+    """
 
     health_path = "/majula/health"
     _ready_text = '"node.ready"'
 
-    def __init__(self, scope: Scope, layout: str, *, is_javascript: bool = False, wants_batches: bool = True) -> None:
+    def __init__(self, scope: Scope, layout: str, *, is_javascript: bool = False, kind: str = "majula") -> None:
         super().__init__(scope)
         self._is_javascript = is_javascript
-        self._kind = "majula" if wants_batches else "unbatched"
+        self._kind = kind
         self._secret = scope.directory / "shop.secret"
         more = LAYOUTS[layout]
         if is_javascript:
             self._secret.touch(mode=0o600)
             self._secret.write_text(secrets.token_hex(32))
             more += _ISSUER % self._secret
-        self._nodes = linked_nodes.start(scope, 2, linked_nodes.line(2), more=more, auth="token" if is_javascript else "none")
+        own = {FAR: f"stores: [{{name: {LOG}, kind: log}}]\n"} if kind == "follower" else {}
+        auth = "token" if is_javascript else "none"
+        self._nodes = linked_nodes.start(scope, 2, linked_nodes.line(2), more=more, own=own, auth=auth)
         self._near = self._nodes[NEAR].process
+        self._far = self._nodes[FAR].process
         self.health_port = self._nodes[NEAR].port
 
     def player(self, clients: int) -> list[str]:
@@ -147,7 +158,7 @@ class NatsPair(Pair):
         super().__init__(scope)
         self._ports = [{key: node.free_port() for key in ("port", "monitor", "websocket", "route")} for _ in (NEAR, FAR)]
         self._near = self._start(NEAR, other=FAR)
-        self._start(FAR, other=NEAR)
+        self._far = self._start(FAR, other=NEAR)
         self.health_port = self._ports[NEAR]["monitor"]
 
     def _start(self, server: int, *, other: int) -> subprocess.Popen[bytes]:

@@ -26,7 +26,23 @@ SCENES = {
     "personal": "50 messages on each of 1,000 personal topics, in turn",
     "restart": "the server restarts, and all return",
     "arrival": "all arrive beside 20 broadcasts a second, while the server has a third of a core",
+    "follow": "a crowd of its own follows one room of a log at the other node",
 }
+FOLLOW_ROUND = {
+    "rest": "2 s without messages",
+    "publish_singly": "40 publications, one at a time",
+    "append_singly": "40 appends, one at a time",
+    "publish_burst": "600 publications at once",
+    "append_burst": "600 appends at once",
+    "append_many": "600 messages at once, in three calls",
+}
+"""The steps that the scene `follow` repeats between its `join` and its `restart`."""
+_BESIDE_PUBLICATIONS = (
+    ("append_singly", "publish_singly", targets.FOLLOW_SINGLE),
+    ("append_burst", "publish_burst", targets.FOLLOW_BURST),
+    ("append_many", "publish_burst", targets.FOLLOW_MANY),
+)
+_EVENTS = ["scene", "role restarts", "in", "cut off", "delivered", "told as dropped", "missing", "s", "slowest health, s"]
 _DELIVERY_SCENES = ("broadcast", "burst", "far", "topics", "personal")
 _BESIDE_NATS = {"burst": targets.CROWD_BURST, "broadcast": targets.CROWD_BROADCAST}
 
@@ -36,7 +52,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         duration_s: until the last client got in, or got its last message.
-        cpu_s: of all processes of the crowd's server. crowd_cpu_s: of the clients. others_cores: of the rest of the machine.
+        cpu_s: of all processes of the crowd's server. far_cpu_s: of the other server.
+        crowd_cpu_s: of the clients. others_cores: of the rest of the machine.
         deaths: the log's line for each role of both nodes that has ended unexpectedly.
         health_s: the slowest health check. health_failures: those that were not answered with 200.
         kb_each: growth of the server's memory (PSS) for each client.
@@ -47,6 +64,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     tally: Tally
     duration_s: float = 0.0
     cpu_s: float | None = None
+    far_cpu_s: float = 0.0
     crowd_cpu_s: float = 0.0
     others_cores: float = 0.0
     deaths: list[str] = []
@@ -63,6 +81,13 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
             return None
         return 1e6 * self.cpu_s / self.tally.delivered
 
+    def pair_delivery_us(self, resting_cores: float) -> float | None:
+        """The CPU of both servers for one delivery, above what they use at rest."""
+        if self.cpu_s is None or not self.tally.delivered:
+            return None
+        spent_s = self.cpu_s + self.far_cpu_s - resting_cores * self.duration_s
+        return 1e6 * spent_s / self.tally.delivered if spent_s > 0 else None
+
     def harms(self, clients: int) -> list[str]:
         """What has gone wrong, in words. A drop that the client is told of is allowed."""
         counted = {
@@ -70,6 +95,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
             "connections were cut off": self.tally.cut_off,
             "messages are missing": self.tally.missing,
             "messages are surplus": self.tally.surplus,
+            "messages are out of sequence": self.tally.out_of_sequence,
+            "gaps were told": self.tally.gaps,
         }
         found = [self.failure] if self.failure else []
         found += [f"{number:,} {what}" for what, number in counted.items() if number]
@@ -93,6 +120,8 @@ class CrowdRun(msgspec.Struct, kw_only=True):
     clients: int
     is_javascript: bool = False
     played: list[Played] = []
+    followers: int = 0
+    follow_steps: list[Played] = []
 
     def outcomes(self, server: str, scene: str) -> list[Outcome]:
         return [one.outcome for one in self.played if (one.server, one.scene) == (server, scene)]
@@ -105,7 +134,10 @@ def misses(record: CrowdRun) -> list[str]:
         if one.server not in COMPARISONS:
             problems = [*one.outcome.harms(record.clients), *_health_problems(one.outcome)]
             found += [f"{one.server}, {one.scene}: {problem}" for problem in problems]
-    for server, target, figure in _cpu_figures(record):
+    for one in record.follow_steps:
+        problems = [*one.outcome.harms(record.followers), *_health_problems(one.outcome)]
+        found += [f"{one.server}, follow, {one.scene}: {problem}" for problem in problems]
+    for server, target, figure in [*_cpu_figures(record), *_follow_figures(record)]:
         if figure is None or figure > target.must:
             found.append(f"{server}, {target.title}: {target.verdict(figure)}")
     return found
@@ -136,20 +168,71 @@ def _delivery_us(record: CrowdRun, server: str, scene: str) -> float | None:
     return statistics.median(figures) if figures else None
 
 
+def _follow_figures(record: CrowdRun) -> Iterator[tuple[str, targets.Target, float | None]]:
+    if not record.follow_steps:
+        return
+    for append, publish, target in _BESIDE_PUBLICATIONS:
+        appended_us = _pair_delivery_us(record, append)
+        published_us = _pair_delivery_us(record, publish)
+        yield record.follow_steps[0].server, target, appended_us / published_us if appended_us and published_us else None
+
+
+def _pair_delivery_us(record: CrowdRun, step: str) -> float | None:
+    """The median of the rounds without harm."""
+    outcomes = [one.outcome for one in record.follow_steps if one.scene == step and not one.outcome.harms(record.followers)]
+    resting_cores = _resting_cores(record)
+    figures = [figure for one in outcomes if (figure := one.pair_delivery_us(resting_cores))]
+    return statistics.median(figures) if figures else None
+
+
+def _resting_cores(record: CrowdRun) -> float:
+    """What both nodes use without messages, which would pull each ratio towards 1. The lowest counts, as pings come in waves."""
+    rests = [one.outcome for one in record.follow_steps if one.scene == "rest"]
+    return min(((one.cpu_s + one.far_cpu_s) / one.duration_s for one in rests if one.cpu_s is not None), default=0.0)
+
+
 def render(record: CrowdRun) -> str:
     """What has happened in each scene, what it has cost, the targets, and the musts that were missed."""
+    parts = _scene_tables(record) if record.played else []
+    if record.follow_steps:
+        parts += _follow_tables(record)
+    return "\n".join([*parts, *(f"MISSED {miss}" for miss in misses(record))])
+
+
+def _scene_tables(record: CrowdRun) -> list[str]:
     played = [one for scene in SCENES for one in record.played if one.scene == scene]
     kind = "JavaScript clients with signed tokens" if record.is_javascript else "plain JSON clients, with BATCH unless unbatched"
-    events = ["scene", "role restarts", "in", "cut off", "delivered", "told as dropped", "missing", "s", "slowest health, s"]
     costs = ["scene", "server CPU, s", "crowd CPU, s", "us a delivery", "deliveries/s", "kB a client", "idle, % above empty"]
     parts = [
         "".join(f"{scene}: {SCENES[scene]}\n" for scene in dict.fromkeys(one.scene for one in played)),
-        report.table(f"{record.clients:,} {kind}; ~: the machine was busy", events, [_events(one) for one in played]),
+        report.table(f"{record.clients:,} {kind}; ~: the machine was busy", _EVENTS, [_events(one) for one in played]),
         report.table("Costs", costs, [_costs(one) for one in played]),
     ]
     if rows := [[server, *target.row(figure)] for server, target, figure in _cpu_figures(record)]:
         parts.append(report.table("CPU of the server: medians", ["layout", *targets.HEAD], rows))
-    return "\n".join([*parts, *(f"MISSED {miss}" for miss in misses(record))])
+    return parts
+
+
+def _follow_tables(record: CrowdRun) -> list[str]:
+    title = f"{record.followers:,} followers of one room, with the log at the other node; ~: the machine was busy"
+    events = [
+        [*_events(one), f"{one.outcome.tally.out_of_sequence:,}", f"{one.outcome.tally.gaps:,}"] for one in record.follow_steps
+    ]
+    resting_cores = _resting_cores(record)
+    costs = [_follow_costs(one, resting_cores) for step in FOLLOW_ROUND for one in record.follow_steps if one.scene == step]
+    verdicts = [[server, *target.row(figure)] for server, target, figure in _follow_figures(record)]
+    return [
+        "".join(f"{step}: {meaning}\n" for step, meaning in FOLLOW_ROUND.items()),
+        report.table(title, [*_EVENTS, "out of sequence", "gaps"], events),
+        report.table("CPU", ["scene", "followers' node, s", "log's node, s", "crowd, s", "us a delivery, above rest"], costs),
+        report.table("CPU of both nodes above rest: medians", ["layout", *targets.HEAD], verdicts),
+    ]
+
+
+def _follow_costs(played: Played, resting_cores: float) -> list[str]:
+    outcome = played.outcome
+    figures = (outcome.cpu_s, outcome.far_cpu_s, outcome.crowd_cpu_s, outcome.pair_delivery_us(resting_cores))
+    return [_title(played), *map(report.number, figures)]
 
 
 def _title(played: Played) -> str:

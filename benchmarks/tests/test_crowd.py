@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from benchmarks.crowd.counts import Tally
-from benchmarks.crowd.scenes import BURST_MESSAGES, Crowd, Scene
+from benchmarks.crowd.scenes import BROADCASTS, BURST_MESSAGES, Crowd, FollowScene, Scene
 from benchmarks.crowd.servers import NEAR, MajulaPair
 from benchmarks.scope import Scope
 from tests.patience import PATIENCE_S
@@ -49,3 +49,40 @@ async def test_killed_gateway_is_reported_with_the_clients_that_it_has_cut_off(j
     assert outcome.tally == Tally(subscribed=CLIENTS, cut_off=CLIENTS)
     (death,) = outcome.deaths
     assert "SIGKILL" in death
+
+
+@pytest.fixture(scope="module")
+def following():
+    with Scope() as scope:
+        pair = MajulaPair(scope, "default", kind="follower")
+        crowd = Crowd(scope, pair, CLIENTS)
+        assert asyncio.run(FollowScene(pair, crowd).play(FollowScene.join, PATIENCE_S)).harms(CLIENTS) == []
+        yield pair, crowd
+
+
+@pytest.mark.parametrize(
+    ("step", "published", "appended"),
+    [
+        (FollowScene.publish_singly, BROADCASTS, 0),
+        (FollowScene.append_singly, 0, BROADCASTS),
+        (FollowScene.publish_burst, BURST_MESSAGES, 0),
+        (FollowScene.append_burst, 0, BURST_MESSAGES),
+        (FollowScene.append_many, 0, BURST_MESSAGES),
+    ],
+)
+async def test_followers_get_each_message_of_a_step_and_both_nodes_are_measured(following, step, published, appended):
+    pair, crowd = following
+    sequence = crowd.counts[0].sequence
+    outcome = await FollowScene(pair, crowd).play(step, PATIENCE_S)
+    assert outcome.harms(CLIENTS) == []
+    assert outcome.tally.delivered == CLIENTS * (published + appended)
+    assert {count.sequence for count in crowd.counts} == {sequence + appended}
+    assert outcome.cpu_s and outcome.far_cpu_s
+
+
+async def test_followers_get_all_that_is_appended_while_their_node_restarts(following):
+    pair, crowd = following
+    outcome = await FollowScene(pair, crowd).play(FollowScene.restart, PATIENCE_S)
+    assert outcome.harms(CLIENTS) == []
+    assert outcome.tally.delivered > CLIENTS
+    assert {count.cut_off for count in crowd.counts} == {1}

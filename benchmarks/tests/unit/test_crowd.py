@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from benchmarks.crowd.counts import Count, Tally, are_served, owed_to_newcomer, tally
-from benchmarks.crowd.player import MajulaConnection, NatsConnection, UnbatchedConnection
-from benchmarks.crowd.table import CrowdRun, Outcome, Played, misses, render
+from benchmarks.crowd.player import FollowerConnection, MajulaConnection, NatsConnection, UnbatchedConnection
+from benchmarks.crowd.table import FOLLOW_ROUND, CrowdRun, Outcome, Played, misses, render
 from benchmarks.tests.unit.tables import MACHINE, lines_of
 
 UPGRADED = b"HTTP/1.1 101 Switching Protocols\r\n\r\n"
@@ -41,8 +41,8 @@ def prices(start, stop):
     return [{"method": "SUB_RESULT", "args": {"mark": f"~{number}"}} for number in range(start, stop)]
 
 
-def receive(kind, data, read_bytes=1_000):
-    count, transport = Count(), Transport()
+def receive(kind, data, read_bytes=1_000, count=None):
+    count, transport = count or Count(), Transport()
     connection = kind(1, 0, count)
     connection.connection_made(transport)
     for at in range(0, len(data), read_bytes):
@@ -137,3 +137,58 @@ def test_reported_drops_and_missed_goals_are_shown_but_are_no_misses():
     assert "burst, default 0 10 0 1,000,000 5 0 2.00 0.90" in lines
     assert "burst, default 0.60 0.00 0.60 500k - -" in lines
     assert "default a delivery in a burst, to NATS 0.60 at most 1 0.3 reached, goal missed by 100%" in lines
+
+
+def followed(*sequences, **fields):
+    return {"method": "FOLLOWED", "args": {"messages": [{"sequence": sequence} for sequence in sequences], **fields}}
+
+
+@pytest.mark.parametrize(("later", "wrong"), [((3, 4), 0), ((4, 5), 1), ((2, 3), 1), ((4, 3), 2), ((2, 4), 2)])
+def test_follower_checks_the_sequence_across_connections_although_the_count_is_right(later, wrong):
+    count, _ = receive(FollowerConnection, UPGRADED + batch(followed(1, 2)))
+    receive(FollowerConnection, UPGRADED + batch(followed(*later)), count=count)
+    assert tally([count], [4]) == Tally(subscribed=0, delivered=4, out_of_sequence=wrong)
+
+
+def test_follower_returns_with_its_last_cursor():
+    cursor = "c" * 64
+    count, _ = receive(FollowerConnection, UPGRADED + batch(followed(1, cursor=cursor), followed(problem="away")))
+    _, transport = receive(FollowerConnection, UPGRADED + batch({"method": "ACK", "id": "room"}), count=count)
+    head, _, request = transport.written.rpartition(bytes(4))
+    assert head.endswith(b"\x81\xfe" + len(request).to_bytes(2))
+    assert json.loads(request)["args"]["after"] == cursor
+
+
+def test_follower_counts_gaps_and_leaves_when_its_follow_has_ended():
+    count, transport = receive(FollowerConnection, UPGRADED + batch(followed(gap=True), followed(error={"code": "any"})))
+    assert tally([count], [0]).gaps == 1
+    assert transport.is_closed
+
+
+@pytest.mark.parametrize(
+    ("step", "figures", "words"),
+    [
+        ("append_singly", {"cpu_s": 1, "far_cpu_s": 0.8}, "a single append, to a publication: MISSED by 20%"),
+        ("append_burst", {"cpu_s": 3}, "a burst of appends, to publications: MISSED by 100%"),
+        ("append_many", {"cpu_s": 3}, "append_many, to publications: MISSED by 100%"),
+        ("append_singly", {"cpu_s": 0}, "to a publication: not measured"),
+        ("publish_singly", {}, "to a publication: not measured"),
+        ("restart", {"counted": {"subscribed": 8}}, "2 clients are not in"),
+        ("restart", {"counted": {"out_of_sequence": 2}}, "2 messages are out of sequence"),
+        ("restart", {"counted": {"gaps": 2}}, "2 gaps were told"),
+        ("restart", {"health_s": 1.1}, "took 1.10 s"),
+    ],
+)
+def test_each_missed_must_of_the_followers_is_reported(step, figures, words):
+    steps = [played(scene=other, cpu_s=1) for other in FOLLOW_ROUND if other not in (step, "rest")]
+    run = CrowdRun(machine=MACHINE, began="", clients=99, followers=10, follow_steps=[*steps, played(scene=step, **figures)])
+    (miss,) = misses(run)
+    assert miss.endswith(words)
+    assert render(run).endswith(miss)
+
+
+def test_cpu_of_resting_nodes_does_not_hide_a_miss():
+    steps = [played(scene=step, cpu_s=1.4 if step == "append_many" else 1) for step in FOLLOW_ROUND]
+    steps.append(played(scene="rest", cpu_s=0.25, far_cpu_s=0.25))
+    (miss,) = misses(CrowdRun(machine=MACHINE, began="", clients=99, followers=10, follow_steps=steps))
+    assert miss.endswith("append_many, to publications: MISSED by 20%")
