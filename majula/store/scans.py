@@ -19,9 +19,9 @@ from majula.store.records import FOR, as_followed
 from majula.store.topic_index import TopicIndex
 from majula.topics.names import has_wildcard, levels_match
 
-MAX_SCAN_ROWS: Final = 4_096
+MAX_SCAN_ROWS: Final = 2_048
 MAX_SCAN_BYTES: Final = 4 << 20
-"""What one request looks at, as appends wait meanwhile. That takes about 10 ms."""
+"""What one request looks at, as appends wait meanwhile. That takes 10 to 30 ms."""
 
 _PAGE_BYTES: Final = 256 << 10
 _FRAMING_BYTES: Final = 128  # what a `LogEntry` adds to its record at most
