@@ -53,7 +53,8 @@ _KEPT = ("type", "enum", "const")
 
 def operations() -> list[Operation]:
     """Those that `ask` can perform. Operations without a path are between nodes, and not in the document."""
-    return [operation for operation in all_operations() if operation.frame is Request and operation.path]
+    requests = [operation for operation in all_operations() if operation.frame is Request and operation.path]
+    return [operation for operation in requests if not operation.streams]  # `ask` would get only the reply
 
 
 def render(node_js: str = "node") -> str:

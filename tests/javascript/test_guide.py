@@ -20,7 +20,7 @@ from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
-LAMP, INSTALL_AND_RUN, PAGE, SERVING, WORKER, RUN_WORKER = (block.text for block in document("docs/guides/javascript.md"))
+LAMP, INSTALL_AND_RUN, PAGE, SERVING, WORKER, RUN_WORKER, FOLLOW = (block.text for block in document("docs/guides/javascript.md"))
 INSTALL, _, RUN_LAMP = INSTALL_AND_RUN.partition("$ MAJULA_TOKEN")
 RUN_LAMP = f"$ MAJULA_TOKEN{RUN_LAMP}"
 
@@ -88,6 +88,23 @@ async def test_the_worker_runs_as_shown_and_finishes_its_job_after_sigterm(guide
             worker.kill()
         await worker.wait()
     assert await mail.peek() == []
+
+
+async def test_the_follower_shows_a_stored_message_and_ends_with_its_signal(guide):
+    owner = await guide.node.connect()
+    await owner.create_store("chat", kind="log")
+    token = await owner.create_token(["call:@store.chat.append", "call:@store.chat.follow", "subscribe:room.7"])
+    program = f"""
+        import {{ connect }} from "majula";
+        const client = await connect("{guide.node.url()}", {{ token: "{token.secret}" }});
+        const effect = new AbortController();
+        const {{ signal }} = effect;
+        const show = (text) => (console.log(text), effect.abort());
+        {FOLLOW}
+        await client.close();
+    """
+    (guide.folder / "follow.mjs").write_text(program)
+    await play(guide, "$ node follow.mjs\nhello\n")
 
 
 async def test_an_older_node_js_is_told_to_pass_in_the_package_ws_and_runs_with_it(guide):

@@ -5,6 +5,7 @@ import { IS, MAX_TIMEOUT_MS, WAIT_OPTIONS, checkFields, checkName, checkOptions 
 import { Consumers } from "./consumer.js";
 import { ConnectionLost, InvalidRequest, throwFromHere } from "./errors.js";
 import { Unproxied, startInTurn } from "./frameworks.js";
+import { Logs } from "./logs.js";
 import { kindOf } from "./msgpack.js";
 import { encodePayload } from "./payloads.js";
 import { PrivateMessages } from "./private_messages.js";
@@ -77,6 +78,7 @@ class Client extends Unproxied {
   #provider;
   #messages;
   #consumers;
+  #logs;
   #watchesEnd = new AbortController();
   #callEnded = new Change();
 
@@ -99,6 +101,7 @@ class Client extends Unproxied {
     this.#calls = new Calls(session, this.#requests, this.#provider);
     this.#messages = new PrivateMessages(session);
     this.#consumers = consumers;
+    this.#logs = new Logs(session, this.#requests);
     const renewal = new Renewal(session, this.#requests, this.#topics, this.#provider);
     session.on("open", () => renewal.start());
     session.on("lost", () => renewal.stop());
@@ -201,7 +204,7 @@ class Client extends Unproxied {
 
   /** @param {string} name */
   store(name) {
-    return new Store(name, this.#session, this.#calls, this.#consumers);
+    return new Store(name, this.#session, this.#calls, this.#consumers, this.#logs);
   }
 
   /** @type {api.Client["createStore"]} */
@@ -274,6 +277,7 @@ class Client extends Unproxied {
     this.#provider.forgetRetired();
     while (this.#provider.openCount) await this.#callEnded.next();
     this.#watchesEnd.abort(); // handlers may have relied on them, and their requests would never end
+    this.#logs.end();
     while (session.isBusy() || this.#requests.waitingCount) await this.#callEnded.next();
     await this.#messages.untilSettled();
     if (this.#isClosing) throw new ConnectionLost("the client was closed before its work was finished");

@@ -96,6 +96,7 @@ export const REQUEST_FIELDS = {
   "elections.status": ["group", "candidate", "token", "wait_s"],
   "elections.giveup": ["group", "candidate", "token", "not_begun"],
   "elections.leave": ["group", "candidate", "token", "not_begun"],
+  "stores.history": ["name", "topic", "before", "limit"],
   "stores.list": [],
   "stores.accept_loss": ["name", "wait_s"],
   "stores.retry": ["name", "sequences", "start", "last"],

@@ -26,6 +26,7 @@ export const RECONNECT = 18;
 export const BYE = 19;
 export const SEND = 20;
 export const RECEIPT = 21;
+export const FOLLOWED = 23;
 
 /** @typedef {any[]} Header */
 /** @typedef {(header: Header, body: Uint8Array) => void} Receiver */

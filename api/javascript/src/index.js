@@ -9,6 +9,7 @@
 // private_messages   both ends; `outflow` repeats the messages to one receiver
 // store      appends; `store_creation` adds a store to a node
 // consumer   a worker; `attempt` runs its handler, `leases` settles its messages
+// logs       `follow` and `history`; `follower` has the buffer and the cursor of one follow
 // raft       keys and watches
 // frames     the wire, with `payloads` and `msgpack`
 // page       the events of a browser; `frameworks` has what Vue and React need

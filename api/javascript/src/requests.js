@@ -27,6 +27,7 @@ const KEPT_BYTES = 64 << 10; // larger arguments are kept for another try only a
  * @property {boolean} [isBound] it belongs to the present connection, and does not wait for the next.
  * @property {boolean} [isNeeded] by running work, so a gateway that is stopping still gets it.
  * @property {boolean} [waitsForProvider] around a reconnection.
+ * @property {(answer: any) => void} [onAnswer] is called before the next frame is read, which the promise is too late for.
  */
 
 /**
@@ -155,7 +156,9 @@ export class Requests {
     const exchange = this.#open.get(number);
     if (!exchange) return;
     try {
-      exchange.wait.resolve(read());
+      const answer = read();
+      exchange.outgoing.onAnswer?.(answer);
+      exchange.wait.resolve(answer);
     } catch (error) {
       exchange.wait.reject(error);
     }

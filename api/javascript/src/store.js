@@ -12,13 +12,15 @@ import { Wait } from "./waiting.js";
 /** @import * as api from "../types/index.js" */
 /** @import { Calls } from "./calls.js" */
 /** @import { Consumers } from "./consumer.js" */
+/** @import { Logs } from "./logs.js" */
 /** @import { Session } from "./session.js" */
 
-const STORE_PATIENCE_MS = 15_000; // outlasts the restart of a store, and an election in JetStream
+export const STORE_PATIENCE_MS = 15_000; // outlasts the restart of a store, and an election in JetStream
 const STORE_PAUSE_FIRST_MS = 50;
 const STORE_PAUSE_LIMIT_MS = 500;
-const LAST_ATTEMPT_MS = 250; // with less time, `deadline_exceeded` would hide why the earlier attempts failed
+export const LAST_ATTEMPT_MS = 250; // with less time, `deadline_exceeded` would hide why the earlier attempts failed
 const DUPLICATES_MS = 120_000;
+export const NO_STORE_HINT = "; `majula store list --node NODE` shows the stores of a node";
 
 /** @type {import("./checks.js").Check} */
 const STORE_NAME = ["1 to 64 letters, digits, _ and -", (value) => typeof value === "string" && /^[\w-]{1,64}$/.test(value)];
@@ -59,20 +61,23 @@ export class Store extends Unproxied {
   #session;
   #calls;
   #consumers;
+  #logs;
 
   /**
    * @param {string} name
    * @param {Session} session
    * @param {Calls} calls
    * @param {Consumers} consumers
+   * @param {Logs} logs
    */
-  constructor(name, session, calls, consumers) {
+  constructor(name, session, calls, consumers, logs) {
     super();
     checkValue(name, "the name of a store", STORE_NAME);
     this.name = name;
     this.#session = session;
     this.#calls = calls;
     this.#consumers = consumers;
+    this.#logs = logs;
   }
 
   /** @type {api.Store["append"]} */
@@ -111,6 +116,16 @@ export class Store extends Unproxied {
     return await this.#consumers.start(source, handler, checkOptions(options, CONSUME_OPTIONS));
   }
 
+  /** @type {api.Store["follow"]} */
+  follow(topic, options) {
+    return this.#logs.follow(this.name, topic, options);
+  }
+
+  /** @type {api.Store["history"]} */
+  history(topic, options) {
+    return this.#logs.history(this.name, topic, options);
+  }
+
   /** @param {api.WaitOptions} limits */
   async untilAnswering(limits) {
     await this.#call("fetch", { peek: true, limit: 1 }, limits);
@@ -141,33 +156,32 @@ export class Store extends Unproxied {
         if (performance.now() + pauseMs + LAST_ATTEMPT_MS >= deadline) {
           if (attempt) delete error.detail.is_sent; // it speaks of the last attempt only
           if (mayHaveRun) error.detail.outcome = "unknown";
-          if (error instanceof NoProvider) error.message += "; `majula store list --node NODE` shows the stores of a node";
+          if (error instanceof NoProvider) error.message += NO_STORE_HINT;
           if (error instanceof DeadlineExceeded && cause) error.message += `; before that: ${cause}`;
           throwFromHere(error);
         }
         cause = error.message;
-        await this.#pause(pauseMs, signal);
+        await pauseUnlessClosed(this.#session, pauseMs, signal);
       }
     }
   }
+}
 
-  /**
-   * Ends early when the client is closed.
-   *
-   * @param {number} ms
-   * @param {AbortSignal | undefined} signal
-   */
-  async #pause(ms, signal) {
-    /** @type {Wait<void>} */
-    const wait = new Wait({ signal });
-    const timer = setTimeout(() => wait.resolve(), ms);
-    const stopListening = this.#session.on("closed", () => wait.resolve());
-    try {
-      await wait.promise;
-    } finally {
-      clearTimeout(timer);
-      stopListening();
-    }
+/**
+ * @param {Session} session
+ * @param {number} ms
+ * @param {AbortSignal | undefined} signal
+ */
+export async function pauseUnlessClosed(session, ms, signal) {
+  /** @type {Wait<void>} */
+  const wait = new Wait({ signal });
+  const timer = setTimeout(() => wait.resolve(), ms);
+  const stopListening = session.on("closed", () => wait.resolve());
+  try {
+    await wait.promise;
+  } finally {
+    clearTimeout(timer);
+    stopListening();
   }
 }
 

@@ -17,7 +17,7 @@ const RETAIN = 1;
 const RETAINED = 2;
 const OUTDATED = 4;
 
-const TOPIC_BYTES = 256;
+export const TOPIC_BYTES = 256;
 const ACK_MS = 30_000;
 const MAX_QUEUED = 65_536;
 const MAX_QUEUED_BYTES = 64 << 20;

@@ -50,3 +50,11 @@ mail.consume("workers", ({ payload }) => payload.subject, { type: Mail });
 mail.consume("workers", ({ payload }) => payload.length, { type: async (payload: unknown) => Number(payload) });
 // @ts-expect-error: the delay has a name, which says its unit
 new declared.RetryLater(30);
+
+const chat = client.store<{ text: string }>("chat");
+for await (const { payload } of chat.follow("room.7", { last: 50, after: null })) payload.text satisfies string;
+(await chat.follow("room.7")).cursor satisfies string;
+// @ts-expect-error: the payload has the type of the store
+(await chat.history("room.7")).messages[0].payload.subject;
+// @ts-expect-error: a cursor is no sequence number
+chat.follow("room.7", { after: 7 });

@@ -32,7 +32,7 @@ export class NoRoute extends NotFound {}
 export class MethodNotAllowed extends CallerError {}
 /** The name is in use, or another change came first; read the current state and try again. */
 export class Conflict extends CallerError {}
-/** The changes after this revision are no longer kept; read the keys again, and continue from there. */
+/** What came after this revision or cursor is no longer kept. Read the keys again, or loop over the follower again. */
 export class Compacted extends CallerError {}
 /** The message is too large; `limit_bytes` in the detail is the limit. */
 export class TooLarge extends CallerError {}

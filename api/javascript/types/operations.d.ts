@@ -1191,6 +1191,23 @@ interface Operations {
     readonly answer: undefined;
   };
   /**
+   * Read earlier messages of a topic in a log. It also needs `subscribe` for the topic. Needs the scope
+   * `call:@store.{name}.follow`.
+   */
+  readonly "stores.history": {
+    readonly request: {
+      /** The name of a log. */
+      readonly name: string;
+      /** A topic, or a pattern with `*` and `>`. */
+      readonly topic: string;
+      /** The cursor of a message or of an earlier answer; empty: the end of the log. */
+      readonly before?: string;
+      /** The most messages. Default: 50. */
+      readonly limit?: number;
+    };
+    readonly answer: HistoryAnswer;
+  };
+  /**
    * List the stores that a node offers, with their sizes and the backlogs of their consumers. Needs the scope
    * `observe:stores`.
    */
@@ -1727,6 +1744,17 @@ interface GroupLine {
 interface GroupsAnswer {
   readonly groups: readonly GroupLine[];
 }
+/** Earlier messages of a topic. */
+interface HistoryAnswer {
+  /** The oldest first. They may be fewer than `limit`, or none, although there are more. */
+  readonly messages: readonly LogEntry[];
+  /** `before` of the next request. */
+  readonly cursor: string;
+  /** The log may have earlier ones. */
+  readonly has_more: boolean;
+  /** The log no longer has the place of `before`, or has been replaced, so messages may be missing. */
+  readonly gap: boolean;
+}
 /** The identity of a node. */
 interface IdentityAnswer {
   /** Its id. */
@@ -1880,6 +1908,27 @@ interface LinkLine {
 /** The links, ordered by channel and peer. */
 interface LinksAnswer {
   readonly links: readonly LinkLine[];
+}
+/** A message of a log, as its followers get it. */
+interface LogEntry {
+  /** The values that were appended. */
+  readonly topic: string;
+  /** Its number in the log. */
+  readonly sequence: number;
+  /** Its place, for `after` and `before`. */
+  readonly cursor: string;
+  /** Seconds since 1970. */
+  readonly stored_at: number;
+  /** Its value, unless it has `data`. */
+  readonly payload?: unknown;
+  /** Its bytes; base64 in JSON. An answer in MessagePack has every payload here. */
+  readonly data?: Uint8Array | null;
+  /** What `data` is: 0 plain bytes, 1 MessagePack, 2 JSON. */
+  readonly encoding?: 0 | 1 | 2;
+  /** The values that were appended. */
+  readonly headers?: Readonly<Record<string, string>> | null;
+  /** The values that were appended. */
+  readonly id?: string;
 }
 /** A path that is mapped to a service. */
 interface MappedPath {

@@ -34,6 +34,84 @@ export interface Store<T = any> {
    * @throws NoProvider, InvalidRequest, PermissionDenied: the first fetch has failed.
    */
   consume(consumer: string, handler: MessageHandler<T>, options?: ConsumeOptions<T>): Promise<Consumer>;
+
+  /**
+   * The stored messages of a topic or pattern in a log, and then the new ones, each once and in order. Loop over the result, or
+   * await it: it resolves when the store has answered. From then on, the follower outlasts any outage.
+   *
+   * @throws PermissionDenied: it needs `call:@store.NAME.follow`, and `subscribe` for the whole pattern.
+   * @throws InvalidRequest: the store is not a log on SQLite, its node is too old, or the topic or cursor is malformed.
+   * @throws NotFound: this client's node is too old.
+   * @throws LimitReached: the client has 256 followers.
+   */
+  follow(topic: string, options?: FollowOptions): Promise<Follower<T>> & AsyncIterable<LogMessage<T>>;
+
+  /** Earlier messages of a topic or pattern in a log, for scrolling back. It needs the rights of `follow`, and throws as that. */
+  history(topic: string, options?: HistoryOptions): Promise<LogHistory<T>>;
+}
+
+/** Without `last` and `after`, only new messages come. */
+export interface FollowOptions extends WaitOptions {
+  /** Begin with so many stored messages. */
+  last?: number | undefined;
+  /** Begin after this cursor of a message or follower, and ignore `last`. Null and "" mean no cursor. */
+  after?: string | null | undefined;
+  /** The loop calls and awaits it where messages may be missing, and throws what it throws. Default: it throws `Compacted`. */
+  onGap?: (() => unknown) | undefined;
+  /** Limit for the first answer of the store. */
+  timeoutMs?: number | undefined;
+  /** Closes the follower, at any time. */
+  signal?: AbortSignal | undefined;
+}
+
+/**
+ * Leaving its loop closes it, and the loop ends with the client. After the error of a gap, a new loop goes on behind that gap.
+ * Any other error is final, such as PermissionDenied for a withdrawn right.
+ */
+export interface Follower<T = any> extends AsyncIterable<LogMessage<T>> {
+  readonly topic: string;
+  /**
+   * The place after the last message that the loop has got, for `after`. It also advances while only other topics get messages.
+   * It is empty while the store searches for `last`.
+   */
+  readonly cursor: string;
+  /** Why it cannot read the log now, or empty. It keeps trying. */
+  readonly problem: string;
+  /** Ends the loop, and drops the messages that wait. `cursor` stays before them. */
+  close(): void;
+}
+
+export interface LogMessage<T = any> {
+  readonly topic: string;
+  /** One that cannot be decoded comes as a Uint8Array, and `onError` is told. */
+  readonly payload: T;
+  readonly headers: MessageHeaders;
+  readonly id: string;
+  /** Its number in the log, among the messages of all topics. */
+  readonly sequence: number;
+  readonly storedAt: Date;
+  /** Its place, for `after` and `before`. It is opaque, and grants nothing. */
+  readonly cursor: string;
+}
+
+export interface HistoryOptions extends WaitOptions {
+  /** The cursor of a message, or of an earlier result. Default: the end of the log. */
+  before?: string | null | undefined;
+  /** The most messages. Default: 50. */
+  limit?: number | undefined;
+  /** Limit for each page that it asks for. */
+  timeoutMs?: number | undefined;
+}
+
+export interface LogHistory<T = any> {
+  /** The oldest first. They are fewer than `limit` only if `hasMore` is false. */
+  readonly messages: LogMessage<T>[];
+  /** `before` for the messages before these. */
+  readonly cursor: string;
+  /** The log may have earlier messages of the topic. */
+  readonly hasMore: boolean;
+  /** The log no longer has the place of `before`, or has been replaced, so messages may be missing. */
+  readonly gap: boolean;
 }
 
 /**
