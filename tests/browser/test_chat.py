@@ -12,6 +12,7 @@ import pytest_asyncio
 import majula
 from majula.testing import Mesh, free_ports
 from tests.browser.chat import add_user, copy_chat, log_in, new_profile, say, until_shown
+from tests.cluster.rigs.relay import Relay
 from tests.documents.terminal import Terminal
 from tests.documents.walking import document, environment_of, put_commands
 from tests.patience import PATIENCE_S, POLL_S
@@ -19,6 +20,7 @@ from tests.patience import PATIENCE_S, POLL_S
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
 ANN, BOB = "ann@example.org", "bob"
+GAP = "Messages may be missing here."
 SHORT_LIFETIME_S = 12  # a page must connect within it, also on a loaded machine
 WITH_CLIENT = """async (given) => {
     const client = await (await import("/chat.js")).started;
@@ -27,7 +29,7 @@ WITH_CLIENT = """async (given) => {
 
 
 class Chat:
-    """The example's programs. The worker is at the first node."""
+    """The example's programs. The worker and the log are at the first node."""
 
     def __init__(self, folder, mesh, ports):
         self.folder = folder
@@ -44,6 +46,11 @@ class Chat:
 
     def terminal(self, **variables):
         return Terminal(self.folder, environment_of(self._commands, **variables), {})
+
+    async def purge(self, owner):
+        await owner.purge_store("chat")
+        for lines in (self.room, *self.direct.values()):
+            lines.clear()
 
     async def start_web(self, lifetime_s=3600):
         await self.stop_web()
@@ -68,6 +75,8 @@ async def chat(tmp_path_factory):
     entry = f"auth: token, origins: {[f'http://127.0.0.1:{port}' for port in ports]}"
     async with Mesh(2, folder=root, entry=entry, extra=extra) as mesh, AsyncExitStack() as stack:
         chat = Chat(folder, mesh, ports)
+        async with majula.connect(chat.nodes[0].address()) as owner:
+            await owner.create_store("chat", kind="log")
         worker = chat.terminal(MAJULA_ADDRESS=chat.nodes[0].address())
         stack.push_async_callback(worker.close)
         stack.push_async_callback(chat.stop_web)
@@ -146,13 +155,12 @@ async def restart(chat, tabs, number):
 
 
 async def until_back(tabs):
-    """Wait until each tab reaches the worker, and both nodes know its subscription."""
+    """Wait until each tab reaches the worker, which refuses an empty text."""
     for tab in tabs.values():
         await until_ready(tab)
         async with asyncio.timeout(PATIENCE_S):
-            while await refusal(tab, "client.call('chat.history', { direct: false })") != "allowed":
+            while await refusal(tab, "client.call('chat.say', { text: '' })") != "invalid_request":
                 await asyncio.sleep(POLL_S)
-        await with_client(tab, "client.subscribe('chat.room', { sync: true }).then((probe) => probe.unsubscribe())")
 
 
 async def try_to_be_the_other(chat, tabs):
@@ -165,18 +173,20 @@ async def try_to_be_the_other(chat, tabs):
         given = {"gateway": chat.nodes[number].url(), "token": token}
         forbidden = [
             *(
-                f"client.subscribe('{topic}')"
+                f"client.{read}('{topic}')"
+                for read in ("subscribe", "store('chat').follow", "store('chat').history")
                 for topic in (f"chat.user.{level}", "chat.user.*", "chat.>", "*.*.*", ">", "$SYS.>")
             ),
             *(f"client.publish('{topic}', {{}}, {{ ack: true }})" for topic in ("chat.room", f"chat.user.{level}")),
             *(connecting_as(client_id) for client_id in (taken_id, f"chat.{level}.new", "worker")),
             f"client.send('{taken_id}', 'forged')",
+            "client.store('chat').append('chat.room', {})",
+            "client.call('@store.chat.fetch', { peek: true })",
             "client.register('chat.say', () => {})",
         ]
         for attempt in forbidden:
             assert await refusal(tab, attempt, given) == "permission_denied", attempt
-        for call in ("'chat.say', { text: 'forged', sender: given }", "'chat.history', { direct: true, user: given }"):
-            assert await refusal(tab, f"client.call({call})", other) == "invalid_request", call
+        assert await refusal(tab, "client.call('chat.say', { text: 'forged', sender: given })", other) == "invalid_request"
 
         text = f"with forged headers {next(chat.numbers)}"
         await with_client(tab, f"client.call('chat.say', {{ text: '{text}' }}, {{ headers: {{ source: given }} }})", taken_id)
@@ -231,6 +241,51 @@ async def test_an_open_tab_follows_the_login_of_another_user(chat, browser):
         assert majula.user_of(await with_client(tab, "client.clientId"), "chat") == BOB
 
 
+async def test_a_page_scrolls_back_fills_a_hole_and_marks_a_gap(chat, browser):
+    lines = [f"bob to dora: {number}" for number in range(123)]
+    password = await asyncio.to_thread(add_user, chat.folder, "dora")
+    async with (
+        Relay(chat.nodes[1].ports[0]) as relay,
+        majula.connect(chat.nodes[0].address()) as owner,
+        await new_profile(browser) as profile,
+    ):
+
+        async def append(*numbers):
+            messages = [{"sender": BOB, "to": "dora", "text": str(number)} for number in numbers]
+            await owner.store("chat").append_many(majula.NewMessage("chat.user.dora", message) for message in messages)
+
+        await append(*range(120))
+        session = {"user": "dora", "gateway": f"http://127.0.0.1:{relay.port}"}
+        await profile.route("**/session", lambda route: route.fulfill(json=session))
+        tab = await profile.new_page()
+        await log_in(tab, chat.sites[1], "dora", password)
+        await tab.get_by_role("link", name="Direct messages").click()
+        await until_shown(tab, lines[70:120])
+        for first in (20, 0):
+            await tab.click("#earlier")
+            await tab.get_by_text(lines[first], exact=True).wait_for()
+            await until_shown(tab, lines[first:120])
+        assert await tab.is_hidden("#earlier")
+
+        relay.cut()
+        await append(120)
+        relay.mend()
+        await until_shown(tab, lines[:121])
+
+        # The log loses a message that the page has missed.
+        await tab.reload()
+        await until_shown(tab, lines[71:121])
+        relay.cut()
+        await append(121)
+        await chat.purge(owner)
+        relay.mend()
+        await until_shown(tab, [*lines[71:121], GAP])
+        await append(122)
+        await tab.click("#earlier")
+        await tab.locator("#earlier").wait_for(state="hidden")
+        await until_shown(tab, [GAP, *lines[71:121], GAP, lines[122]])
+
+
 async def test_two_users_stay_apart_through_page_changes_restarts_an_outage_and_renewals(chat, tabs):
     await converse(chat, tabs)
 
@@ -268,7 +323,7 @@ async def test_two_users_stay_apart_through_page_changes_restarts_an_outage_and_
         tab.on("websocket", lambda socket: new_sockets.append(socket))  # Playwright takes no built-in method
     async with asyncio.TaskGroup() as group:
         renewals = [group.create_task(until_renewed(tab, times=2)) for tab in tabs.values()]
-        for _ in range(10):  # the worker keeps 200 messages
+        for _ in range(10):
             if not all(renewal.done() for renewal in renewals):
                 await converse(chat, tabs)
     await converse(chat, tabs)

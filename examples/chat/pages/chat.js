@@ -2,18 +2,12 @@
 const $ = (selector) => document.querySelector(selector);
 const fields = $("form").elements;
 const direct = "to" in fields;
-const messages = new Map();
+const PAGE_MESSAGES = 50;
 
 const showLogin = () => location.replace("/");
 const showProblem = (error) => ($("#problem").textContent = error.message);
 
-function showMessages(received) {
-  for (const message of received) messages.set(message.id, message); // one may come both live and in the history
-  const sorted = [...messages.values()].sort((a, b) => a.id - b.id);
-  $("#messages").replaceChildren(...sorted.map(lineOf));
-}
-
-function lineOf({ sender, to, text }) {
+function lineOf({ payload: { sender, to, text } }) {
   const line = document.createElement("li");
   const names = document.createElement("b");
   names.append(to ? `${sender} to ${to}: ` : `${sender}: `);
@@ -21,12 +15,47 @@ function lineOf({ sender, to, text }) {
   return line;
 }
 
+function gapLine() {
+  const line = document.createElement("li");
+  line.className = "gap";
+  line.append("Messages may be missing here.");
+  return line;
+}
+
+// The last messages, and then the new ones. After an outage, the loop goes on where it was.
+async function showMessages(log, topic) {
+  const onGap = () => $("#messages").append(gapLine());
+  let isFirst = true;
+  for await (const message of log.follow(topic, { last: PAGE_MESSAGES, onGap, timeoutMs: 60_000 })) {
+    $("#messages").append(lineOf(message));
+    if (isFirst) offerEarlier(log, topic, message.cursor);
+    isFirst = false;
+  }
+}
+
+function offerEarlier(log, topic, before) {
+  const button = $("#earlier");
+  button.hidden = false;
+  button.onclick = async () => {
+    button.disabled = true; // a second click would show the same messages again
+    try {
+      const earlier = await log.history(topic, { before, limit: PAGE_MESSAGES });
+      if (earlier.gap) $("#messages").prepend(gapLine());
+      $("#messages").prepend(...earlier.messages.map(lineOf));
+      before = earlier.cursor;
+      button.hidden = !earlier.hasMore;
+    } catch (error) {
+      showProblem(error);
+    }
+    button.disabled = false;
+  };
+}
+
 async function start() {
   const session = await fetch("/session", { method: "POST" });
   if (session.status === 401) return showLogin();
   const { user, gateway } = await session.json();
   const { connect, encodeUser, Unauthorized } = await import(`${gateway}/majula/client.js`);
-  let isSubscribed = false;
 
   // The client calls this before it connects, and before its token expires.
   async function token() {
@@ -36,22 +65,12 @@ async function start() {
     return response.text();
   }
 
-  function onState({ name }) {
-    if (name !== "slow") $("#state").textContent = name;
-    if (!isSubscribed) return;
-    if (name === "connected" || name === "slow") catchUp();
-    if (name === "closed") showLogin(); // logged out, or logged in as another user
-  }
-
-  // A topic does not keep messages for a page that is away.
-  const catchUp = () => client.call("chat.history", { direct }).then(showMessages, showProblem);
-
   $("#user").textContent = user;
+  const onState = ({ name }) => ($("#state").textContent = name);
   const client = await connect(gateway.replace(/^http/, "ws"), { token, onState, timeoutMs: 30_000 });
+  client.closed.then(showLogin); // logged out, or logged in as another user
   const topic = direct ? `chat.user.${encodeUser(user)}` : "chat.room";
-  await client.subscribe(topic, ({ payload }) => showMessages([payload]), { sync: true });
-  isSubscribed = true;
-  await catchUp();
+  showMessages(client.store("chat"), topic).catch(showProblem);
 
   $("form").onsubmit = (event) => {
     event.preventDefault();
