@@ -138,7 +138,7 @@ def misses(record: CrowdRun) -> list[str]:
         problems = [*one.outcome.harms(record.followers), *_health_problems(one.outcome)]
         found += [f"{one.server}, follow, {one.scene}: {problem}" for problem in problems]
     for server, target, figure in [*_cpu_figures(record), *_follow_figures(record)]:
-        if figure is None or figure > target.must:
+        if figure is None or (target.must is not None and figure > target.must):
             found.append(f"{server}, {target.title}: {target.verdict(figure)}")
     return found
 

@@ -169,8 +169,6 @@ def test_follower_counts_gaps_and_leaves_when_its_follow_has_ended():
     ("step", "figures", "words"),
     [
         ("append_singly", {"cpu_s": 1, "far_cpu_s": 0.8}, "a single append, to a publication: MISSED by 20%"),
-        ("append_burst", {"cpu_s": 3}, "a burst of appends, to publications: MISSED by 100%"),
-        ("append_many", {"cpu_s": 3}, "append_many, to publications: MISSED by 100%"),
         ("append_singly", {"cpu_s": 0}, "to a publication: not measured"),
         ("publish_singly", {}, "to a publication: not measured"),
         ("restart", {"counted": {"subscribed": 8}}, "2 clients are not in"),
@@ -190,5 +188,5 @@ def test_each_missed_must_of_the_followers_is_reported(step, figures, words):
 def test_cpu_of_resting_nodes_does_not_hide_a_miss():
     steps = [played(scene=step, cpu_s=1.4 if step == "append_many" else 1) for step in FOLLOW_ROUND]
     steps.append(played(scene="rest", cpu_s=0.25, far_cpu_s=0.25))
-    (miss,) = misses(CrowdRun(machine=MACHINE, began="", clients=99, followers=10, follow_steps=steps))
-    assert miss.endswith("append_many, to publications: MISSED by 20%")
+    run = CrowdRun(machine=MACHINE, began="", clients=99, followers=10, follow_steps=steps)
+    assert "goal missed by 20%" in render(run) and not misses(run)
