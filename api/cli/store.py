@@ -27,7 +27,7 @@ from majula.api.cli.traffic import HEADER, RAW, SKIP_BLANK
 from majula.api.cli.user_command import CLIENT_ID, find_command
 from majula.api.cli.values import Duration, Size, naming_line, read_messages, read_pairs
 from majula.config import operations as config
-from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, NotFound
+from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, NotFound, Unavailable
 from majula.operations import rfc3339
 from majula.store import operations as stores
 from majula.system.terminal import is_terminal
@@ -469,11 +469,16 @@ def _cut(text: str) -> str:
     return text if len(text) <= _CELL_CHARACTERS else f"{text[:_CELL_CHARACTERS]}…"
 
 
+def _cursor(text: str) -> str:
+    """A cursor without the quotes, line end or byte order mark that it has got in a file."""
+    return text.strip("\ufeff \t\r\n\"'")
+
+
 @store.command("follow")
 @click.argument("name", type=_name)
 @click.argument("topic")
 @click.option("--last", type=Integer(0), default=0, help="Begin with this number of stored messages. Default: only new ones.")
-@click.option("--after", default="", metavar="CURSOR", help="Begin after this cursor, and ignore --last.")
+@click.option("--after", type=_cursor, default="", metavar="CURSOR", help="Begin after this cursor, and ignore --last.")
 @click.option("--count", type=Integer(1), help="End after this number of messages.")
 @click.option("--for", "for_s", type=Duration(lasts=True), help="End after this time, such as 30s.")
 @node_options
@@ -504,17 +509,17 @@ def follow(options: NodeOptions, *, name: str, topic: str, last: int, after: str
 async def _print_followed(options: NodeOptions, follower: majula.Follower, *, count: int | None, for_s: float | None) -> None:
     ends_at = time.monotonic() + (for_s or math.inf)
     printed = 0
-    is_stalled = False
+    told_problem = ""
     while printed != count and (left_s := ends_at - time.monotonic()) > 0:
         try:
             message = await follower.receive(timeout_s=min(left_s, _PROBLEM_CHECK_S))
         except DeadlineExceeded:
             message = None
-        if message is None and follower.problem and not is_stalled:
-            is_stalled = True
+        if message is None and follower.problem not in ("", told_problem):
+            told_problem = follower.problem
             click.echo(f"warning: waiting for the log: {printable(follower.problem)}", err=True)
-        elif is_stalled and not follower.problem:
-            is_stalled = False
+        elif told_problem and not follower.problem:
+            told_problem = ""
             click.echo("the log answers again", err=True)
         if message is not None:
             _print_log_message(options, message)
@@ -522,6 +527,8 @@ async def _print_followed(options: NodeOptions, follower: majula.Follower, *, co
             await asyncio.sleep(0)  # Ctrl-C and the gateway's pings must not wait for the end of a backlog.
     if count is not None and printed < count:
         raise DeadlineExceeded(f"{count - printed} of {count} messages did not arrive within {for_s:g} s")
+    if count is None and follower.problem:
+        raise Unavailable(f"the time is over, and the log may have further messages: {follower.problem}")
 
 
 def _print_cursor(follower: majula.Follower) -> None:
@@ -550,8 +557,10 @@ def _print_log_message(options: NodeOptions, message: majula.LogMessage) -> None
 @store.command("history")
 @click.argument("name", type=_name)
 @click.argument("topic")
-@click.option("--before", default="", metavar="CURSOR", help="End before this cursor. Default: at the end of the log.")
-@click.option("--count", "limit", type=Integer(1), default=50, show_default=True, help="Maximum number of messages.")
+@click.option(
+    "--before", type=_cursor, default="", metavar="CURSOR", help="End before this cursor. Default: at the end of the log."
+)
+@click.option("--count", "--last", "limit", type=Integer(1), default=50, show_default=True, help="Maximum number of messages.")
 @node_options
 def history(options: NodeOptions, *, name: str, topic: str, before: str, limit: int) -> None:
     """Print the last messages of TOPIC in the log NAME.

@@ -24,7 +24,10 @@ _encode = msgspec.json.Encoder().encode
 
 async def follow(context: GatewayContext, http: web.Request, request: FollowRequest) -> web.StreamResponse:
     """Serve `GET /majula/v1/stores/{name}/follow`."""
+    _check_one_topic(http)
     last_id = http.headers.get("Last-Event-ID", "")
+    if not last_id.isascii():  # It may not even be text. The gateway checks the rest.
+        raise InvalidRequest("Last-Event-ID is not a cursor: pass the `id` of an event, unchanged")
     stream = _FollowStream(context)
     try:
         await stream.open(http, msgspec.structs.replace(request, after=last_id or request.after))
@@ -40,9 +43,15 @@ async def follow(context: GatewayContext, http: web.Request, request: FollowRequ
 
 async def history(context: GatewayContext, http: web.Request, request: HistoryRequest) -> web.StreamResponse:
     """Serve `GET /majula/v1/stores/{name}/history`, which no other node can answer."""
+    _check_one_topic(http)
     with attached(context, http) as asker:
         _, body = await asker.ask(Request(0, HISTORY.name, JSON), _encode(request), wait_s=SCAN_S)
     return json_answer(msgspec.Raw(body))
+
+
+def _check_one_topic(http: web.Request) -> None:
+    if len(http.query.getall("topic", ())) > 1:
+        raise InvalidRequest("`topic` is given more than once: use a pattern, or a request for each topic")
 
 
 class _FollowStream:

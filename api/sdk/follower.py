@@ -142,6 +142,7 @@ class Follower:
         """The place up to which the program has got all messages and gaps. Pass it as `after` to go on from there.
 
         It also advances while only other topics get messages. It is empty until the store has found the beginning.
+        A gap may be told again, unless the program has got the message after it.
         """
         return self._feed.buffer.cursor
 

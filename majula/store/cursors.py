@@ -16,7 +16,8 @@ from majula.operations import END
 
 # The letter names the form, and keeps a command line from taking a cursor for an option.
 _FORM: Final = "c"
-_TEXT: Final = _FORM + "[A-Za-z0-9_-]{28}"
+_START_FORM: Final = "s"
+_TEXT: Final = f"[{_FORM}{_START_FORM}][A-Za-z0-9_-]{{28}}"
 PATTERN: Final = f"^{_TEXT}{END}"
 OPTIONAL_PATTERN: Final = f"^(?:{_TEXT})?{END}"
 
@@ -41,9 +42,18 @@ class Cursor(NamedTuple):
         return _FORM + urlsafe_b64encode(packed).decode()
 
 
+def as_start(text: str) -> str:
+    """The same place as the beginning of a follow. Its reader has not had the message before it, so a history includes that."""
+    return _START_FORM + text[1:]
+
+
+def is_start(text: str) -> bool:
+    return text.startswith(_START_FORM)
+
+
 def read_cursor(text: str) -> Cursor:
     """The cursor that has this text. Raises InvalidRequest if the text is malformed."""
     if not _is_cursor(text):
         raise InvalidRequest(f"{text!r:.80} is not a cursor: pass the `cursor` of a message of the log, unchanged")
-    file, epoch, stored_at, sequence = _FIELDS.unpack(urlsafe_b64decode(text.removeprefix(_FORM)))
+    file, epoch, stored_at, sequence = _FIELDS.unpack(urlsafe_b64decode(text[1:]))
     return Cursor(file, epoch, stored_at, int.from_bytes(sequence))

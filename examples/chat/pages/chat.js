@@ -25,8 +25,11 @@ function gapLine() {
 // The last messages, and then the new ones. After an outage, the loop goes on where it was.
 async function showMessages(log, topic) {
   const onGap = () => $("#messages").append(gapLine());
+  const follower = await log.follow(topic, { last: PAGE_MESSAGES, onGap, timeoutMs: Infinity });
+  $("#waiting").hidden = true;
+  setInterval(() => ($("#waiting").hidden = !follower.problem), 1000);
   let isFirst = true;
-  for await (const message of log.follow(topic, { last: PAGE_MESSAGES, onGap, timeoutMs: 60_000 })) {
+  for await (const message of follower) {
     $("#messages").append(lineOf(message));
     if (isFirst) offerEarlier(log, topic, message.cursor);
     isFirst = false;

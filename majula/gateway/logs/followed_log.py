@@ -20,7 +20,7 @@ readers may end, but none changes its state.
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from math import inf
@@ -30,9 +30,9 @@ from msgspec.structs import replace
 
 from majula.errors import InvalidRequest, MajulaError, PermissionDenied
 from majula.gateway.chores import Job
-from majula.gateway.logs.readers import Page, Reader, followed_frame
+from majula.gateway.logs.readers import Page, Reader, WaitingReads, followed_frame
 from majula.gateway.logs.store_calls import StoreCalls
-from majula.store.cursors import read_cursor
+from majula.store.cursors import as_start, read_cursor
 from majula.store.operations import FollowAnswer, FollowedBatch, HistoryAnswer, Scan, ScanAnswer
 from majula.topics.matcher import Matcher
 from majula.wire.headers import JSON, Followed
@@ -48,7 +48,9 @@ PROGRESS_S: Final = 5.0
 RETRY_S: Final = 0.5
 
 _WAIT_S: Final = 20.0
+# Blocked readers are looked at after this pause, which grows with their number.
 _UNBLOCK_S: Final = 0.05
+_UNBLOCK_EACH_S: Final = 0.000_1
 # Progress that cannot wait for `PROGRESS_S` pauses so long, and so long for each reader. It then takes about 2 % of a core.
 _URGENT_PROGRESS_S: Final = 0.1
 _PROGRESS_EACH_S: Final = 0.001
@@ -89,10 +91,11 @@ class FollowedLog:
 
         self._feeds: dict[Followed, _Feed] = {}
         self._matcher: Matcher[_Feed] = Matcher()
-        self._waiting: OrderedDict[Scan, _Readers] = OrderedDict()
+        self._waiting = WaitingReads()
         self._reading: list[_Readers] = []
         self._parked: _Readers = {}
         self._blocked: _Readers = {}
+        self._is_unblocking = False
 
         self._cursor = ""  # of the tail
         self._is_tail_open = False
@@ -114,11 +117,7 @@ class FollowedLog:
         self._parked.pop(reader, None)
         self._blocked.pop(reader, None)
         self._leave_feed(reader)
-        scan = reader.next_scan()
-        if reader in self._waiting.get(scan, ()):
-            del self._waiting[scan][reader]
-            if not self._waiting[scan]:
-                del self._waiting[scan]
+        self._waiting.discard(reader)
 
     def work(self) -> Job:
         """Run the jobs that wait, and keep the store busy. Without readers, cancel the reads."""
@@ -137,7 +136,8 @@ class FollowedLog:
             self._retry_at = inf
         if now >= self._unblock_at:
             self._unblock_at = inf
-            self._jobs.append(self._resume(self._blocked))
+            self._is_unblocking = True
+            self._jobs.append(self._unblock())
         if now >= self._progress_at:
             self._progress_at = inf
             self._jobs.append(self._send_progress())
@@ -148,7 +148,7 @@ class FollowedLog:
         if reader.scan is None and not self._cursor:
             self._parked[reader] = None
         else:
-            self._waiting.setdefault(reader.next_scan(), {})[reader] = None
+            self._waiting.add(reader)
 
     def _ask_store(self) -> None:
         if self._retry_at < inf:
@@ -161,8 +161,11 @@ class FollowedLog:
             self._is_tail_open = True
             tail = Scan("forward", "", self._cursor) if self._cursor else Scan("seek", limit=0)
             self._calls.scan(tail, partial(self._on_page, self._move_tail), now, wait_s=0.0 if self.problem else _WAIT_S)
+        elif not self._is_tail_open:  # The next follower must not make it read all that is appended until then.
+            self._cursor = ""
+            self._recent.clear()
         while self._waiting and len(self._reading) < MAX_READS and not self.problem:
-            scan, readers = self._waiting.popitem(last=False)
+            scan, readers = self._waiting.take()
             self._reading.append(readers)
             if scan.how == "forward":
                 scan = replace(scan, until=read_cursor(self._cursor).sequence)
@@ -198,16 +201,19 @@ class FollowedLog:
             self._keep(before, page)
         else:  # The log is idle, or the kept pages do not lead to its new place.
             self._recent.clear()
-        feeds = dict.fromkeys(self._feeds.values() if answer.gap else ())
+        topics: dict[_Feed, list[str]] = {feed: [] for feed in self._feeds.values()} if answer.gap else {}
         for topic in page.by_topic:
             matching = self._matcher.match(topic)
-            feeds |= dict.fromkeys(matching)
-            yield 1 + len(matching) // 8
-        for feed in feeds:
-            yield from self._deliver(page, feed, before)
+            for feed in matching:
+                topics.setdefault(feed, []).append(topic)
+            yield 1 + len(matching) // 4
+        for feed, its_topics in topics.items():
+            yield from self._deliver(FollowedBatch(page.messages_in(its_topics), self._cursor, answer.gap), feed, before)
         if before != self._cursor:
             self._plan_progress(answer.first)
-        yield from self._resume(self._parked)
+        for reader in self._each(self._parked):
+            del self._parked[reader]
+            yield _READER_STEPS + self._advance(reader)
 
     def _keep(self, before: str, page: Page) -> None:
         recent = self._recent
@@ -216,13 +222,13 @@ class FollowedLog:
         while len(recent) > _MAX_RECENT_PAGES or (size_bytes > _MAX_RECENT_BYTES and len(recent) > 2):
             size_bytes -= recent.pop(next(iter(recent))).size_bytes
 
-    def _deliver(self, page: Page, feed: _Feed, before: str) -> Job:
-        yield page.steps_for(feed.header)
+    def _deliver(self, batch: FollowedBatch, feed: _Feed, before: str) -> Job:
+        yield len(batch.messages)
         frame = b""
         feed.cursor = self._cursor
         for follower in self._each(feed.followers):
             if follower.has_room():
-                frame = frame or page.frame_for(feed.header)
+                frame = frame or followed_frame(feed.header, batch)
                 self._send(follower.session, frame, self._follows.now)
             else:
                 self._leave_feed(follower)
@@ -238,7 +244,7 @@ class FollowedLog:
         self._progress_at = min(self._progress_at, max(self._follows.now, self._progress_sent_at + pause_s))
 
     def _send_progress(self) -> Job:
-        if self.problem:  # a batch without it would say that the store is back
+        if self.problem or not self._feeds:  # A batch without the problem would say that the store is back.
             return
         self._progress_sent_at = self._follows.now
         self._progress_sequence = read_cursor(self._cursor).sequence
@@ -248,6 +254,9 @@ class FollowedLog:
             for follower in self._each(feed.followers):
                 if follower.has_room():
                     self._send(follower.session, frame, self._follows.now)
+                else:
+                    feed.cursor = ""
+                    self._progress_at = min(self._progress_at, self._follows.now + PROGRESS_S)
                 yield _READER_STEPS
 
     # --- catching up
@@ -291,14 +300,16 @@ class FollowedLog:
             self._follows.answer(follower, FollowAnswer(""))
             return
         follower.scan = None
+        start = as_start(follower.cursor)
         if follower.request is None:
-            self._send(follower.session, followed_frame(follower.header, FollowedBatch([], follower.cursor)), self._follows.now)
-        self._follows.answer(follower, FollowAnswer(follower.cursor))
+            self._send(follower.session, followed_frame(follower.header, FollowedBatch([], start)), self._follows.now)
+        self._follows.answer(follower, FollowAnswer(start))
 
     def _send_page(self, follower: Reader, page: Page) -> None:
-        if page.answer.cursor != follower.cursor:
-            follower.cursor = page.answer.cursor
+        cursor = page.answer.cursor
+        if follower.cursor not in (cursor, as_start(cursor)):
             self._send(follower.session, page.frame_for(follower.header), self._follows.now)
+        follower.cursor = cursor
 
     def _advance(self, reader: Reader) -> int:
         """Send the kept pages after a reader's cursor, and put it into its next state. Returns the steps that this took."""
@@ -315,14 +326,22 @@ class FollowedLog:
             self._block(reader)
         return steps
 
-    def _resume(self, readers: _Readers) -> Job:
-        for reader in self._each(readers):
-            del readers[reader]
-            yield _READER_STEPS + self._advance(reader)
-
     def _block(self, reader: Reader) -> None:
         self._blocked[reader] = None
-        self._unblock_at = min(self._unblock_at, self._follows.now + _UNBLOCK_S)
+        if self._unblock_at == inf and not self._is_unblocking:
+            self._unblock_at = self._follows.now + _UNBLOCK_S
+
+    def _unblock(self) -> Job:
+        """The next pause begins when this job ends. Else such jobs would pile up before the pages of the tail."""
+        for reader in self._each(self._blocked):
+            if reader.has_room():
+                del self._blocked[reader]
+                yield _READER_STEPS + self._advance(reader)
+            else:
+                yield 1
+        self._is_unblocking = False
+        if self._blocked:
+            self._unblock_at = self._follows.now + _UNBLOCK_S + len(self._blocked) * _UNBLOCK_EACH_S
 
     def _join_feed(self, follower: Reader) -> None:
         header = follower.header

@@ -1,7 +1,9 @@
-"""The readers of a log at a gateway, and the pages from which their frames are made."""
+"""The readers of a log at a gateway, their turns at the store, and the pages from which their frames are made."""
 
 from __future__ import annotations
 
+from collections import OrderedDict
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -55,6 +57,42 @@ class Reader:
         return outbox.bytes <= outbox.result_limit_bytes
 
 
+class WaitingReads:
+    """The readers that wait for the store. Sessions take turns, so that one with many follows delays the others little."""
+
+    def __init__(self) -> None:
+        self._by_session: OrderedDict[Session, dict[Reader, Scan]] = OrderedDict()
+        self._by_scan: dict[Scan, dict[Reader, None]] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._by_scan)
+
+    def add(self, reader: Reader) -> None:
+        scan = reader.next_scan()
+        self._by_session.setdefault(reader.session, {})[reader] = scan
+        self._by_scan.setdefault(scan, {})[reader] = None
+
+    def discard(self, reader: Reader) -> None:
+        scan = self._by_session.get(reader.session, {}).pop(reader, None)
+        if scan is None:
+            return
+        del self._by_scan[scan][reader]
+        if not self._by_scan[scan]:
+            del self._by_scan[scan]
+        if not self._by_session[reader.session]:
+            del self._by_session[reader.session]
+
+    def take(self) -> tuple[Scan, dict[Reader, None]]:
+        """The oldest read of the next session, with all readers that need the same."""
+        session, scans = next(iter(self._by_session.items()))
+        self._by_session.move_to_end(session)
+        scan = next(iter(scans.values()))
+        readers = dict(self._by_scan[scan])
+        for reader in readers:
+            self.discard(reader)
+        return scan, readers
+
+
 class Page:
     """An answer of the store. Each reader gets only the messages of its own topics from it."""
 
@@ -69,8 +107,10 @@ class Page:
     def messages_of(self, pattern: str) -> list[LogEntry]:
         if not has_wildcard(pattern):
             return self.by_topic.get(pattern, [])
-        topics = {topic for topic in self.by_topic if matches(pattern, topic)}
-        return [entry for entry in self.answer.messages if entry.topic in topics]
+        return self.messages_in([topic for topic in self.by_topic if matches(pattern, topic)])
+
+    def messages_in(self, topics: list[str]) -> list[LogEntry]:
+        return sorted((entry for topic in topics for entry in self.by_topic[topic]), key=attrgetter("sequence"))
 
     def steps_for(self, header: Followed) -> int:
         """The work of `frame_for`, in the steps of a job."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from majula.errors import InvalidRequest, MajulaError, NoProvider, from_code
+from majula.errors import Draining, InvalidRequest, MajulaError, NoProvider, from_code
 from majula.gateway.accounts import Identity
 from majula.gateway.exchange import Exchange
 from majula.gateway.session import ConnectRequest, Session
@@ -76,4 +76,6 @@ class StoreCalls:
             raise InvalidRequest(f"the node of the store {self._name} is too old for `follow`; upgrade it")
         if fault.code == NoProvider.code:
             raise NoProvider(f"the log {self._name} cannot be reached: {fault.message}", store=self._name)
+        if fault.code == Draining.code:
+            raise Draining(f"the log {self._name}, or a gateway on the way to it, is stopping")
         raise from_code(fault.code, fault.message)

@@ -107,6 +107,8 @@ async def test_a_refusal_is_a_status_but_an_outage_lets_a_browser_come_again(pag
         ({"topic": "room.*"}, 403, "subscribe:room.*"),
         ({"topic": "room.8", "last_id": cursor}, 403, "subscribe:room.8"),
         ({"verb": "history", "topic": "room.8"}, 403, "subscribe:room.8"),
+        ({"topic": ["room.8", "room.7"]}, 400, "more than once"),
+        ({"last_id": "é"}, 400, "Last-Event-ID is not a cursor"),
         ({"last_id": "7"}, 400, "is not a cursor"),
         ({"name": f"{page.name}-dead"}, 400, "is a queue"),
         ({"name": "absent"}, 404, "the log absent cannot be reached"),

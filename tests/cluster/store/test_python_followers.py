@@ -142,11 +142,13 @@ async def test_command_tells_of_an_outage_and_names_its_cursor_at_ctrl_c(node):
         await command(node, "store", "remove", "away")
         assert b"warning: waiting for the log" in await process.stderr.readline()
         await client.create_store("away", kind="log")
-        assert await process.stderr.readline() == b"the log answers again\n"
+        while (line := await process.stderr.readline()) != b"the log answers again\n":
+            assert b"warning: waiting for the log" in line  # with a new reason
         process.send_signal(signal.SIGINT)
         cursor = (await process.stderr.read()).decode().split()[-1]
         await process.wait()
     await append(store, "shell", ["next"])
+    cursor = f'\ufeff"{cursor}"\r'  # as from a file
     assert (await command(node, "store", "follow", "away", "shell", "--after", cursor, "--count", 1)).stdout == "2  shell  next\n"
     assert (await command(node, "store", "history", "away", "shell")).output == "1  shell  é\n2  shell  next\n"
 

@@ -7,6 +7,7 @@ import pytest
 
 from majula.gateway.logs.followed_log import MAX_READS, PROGRESS_S, RETRY_S
 from majula.store import scans
+from majula.store.cursors import as_start
 from majula.topics.names import matches
 from majula.wire.headers import MSGPACK, Result, Subscribe
 from tests.unit.store.rig import backup
@@ -33,7 +34,7 @@ def test_the_search_for_the_last_messages_may_take_several_pages(chat, monkeypat
     tab = chat.follow(last=last)
     assert (tab.news(), tab.reply) == ([10, 11, 21, 22][-last:], {"cursor": ""})
     empty = chat.follow("c", last=last)
-    assert (empty.news(), empty.cursor) == ([], tab.cursor)
+    assert (empty.news(), empty.cursor) == ([], as_start(tab.cursor))
 
 
 def test_a_crowd_shares_one_read_and_one_frame_and_is_served_over_several_turns(chat):
@@ -197,6 +198,77 @@ def test_a_history_is_read_in_pages_without_a_waiting_read(chat):
         assert ([entry["sequence"] for entry in tab.reply["messages"]], tab.reply["has_more"]) == (wanted, has_more)
         before = tab.cursor
     assert len(chat.scans) == 2 and chat.switch.statistics()["log_readers"] == 0
+
+
+@pytest.mark.parametrize("last", [0, 2])
+def test_the_history_before_the_start_of_a_follow_has_all_its_other_messages(chat, last):
+    chat.post(*["a"] * 5)
+    tab = chat.follow(last=last)
+    followed = tab.news()
+    again = chat.follow(after=tab.reply["cursor"])
+    assert (again.news(), again.cursor) == (followed, tab.cursor)
+    earlier = chat.follow(operation="stores.history", before=tab.reply["cursor"])
+    earlier.news()
+    assert [entry["sequence"] for entry in earlier.reply["messages"]] + followed == [1, 2, 3, 4, 5]
+
+
+def test_a_session_with_many_follows_has_no_more_turns_than_another(chat):
+    greedy = chat.follow()
+    for number in range(100):
+        greedy.ask("stores.follow", topic=f"me.{number}.*", last=1)
+    chat.ask("newcomer", last=1)
+    chat.calls()
+    chat.scans.clear()
+    chat.serve()
+    assert chat.scans[1].topic == "newcomer"
+
+
+def test_a_new_page_is_not_searched_for_each_pattern(chat, monkeypatch):
+    tabs = [chat.follow(f"u.{number}.>") for number in range(2)]
+    monkeypatch.delattr("majula.gateway.logs.readers.matches")
+    chat.post("u.0.a", "u.1.a", "u.0.b", "u.0.a")
+    assert [tab.news() for tab in tabs] == [[1, 3, 4], [2]]
+
+
+def test_blocked_followers_do_not_pile_up_work_before_new_messages(chat, monkeypatch):
+    live, slow = chat.follow("b"), chat.follow(reads=False)
+    for slot in range(100):
+        slow.ask("stores.follow", topic="a", slot=slot)
+    chat.serve()
+    chat.post("a", data=bytes(100_000))
+    monkeypatch.setattr("majula.gateway.chores._TURN_STEPS", 20)
+    chat.settle_all = chat.turn
+    for turn in range(220):
+        chat.now += 0.1
+        chat.switch.on_timer(chat.now)
+        chat.turn()
+        if turn == 200:
+            chat.post("b")
+    assert live.news() == [2]
+
+
+def test_a_quiet_follower_without_room_gets_the_cursor_later(chat):
+    tab = chat.follow(reads=False)
+    chat.post("a", data=bytes(100_000))
+    chat.post("b")
+    chat.advance(PROGRESS_S)
+    tab.news()
+    chat.advance(PROGRESS_S)
+    tab.news()
+    chat.log.purge()
+    assert chat.follow(after=tab.cursor).news() == []
+
+
+def test_a_tail_without_followers_begins_anew(chat):
+    tab = chat.follow()
+    chat.ask(operation="stores.history")
+    tab.client.leave()
+    chat.log.post("b")
+    chat.serve(is_tail)
+    chat.advance(PROGRESS_S)
+    chat.log.post(*["b"] * 50)
+    chat.follow()
+    assert chat.sent_messages == 1
 
 
 @pytest.mark.parametrize("seed", range(12))
