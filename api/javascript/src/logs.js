@@ -32,6 +32,7 @@ const FOLLOW_OPTIONS = {
   after: ["a cursor or null", (value) => value === null || IS.text[1](value)], // as `sessionStorage.getItem` returns it
   onGap: IS.function,
   ...WAIT_OPTIONS,
+  timeoutMs: [`${WAIT_OPTIONS.timeoutMs[0]}, or Infinity`, (value) => value === Infinity || WAIT_OPTIONS.timeoutMs[1](value)],
 };
 const HISTORY_OPTIONS = { before: FOLLOW_OPTIONS.after, limit: IS.count, ...WAIT_OPTIONS };
 
