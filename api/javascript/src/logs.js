@@ -98,14 +98,15 @@ export class Logs {
     const { before, limit = 50, timeoutMs = STORE_PATIENCE_MS, signal } = checkOptions(options, HISTORY_OPTIONS);
     checkName(topic, "a topic", TOPIC_BYTES);
     const found = { messages: /** @type {api.LogMessage[]} */ ([]), cursor: before ?? "", hasMore: true, gap: false };
-    while (found.hasMore && found.messages.length < limit) {
+    // Beyond a gap, the messages may be those of another log.
+    while (found.hasMore && !found.gap && found.messages.length < limit) {
       const request = { name, topic, before: found.cursor, limit: Math.min(limit - found.messages.length, MAX_HISTORY_PAGE) };
       /** @type {api.Answer<"stores.history">} */
       const page = await this.ask("stores.history", request, { timeoutMs, signal });
       found.messages.unshift(...page.messages.map((entry) => this.decode(entry)));
       found.cursor = page.cursor;
       found.hasMore = page.has_more;
-      found.gap ||= page.gap;
+      found.gap = page.gap;
     }
     return found;
   }

@@ -327,13 +327,14 @@ test("running and paused followers end with their client, and throw the node's r
   }
 });
 
-test("history asks until it has its limit, or the beginning of the log", async (t) => {
+test("history asks until it has its limit, a gap, or the beginning of the log", async (t) => {
   const page = (sequences, cursor, fields) => batch(sequences, { cursor, has_more: true, gap: false, ...fields });
-  const pages = [page([7, 8], "c7", { gap: true }), page([], "c5"), page([3], "c3"), page([1], "c1", { has_more: false })];
-  const { gateway, store } = await connected(t, ...pages);
+  const pages = [page([7, 8], "c7"), page([], "c5"), page([3], "c3"), page([2], "c2", { gap: true })];
+  const { gateway, store } = await connected(t, ...pages, page([1], "c1", { has_more: false }));
   const summary = ({ messages, cursor, hasMore, gap }) => [messages.map(({ payload }) => payload), cursor, hasMore, gap];
-  assert.deepEqual(summary(await store.history("room", { limit: 3 })), [[3, 7, 8], "c3", true, true]);
-  assert.deepEqual(summary(await store.history("room", { before: "c3", limit: 1000 })), [[1], "c1", false, false]);
+  assert.deepEqual(summary(await store.history("room", { limit: 3 })), [[3, 7, 8], "c3", true, false]);
+  assert.deepEqual(summary(await store.history("room", { before: "c3" })), [[2], "c2", true, true]);
+  assert.deepEqual(summary(await store.history("room", { before: "c2", limit: 1000 })), [[1], "c1", false, false]);
   const asked = (await gateway.asked("history")).map(({ before, limit }) => [before, limit]);
-  assert.deepEqual(asked, [["", 3], ["c7", 1], ["c5", 1], ["c3", 256]]);
+  assert.deepEqual(asked, [["", 3], ["c7", 1], ["c5", 1], ["c3", 50], ["c2", 256]]);
 });

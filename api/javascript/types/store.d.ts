@@ -104,7 +104,7 @@ export interface HistoryOptions extends WaitOptions {
 }
 
 export interface LogHistory<T = any> {
-  /** The oldest first. They are fewer than `limit` only if `hasMore` is false. */
+  /** The oldest first. They are fewer than `limit` only if `hasMore` is false, or at a `gap`. */
   readonly messages: LogMessage<T>[];
   /** `before` for the messages before these. */
   readonly cursor: string;
