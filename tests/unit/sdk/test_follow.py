@@ -189,6 +189,17 @@ async def test_passing_refusal_and_rate_limit_are_repeated(store, script, code):
     assert await take(follower, 1) == [1]
 
 
+async def test_second_refusal_has_a_longer_pause_than_the_first(client, store, script, monkeypatch):
+    monkeypatch.setattr(feeds, "repetition_pause_s", lambda attempt, *_: 0 if attempt < 2 else 3_000)
+    follower = store.follow("room")
+    await script.refuse("no_provider")
+    await script.refuse("overloaded")
+    await until(lambda: "overloaded" in follower.problem)
+    await client.flush()
+    await follower.close()
+    await script.unfollowed()  # No third request has come before it.
+
+
 @pytest.mark.slow
 async def test_timeout_raises_the_last_refusal_and_concerns_only_the_beginning(store, script):
     begun = store.follow("room", timeout_s=1)
@@ -338,6 +349,15 @@ async def test_history_asks_through_short_pages_and_outages_until_it_has_enough(
 async def test_history_ends_at_the_beginning_or_at_a_gap(store, script, is_gap):
     history, asked = await asyncio.gather(store.history("room", limit=999), script.page(1, has_more=is_gap, gap=is_gap))
     assert (len(history), history.has_more, history.gap, asked) == (1, is_gap, is_gap, {"limit": 256})
+
+
+async def test_history_waits_for_a_slow_page_without_asking_again(store, script):
+    reading = asyncio.create_task(store.history("room"))
+    number, _ = await script.next("history")
+    with pytest.raises(errors.DeadlineExceeded):
+        await store.follow("room", timeout_s=0.05)
+    script.write(encode_frame(Reply(number), encode(HistoryAnswer([entry(1)], "c1", has_more=False, gap=False))))
+    assert [message.payload for message in await reading] == [1]
 
 
 async def test_history_gives_up_when_a_repetition_would_be_too_late(store, script):

@@ -116,6 +116,20 @@ def test_a_deletion_is_a_gap_only_for_readers_that_were_behind(open_store, way):
     assert log.scan(Scan("backward", "a", behind)).gap
 
 
+def test_a_purge_is_a_gap_also_among_messages_of_one_commit(log):
+    log.post("a", "a")
+    cursor = log.scan(Scan("backward")).messages[0].cursor
+    log.purge()
+    assert after(log, cursor) == ([], True)
+
+
+def test_the_cursor_of_the_oldest_page_is_the_beginning_of_what_is_kept(log):
+    log.post("a", "a")
+    log.purge()
+    log.post("a")
+    assert after(log, log.scan(Scan("backward", "a")).cursor) == ([3], False)
+
+
 @pytest.mark.parametrize("grown", [0, 2, 3, 9])
 def test_a_new_log_is_a_gap_and_is_read_from_its_beginning(log, grown):
     empty = end_of(log)
@@ -198,6 +212,14 @@ def test_pages_have_each_message_once_however_far_the_index_is(log, small_steps,
         assert [one for page in reversed(pages(log, "backward", pattern, limit=7)) for one in page] == wanted
 
 
+def test_one_page_may_have_indexed_messages_and_later_ones(log):
+    start = end_of(log)
+    log.post("a", "a", *["b"] * 300)
+    index(log)
+    log.post("a")
+    assert pages(log, "forward", "a", start) == pages(log, "backward", "a") == [[1, 2, 303]]
+
+
 def test_the_index_is_built_in_steps_and_spares_the_scan(log, small_steps):
     log.post("a", *["b"] * 999)
     assert len(pages(log, "backward", "a")) == 20
@@ -239,6 +261,14 @@ def test_large_messages_bound_a_scan_and_a_step_of_the_index(log):
     assert pages(log, "backward", "a") == [[], [], []]
     log.ask(Tables.index_topics)
     assert log.ask(lambda tables: tables.totals.indexed) == 128
+
+
+def test_the_index_advances_although_one_message_fills_a_step(log):
+    log.post("b", "b", data=bytes(scans.MAX_SCAN_BYTES))
+    log.post(*["b"] * 300)
+    for _ in range(3):
+        log.ask(Tables.index_topics)
+    assert not log.ask(Tables.needs_indexing)
 
 
 @pytest.mark.parametrize("limit_bytes", [4_096, 1 << 20])

@@ -259,6 +259,44 @@ def test_a_quiet_follower_without_room_gets_the_cursor_later(chat):
     assert chat.follow(after=tab.cursor).news() == []
 
 
+def test_the_cursor_that_was_due_during_an_outage_comes_after_it(chat):
+    quiet = chat.follow()
+    chat.post(*["b"] * 100)
+    chat.advance(0)
+    chat.post("b")
+    chat.store.leave()
+    chat.advance(2 * PROGRESS_S)
+    chat.start_store()
+    chat.advance(RETRY_S)
+    chat.serve()
+    chat.advance(0)
+    quiet.news()
+    chat.log.purge()
+    assert chat.follow(after=quiet.cursor).news() == []
+
+
+def test_a_quiet_follower_gets_a_cursor_once_although_another_has_no_room_for_it(chat):
+    quiet = chat.follow("quiet")
+    chat.follow(reads=False)
+    chat.post("a", data=bytes(100_000))
+    chat.post("b")
+    chat.advance(PROGRESS_S)
+    quiet.news()
+    chat.advance(2 * PROGRESS_S)
+    assert quiet.client.frames() == []
+
+
+def test_a_follower_that_has_caught_up_gets_no_frame_for_a_page_of_other_topics(chat):
+    busy = chat.follow("b")
+    chat.post(*["b"] * 100)
+    chat.advance(0)
+    busy.news()
+    quiet = chat.follow(after=busy.cursor)
+    quiet.news()
+    chat.post("b")
+    assert quiet.client.frames() == []
+
+
 def test_a_tail_without_followers_begins_anew(chat):
     tab = chat.follow()
     chat.ask(operation="stores.history")

@@ -105,3 +105,12 @@ def test_a_payload_without_a_form_in_json_hides_no_other(chat):
     messages = msgspec.json.decode(followed_package(*tab.client.only(), is_exact=False))["args"]["messages"]
     assert [one["payload"] for one in messages[:2]] == [None, {"a": 1}]
     assert [(one.get("encoding", RAW), msgspec.convert(one["data"], bytes)) for one in messages[2:]] == payloads[2:]
+
+
+def test_a_history_in_json_has_values_as_payloads(chat):
+    chat.log.post("a", encoding=MSGPACK, data=msgspec.msgpack.encode({"text": "hello"}))
+    client = chat.client("plain")
+    client.send(Request(1, "stores.history", JSON), b'{"name": "chat", "topic": "a"}')
+    chat.serve()
+    _, body = client.only()
+    assert [one["payload"] for one in msgspec.json.decode(body)["messages"]] == [{"text": "hello"}]
