@@ -43,6 +43,7 @@ _PROBLEM_CHECK_S = 0.5
 _CELL_CHARACTERS = 200
 _SEQUENCE = Integer(1, 1 << 53)  # what JSON carries exactly
 _SEQUENCE_DIGITS = 16
+_LAST = Integer(0, stores.MAX_LAST)
 
 
 @click.group(cls=LazyGroup, words="store")
@@ -477,13 +478,13 @@ def _cursor(text: str) -> str:
 @store.command("follow")
 @click.argument("name", type=_name)
 @click.argument("topic")
-@click.option("--last", type=Integer(0), default=0, help="Begin with this number of stored messages. Default: only new ones.")
+@click.option("--last", type=_LAST, default=0, help="Begin with this number of stored messages. Default: only new ones.")
 @click.option("--after", type=_cursor, default="", metavar="CURSOR", help="Begin after this cursor, and ignore --last.")
 @click.option("--count", type=Integer(1), help="End after this number of messages.")
 @click.option("--for", "for_s", type=Duration(lasts=True), help="End after this time, such as 30s.")
 @node_options
 def follow(options: NodeOptions, *, name: str, topic: str, last: int, after: str, count: int | None, for_s: float | None) -> None:
-    """Print the messages of TOPIC in the log NAME until Ctrl-C.
+    """Print the messages of TOPIC in the log NAME until it is stopped.
 
     TOPIC may be a pattern. Each message comes once and in order, also across outages. Standard error tells of outages and of
     possible gaps, and at the end names the cursor for --after. With --json, each message has its cursor.
@@ -503,7 +504,7 @@ def follow(options: NodeOptions, *, name: str, topic: str, last: int, after: str
             _print_cursor(follower)
 
     with unfinished(count is not None):
-        asyncio.run(run())
+        run_stoppable(run(), is_endless=count is None)
 
 
 async def _print_followed(options: NodeOptions, follower: majula.Follower, *, count: int | None, for_s: float | None) -> None:

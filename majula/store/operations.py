@@ -56,6 +56,7 @@ LATEST_TIME: Final = 1e10
 """The latest time that a sender may state, in seconds since 1970. Every client can show it as a date."""
 ERROR_CHARACTERS: Final = 1_000
 """How many characters of its error a dead letter keeps."""
+MAX_LAST: Final = 1_000_000_000
 MAX_FOLLOWS: Final = 256
 """The most that one session follows at a time. Its open requests for a history count too."""
 MAX_PAGE_MESSAGES: Final = 1_024
@@ -86,7 +87,7 @@ _FOLLOWED = rf"^(?:{_LEVEL}\.)*(?:{_LEVEL}|>){END}"
 FollowedTopic = Annotated[str, msgspec.Meta(min_length=1, max_length=256, extra_json_schema={"pattern": _FOLLOWED})]
 CursorText = Annotated[str, msgspec.Meta(max_length=64, extra_json_schema={"pattern": cursors.OPTIONAL_PATTERN})]
 Slot = Annotated[int, msgspec.Meta(ge=0, le=MAX_FOLLOWS - 1)]
-Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
+Count = Annotated[int, msgspec.Meta(ge=0, le=MAX_LAST)]
 
 
 def function_of(store: str, verb: Literal[Verb, "follow"]) -> str:
