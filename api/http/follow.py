@@ -15,6 +15,7 @@ from majula.api.rendering import WRITES, render_each_once
 from majula.errors import InvalidRequest, MajulaError, PermissionDenied, Unauthorized, from_code
 from majula.gateway.session import Session
 from majula.gateway.transport import GatewayContext
+from majula.store.cursors import as_place
 from majula.store.operations import FOLLOW, HISTORY, SCAN_S, FollowAnswer, FollowedBatch, FollowRequest, HistoryRequest
 from majula.wire.frames import split_frame
 from majula.wire.headers import JSON, MSGPACK, Error, Followed, Reply, Request
@@ -140,7 +141,7 @@ def _events_of(batch: FollowedBatch) -> bytes:
         return b"event: problem\ndata: %b\n\n" % _encode({"problem": batch.problem})
     events = [b"event: gap\ndata: {}\n\n"] if batch.gap else []
     events += [b"id: %b\ndata: %b\n\n" % (one_line(entry.cursor.encode()), one_line(_encode(entry))) for entry in batch.messages]
-    if not batch.messages or batch.messages[-1].cursor != batch.cursor:
+    if not batch.messages or as_place(batch.messages[-1].cursor) != batch.cursor:
         events.append(b"event: cursor\nid: %b\ndata: %b\n\n" % (batch.cursor.encode(), _encode({"cursor": batch.cursor})))
     return b"".join(events)
 

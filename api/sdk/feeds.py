@@ -28,6 +28,7 @@ from majula.errors import (
     NotNow,
     PermissionDenied,
     ProtocolError,
+    Unavailable,
     from_code,
 )
 from majula.operations import Operation
@@ -133,7 +134,7 @@ class Feed:
 
     Attributes:
         problem: why no messages can come now, or empty.
-        has_begun: a request has succeeded.
+        has_begun: a request has succeeded, and the place of the first message is known.
         error: why it has ended, unless the program has closed it or its client.
         is_cut_off: it has ended with its client.
     """
@@ -152,7 +153,7 @@ class Feed:
         self._attempt = 0
         self._last_failure: MajulaError = DeadlineExceeded(f"the store {request.name} has not answered in {timeout_s:g} s")
         self._repetition: asyncio.TimerHandle | None = None
-        self._first_deadline = self._loop.call_later(timeout_s, lambda: self.end(self._last_failure))
+        self._first_deadline = self._loop.call_later(timeout_s, self._time_out, timeout_s)
 
     @property
     def has_ended(self) -> bool:
@@ -161,7 +162,7 @@ class Feed:
     # --- for the follower
 
     async def wait_until_begun(self) -> None:
-        """Wait until a request has succeeded, or the feed has ended."""
+        """Wait until the feed has begun or ended."""
         while not self.has_begun and not self.has_ended:
             await self._wait_for_change()
 
@@ -215,6 +216,7 @@ class Feed:
             return
         self.problem = batch.problem
         self.buffer.add(batch, len(body))
+        self._note_beginning()
         self._changed.set()
         if batch.error is not None:
             self.end(from_code(batch.error.code, batch.error.message, batch.error.detail))
@@ -249,11 +251,25 @@ class Feed:
             return
         # Only a batch moves an existing cursor, because only a batch tells of a gap on the way.
         self.buffer.end_cursor = self.buffer.end_cursor or answer.cursor
-        self._first_deadline.cancel()
         self._attempt = 0
         self.problem = ""
-        self.has_begun = True
+        self._note_beginning()
         self._enter(_Phase.FOLLOWING)
+
+    def _note_beginning(self) -> None:
+        # Without a cursor, a new connection would search for `last` from a later end, and skip messages.
+        if self.buffer.end_cursor:
+            self.has_begun = True
+            self._first_deadline.cancel()
+
+    def _time_out(self, timeout_s: float) -> None:
+        """End a feed that has not begun, unless the store is still searching for `last`."""
+        if self._phase is not _Phase.FOLLOWING:
+            self.end(self._last_failure)
+        elif self.problem:
+            self.end(Unavailable(self.problem))
+        else:
+            self._first_deadline = self._loop.call_later(timeout_s, self._time_out, timeout_s)
 
     def _repeat_later(self, error: MajulaError) -> None:
         self._enter(_Phase.WAITING)

@@ -16,6 +16,7 @@ from majula.api.sdk.callbacks import is_async, is_in_handler
 from majula.api.sdk.feeds import Feed
 from majula.api.sdk.payloads import PayloadType, T, decode_payload
 from majula.errors import Compacted, ConnectionLost, InvalidRequest
+from majula.store.cursors import as_place
 from majula.store.operations import LogEntry
 from majula.wire.headers import Encoding
 from majula.wire.values import encode_value
@@ -141,10 +142,11 @@ class Follower:
     def cursor(self) -> str:
         """The place up to which the program has got all messages and gaps. Pass it as `after` to go on from there.
 
-        It also advances while only other topics get messages. It is empty until the store has found the beginning.
+        It also advances while only other topics get messages. It is empty until the follow is in place.
+        As `before` of `history`, it gives all messages up to here.
         A gap may be told again, unless the program has got the message after it.
         """
-        return self._feed.buffer.cursor
+        return as_place(self._feed.buffer.cursor)
 
     @property
     def problem(self) -> str:

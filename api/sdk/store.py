@@ -381,7 +381,7 @@ class Store:
                 Without it, the iteration raises `Compacted` there, and the same follower can be iterated on. It may be async.
             type: payloads are checked and converted to it. A message that does not fit is logged and left out.
             on_error: a plain function that the iteration calls with such a message and its error, instead of logging it.
-            timeout_s: seconds to wait for the store at the beginning.
+            timeout_s: seconds to wait for the store at the beginning. Its search for `last` may take longer.
         Raises:
             InvalidRequest: the store is not a log on SQLite, the topic or cursor is malformed, or a node is too old.
             PermissionDenied: the token lacks `call:@store.NAME.follow` or `subscribe:` for the topic, or has lost it.

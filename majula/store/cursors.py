@@ -16,8 +16,8 @@ from majula.operations import END
 
 # The letter names the form, and keeps a command line from taking a cursor for an option.
 _FORM: Final = "c"
-_START_FORM: Final = "s"
-_TEXT: Final = f"[{_FORM}{_START_FORM}][A-Za-z0-9_-]{{28}}"
+_PLACE_FORM: Final = "s"
+_TEXT: Final = f"[{_FORM}{_PLACE_FORM}][A-Za-z0-9_-]{{28}}"
 PATTERN: Final = f"^{_TEXT}{END}"
 OPTIONAL_PATTERN: Final = f"^(?:{_TEXT})?{END}"
 
@@ -42,13 +42,16 @@ class Cursor(NamedTuple):
         return _FORM + urlsafe_b64encode(packed).decode()
 
 
-def as_start(text: str) -> str:
-    """The same place as the beginning of a follow. Its reader has not had the message before it, so a history includes that."""
-    return _START_FORM + text[1:]
+def as_place(text: str) -> str:
+    """The cursor of a message as a follower's own: the place behind it, so that a history before it includes the message.
+
+    Any other text stays as it is, since a client may get a form of a later version.
+    """
+    return _PLACE_FORM + text[1:] if _is_cursor(text) else text
 
 
-def is_start(text: str) -> bool:
-    return text.startswith(_START_FORM)
+def is_place(text: str) -> bool:
+    return text.startswith(_PLACE_FORM)
 
 
 def read_cursor(text: str) -> Cursor:

@@ -11,7 +11,7 @@ from zlib import crc32
 
 import msgspec
 
-from majula.store.cursors import Cursor, is_start, read_cursor
+from majula.store.cursors import Cursor, is_place, read_cursor
 from majula.store.engine import Record
 from majula.store.file import MESSAGES, Totals, checked_row
 from majula.store.operations import LogEntry, Scan, ScanAnswer
@@ -66,7 +66,7 @@ class LogScanner:
         if scan.cursor:
             cursor = read_cursor(scan.cursor)
             high, has_gap = self._locate(cursor)
-            if self._has_message_of(cursor) and not is_start(scan.cursor):  # the reader has that one
+            if self._has_message_of(cursor) and not is_place(scan.cursor):  # the reader has that one
                 high -= 1
         entries, stopped_at = self._collect(scan, self._first, high)
         entries.reverse()

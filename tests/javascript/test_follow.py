@@ -39,6 +39,21 @@ async def test_a_pattern_gives_stored_and_new_messages_with_their_fields(js, log
     assert rest == new == [[0, 255], [], None, 0]
 
 
+async def test_the_history_before_a_followers_cursor_has_all_that_came_before(js, log, name):
+    await log.append_many(NewMessage(f"{name}.a", number) for number in range(4))
+    for _ in range(9):  # The search for `last` then takes two reads.
+        await log.append_many([NewMessage("other")] * 250)
+    assert await js.run("""
+        const follower = await log.follow(`${name}.*`, { last: 2 });
+        const earlier = () => log.history(`${name}.*`, { before: follower.cursor });
+        const pages = [await earlier()];
+        await follower[Symbol.asyncIterator]().next();
+        pages.push(await earlier());
+        follower.close();
+        return pages.map(({ messages }) => messages.map(({ payload }) => payload));
+    """) == [[0, 1], [0, 1, 2]]
+
+
 async def test_a_follower_that_is_not_read_holds_up_no_other_and_misses_nothing(js, log, name):
     await js.run("keep({ slow: await log.follow(name), quick: collect(await log.follow(name), 6000) })")
     for first in range(0, 6000, 250):

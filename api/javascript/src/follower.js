@@ -1,6 +1,6 @@
 // One follower of a log: its buffer and its cursors. ../types/store.d.ts documents it.
 //
-//     asking -> receiving       at the REPLY; back when the connection is lost
+//     asking -> receiving       at the REPLY; back when the connection is lost, or the store while it searches for `last`
 //     either -> paused          when the buffer is full, or a gap has ended the loop
 //     paused -> asking          when a loop finds the buffer empty
 //
@@ -45,6 +45,7 @@ export class Follower {
   #changed = new Change();
   /** @type {Wait<void>} */
   #started;
+  #startTimeoutMs = Infinity;
   /** @type {unknown} */
   #error;
   #stopListening;
@@ -68,19 +69,20 @@ export class Follower {
   }
 
   /**
-   * Resolves to the program's view of this follower, once the store has answered.
+   * Resolves to the program's view of this follower, once the place of its first message is known.
    *
    * @param {number} timeoutMs
    * @returns {Promise<api.Follower>}
    */
   async start(timeoutMs) {
+    this.#startTimeoutMs = timeoutMs;
     this.#ask(timeoutMs);
     await this.#started.promise;
     const follower = this;
     return {
       topic: this.#topic,
       get cursor() {
-        return follower.cursor;
+        return asPlace(follower.cursor);
       },
       get problem() {
         return follower.problem;
@@ -134,13 +136,15 @@ export class Follower {
     this.#advance(cursor || messages.at(-1)?.cursor);
     this.#changed.announce();
     if (error) this.end(errorOfCode(error.code, error.message, error.detail));
+    else if (problem && !this.#receivedCursor) this.#ask(this.#startTimeoutMs);
     else if (this.#buffer.length >= MAX_FOLLOWED_MESSAGES || this.#bufferedBytes >= MAX_FOLLOWED_BYTES) this.#pause();
   }
 
   /** @param {Error} error */
   connectionLost(error) {
     this.problem = error.message;
-    if (this.#phase === "receiving") this.#ask(Infinity); // an open request is repeated anyway
+    if (this.#phase !== "receiving") return; // an open request is repeated anyway
+    this.#ask(this.#receivedCursor ? Infinity : this.#startTimeoutMs);
   }
 
   /** @param {number} timeoutMs */
@@ -168,14 +172,15 @@ export class Follower {
   #answered(start) {
     this.#phase = "receiving";
     this.problem = "";
-    if (!this.#receivedCursor) this.#advance(start); // only a batch moves a cursor on, because only a batch tells of a gap
-    this.#started.resolve();
+    this.#advance(this.#receivedCursor || start); // only a batch moves a cursor on, because only a batch tells of a gap
   }
 
   /** @param {string | undefined} cursor */
   #advance(cursor) {
     if (cursor) this.#receivedCursor = cursor;
     if (!this.#buffer.length) this.cursor = this.#receivedCursor;
+    // Without a cursor, a new connection would search for `last` from a later end, and skip messages.
+    if (this.#receivedCursor) this.#started.resolve();
   }
 
   #pause() {
@@ -221,4 +226,13 @@ export class Follower {
       throw error;
     }
   }
+}
+
+/**
+ * The cursor of a message as the place behind it, so that a history before it includes the message. Other forms stay.
+ *
+ * @param {string} cursor
+ */
+function asPlace(cursor) {
+  return cursor.replace(/^c(?=.{28}$)/, "s");
 }

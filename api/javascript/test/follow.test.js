@@ -123,14 +123,30 @@ test("the cursor is never ahead of the program, and advances in a quiet room", a
 });
 
 test("a new connection asks for `last` until there is a cursor, and then for what follows the buffer", async (t) => {
-  const { gateway, follower } = await following(t, { last: 5, after: null }, { cursor: "" });
+  const { gateway, store } = await connected(t, { cursor: "" });
+  let follower;
+  store.follow("room", { last: 5, after: null, timeoutMs: 3000 }).then((started) => (follower = started));
+  await gateway.pass(4000);
   await gateway.cut();
+  assert.equal(follower, undefined);
+  await gateway.push(batch([], { cursor: "c0" }));
+  assert.equal(follower.cursor, "c0");
   await gateway.push(batch([1, 2]));
   await gateway.cut();
   await gateway.push(batch([3]));
   assert.deepEqual(await gateway.asked("follow"), [{ ...KEY, last: 5 }, { ...KEY, last: 5 }, { ...KEY, after: "c2" }]);
   assert.deepEqual(await looped(follower), [1, 2, 3]);
 });
+
+for (const lost of ["store", "connection"]) {
+  test(`the loss of the ${lost} during the search for the last messages is limited by the timeout`, async (t) => {
+    const { gateway, store } = await connected(t, { cursor: "" }, ["no_provider", "no store"]);
+    const refused = assert.rejects(store.follow("room", { last: 5, timeoutMs: 5000 }), { code: "no_provider" });
+    await settled();
+    await (lost === "store" ? gateway.push(batch([], { problem: "away" })) : gateway.cut());
+    await Promise.all([refused, gateway.pass(5000)]);
+  });
+}
 
 test("a reply does not move a cursor past a gap that was not told yet", async (t) => {
   const { gateway } = await following(t, { after: "old", last: 5 });

@@ -37,7 +37,7 @@ export interface Store<T = any> {
 
   /**
    * The stored messages of a topic or pattern in a log, and then the new ones, each once and in order. Loop over the result, or
-   * await it: it resolves when the store has answered. From then on, the follower outlasts any outage.
+   * await it: it resolves when the store has found the beginning. From then on, the follower outlasts any outage.
    *
    * @throws PermissionDenied: it needs `call:@store.NAME.follow`, and `subscribe` for the whole pattern.
    * @throws InvalidRequest: the store is not a log on SQLite, its node is too old, or the topic or cursor is malformed.
@@ -58,7 +58,7 @@ export interface FollowOptions extends WaitOptions {
   after?: string | null | undefined;
   /** The loop calls and awaits it where messages may be missing, and throws what it throws. Default: it throws `Compacted`. */
   onGap?: (() => unknown) | undefined;
-  /** Limit for the first answer of the store. */
+  /** Limit for the first answer of the store. Its search for `last` may take longer. */
   timeoutMs?: number | undefined;
   /** Closes the follower, at any time. */
   signal?: AbortSignal | undefined;
@@ -72,7 +72,7 @@ export interface Follower<T = any> extends AsyncIterable<LogMessage<T>> {
   readonly topic: string;
   /**
    * The place after the last message that the loop has got, for `after`. It also advances while only other topics get messages.
-   * It is empty while the store searches for `last`.
+   * As `before` of `history`, it gives all messages up to here.
    */
   readonly cursor: string;
   /** Why it cannot read the log now, or empty. It keeps trying. */

@@ -32,7 +32,8 @@ from majula.errors import InvalidRequest, MajulaError, PermissionDenied
 from majula.gateway.chores import Job
 from majula.gateway.logs.readers import Page, Reader, WaitingReads, followed_frame
 from majula.gateway.logs.store_calls import StoreCalls
-from majula.store.cursors import as_start, read_cursor
+from majula.gateway.session import Session
+from majula.store.cursors import as_place, read_cursor
 from majula.store.operations import FollowAnswer, FollowedBatch, HistoryAnswer, Scan, ScanAnswer
 from majula.topics.matcher import Matcher
 from majula.wire.headers import JSON, Followed
@@ -96,6 +97,8 @@ class FollowedLog:
         self._parked: _Readers = {}
         self._blocked: _Readers = {}
         self._is_unblocking = False
+        self._resuming: set[Session] = set()
+        """Sessions in which a blocked reader has its turn. Its page may fill the outbox again, so the others stay blocked."""
 
         self._cursor = ""  # of the tail
         self._is_tail_open = False
@@ -118,6 +121,7 @@ class FollowedLog:
         self._blocked.pop(reader, None)
         self._leave_feed(reader)
         self._waiting.discard(reader)
+        self._resuming.discard(reader.session)
 
     def work(self) -> Job:
         """Run the jobs that wait, and keep the store busy. Without readers, cancel the reads."""
@@ -265,6 +269,7 @@ class FollowedLog:
         """Hand a page to the readers that have asked for it. tail_cursor: the place of the tail when they did."""
         self._reading.remove(readers)
         for reader in self._each(readers):
+            self._resuming.discard(reader.session)
             steps = _READER_STEPS + page.steps_for(reader.header)
             if not reader.has_room():
                 self._block(reader)
@@ -274,7 +279,7 @@ class FollowedLog:
                 self._note_found(reader, page.answer)
                 steps += self._advance(reader)
             else:
-                self._follows.answer(reader, FollowAnswer(reader.cursor))
+                self._follows.answer(reader, FollowAnswer(as_place(reader.cursor)))
                 self._send_page(reader, page)
                 is_ahead = not page.answer.has_more and reader.cursor != tail_cursor
                 if is_ahead and tail_cursor == self._cursor:
@@ -300,14 +305,13 @@ class FollowedLog:
             self._follows.answer(follower, FollowAnswer(""))
             return
         follower.scan = None
-        start = as_start(follower.cursor)
         if follower.request is None:
-            self._send(follower.session, followed_frame(follower.header, FollowedBatch([], start)), self._follows.now)
-        self._follows.answer(follower, FollowAnswer(start))
+            self._send(follower.session, followed_frame(follower.header, FollowedBatch([], follower.cursor)), self._follows.now)
+        self._follows.answer(follower, FollowAnswer(as_place(follower.cursor)))
 
     def _send_page(self, follower: Reader, page: Page) -> None:
         cursor = page.answer.cursor
-        if follower.cursor not in (cursor, as_start(cursor)):
+        if follower.cursor not in (cursor, as_place(cursor)):
             self._send(follower.session, page.frame_for(follower.header), self._follows.now)
         follower.cursor = cursor
 
@@ -334,11 +338,14 @@ class FollowedLog:
     def _unblock(self) -> Job:
         """The next pause begins when this job ends. Else such jobs would pile up before the pages of the tail."""
         for reader in self._each(self._blocked):
-            if reader.has_room():
-                del self._blocked[reader]
-                yield _READER_STEPS + self._advance(reader)
-            else:
+            if not reader.has_room() or reader.session in self._resuming:
                 yield 1
+                continue
+            del self._blocked[reader]
+            steps = _READER_STEPS + self._advance(reader)
+            if reader in self._waiting:
+                self._resuming.add(reader.session)
+            yield steps
         self._is_unblocking = False
         if self._blocked:
             self._unblock_at = self._follows.now + _UNBLOCK_S + len(self._blocked) * _UNBLOCK_EACH_S

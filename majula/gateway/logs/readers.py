@@ -10,6 +10,7 @@ import msgspec
 
 from majula.gateway.fanout import SharedFrame
 from majula.gateway.session import Session
+from majula.store.cursors import as_place
 from majula.store.operations import MAX_PAGE_MESSAGES, FollowedBatch, LogEntry, Scan, ScanAnswer
 from majula.topics.names import has_wildcard, matches
 from majula.wire.frames import encode_frame
@@ -66,6 +67,9 @@ class WaitingReads:
 
     def __bool__(self) -> bool:
         return bool(self._by_scan)
+
+    def __contains__(self, reader: Reader) -> bool:
+        return reader in self._by_session.get(reader.session, ())
 
     def add(self, reader: Reader) -> None:
         scan = reader.next_scan()
@@ -130,4 +134,5 @@ class Page:
 
 def followed_frame(header: Followed, batch: FollowedBatch) -> bytes:
     """A frame that the transports render once for all sessions that get it."""
+    batch = msgspec.structs.replace(batch, cursor=as_place(batch.cursor))
     return SharedFrame(encode_frame(header, _encode(batch)))

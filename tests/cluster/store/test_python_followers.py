@@ -94,6 +94,17 @@ async def test_slow_reader_misses_nothing_and_stalls_nobody(node, way, monkeypat
         assert await take(follower, 3_000) == list(range(3_000))
 
 
+async def test_the_history_before_a_followers_cursor_has_all_that_came_before(store):
+    await append(store, "back.7", range(4))
+    for _ in range(9):  # The search for `last` then takes two reads.
+        await append(store, "other", range(250))
+    follower = await store.follow("back.*", last=2)
+    for passed in (2, 3, 4):
+        assert [message.payload for message in await store.history("back.*", before=follower.cursor)] == list(range(passed))
+        await store.append("back.7", passed + 2)
+        assert await take(follower, 1) == [passed]
+
+
 async def test_synchronous_program_resumes_and_is_told_of_a_purge(node):
     def program():
         with majula.sync.connect(node.address()) as client:
@@ -131,6 +142,17 @@ async def test_withdrawn_right_ends_only_its_follower():
             await anext(lost)
         await append((await node.connect()).store("chat"), "room.1", [1])
         assert await take(kept, 1) == [1]
+
+
+async def test_command_names_its_cursor_at_sigterm(node, store):
+    await append(store, "term", [1])
+    async with follow_command(node, "chat", "term", "--last", "1") as process:
+        await process.stdout.readline()
+        process.terminate()
+        cursor = (await process.stderr.read()).decode().split()[-1]
+        assert await process.wait() == 0
+    await append(store, "term", [2])
+    assert await take(store.follow("term", after=cursor), 1) == [2]
 
 
 async def test_command_tells_of_an_outage_and_names_its_cursor_at_ctrl_c(node):

@@ -210,6 +210,26 @@ async def test_timeout_raises_the_last_refusal_and_concerns_only_the_beginning(s
     assert await take(begun, 1) == [1]
 
 
+@pytest.mark.slow
+async def test_follow_is_in_place_only_when_the_search_for_last_has_ended_however_late(store, script):
+    follower = store.follow("room", last=2, timeout_s=1)
+    begun = asyncio.ensure_future(follower)
+    await script.accept(cursor="")
+    with pytest.raises(errors.DeadlineExceeded, match="no message"):
+        await follower.receive(timeout_s=1.1)
+    assert not begun.done()
+    script.write(batch(cursor="c3"))
+    assert (await begun).cursor == "c3"
+
+
+@pytest.mark.slow
+async def test_outage_during_the_search_for_last_is_limited_by_the_timeout(store, script):
+    follower = store.follow("room", last=2, timeout_s=1)
+    await script.accept(batch(problem="the store is away"), cursor="")
+    with pytest.raises(errors.Unavailable, match="the store is away"):
+        await follower
+
+
 async def test_unanswered_follow_is_withdrawn_and_its_late_reply_ignored(client, store, script):
     follower = store.follow("room", timeout_s=0.01)
     with pytest.raises(errors.DeadlineExceeded):

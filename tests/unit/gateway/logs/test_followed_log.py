@@ -7,7 +7,6 @@ import pytest
 
 from majula.gateway.logs.followed_log import MAX_READS, PROGRESS_S, RETRY_S
 from majula.store import scans
-from majula.store.cursors import as_start
 from majula.topics.names import matches
 from majula.wire.headers import MSGPACK, Result, Subscribe
 from tests.unit.store.rig import backup
@@ -34,7 +33,7 @@ def test_the_search_for_the_last_messages_may_take_several_pages(chat, monkeypat
     tab = chat.follow(last=last)
     assert (tab.news(), tab.reply) == ([10, 11, 21, 22][-last:], {"cursor": ""})
     empty = chat.follow("c", last=last)
-    assert (empty.news(), empty.cursor) == ([], as_start(tab.cursor))
+    assert (empty.news(), empty.cursor) == ([], tab.cursor)
 
 
 def test_a_crowd_shares_one_read_and_one_frame_and_is_served_over_several_turns(chat):
@@ -210,6 +209,56 @@ def test_the_history_before_the_start_of_a_follow_has_all_its_other_messages(cha
     earlier = chat.follow(operation="stores.history", before=tab.reply["cursor"])
     earlier.news()
     assert [entry["sequence"] for entry in earlier.reply["messages"]] + followed == [1, 2, 3, 4, 5]
+
+
+def test_the_history_before_the_cursor_of_a_batch_or_a_reply_includes_the_last_message(chat):
+    live = chat.follow()
+    chat.post("a", "a")
+    live.news()
+    newest = chat.follow(operation="stores.history")
+    newest.news()
+    resumed = chat.follow(after=newest.reply["messages"][-1]["cursor"])
+    resumed.news()
+    for cursor in (live.cursor, resumed.reply["cursor"]):
+        earlier = chat.follow(operation="stores.history", before=cursor)
+        earlier.news()
+        assert [entry["sequence"] for entry in earlier.reply["messages"]] == [1, 2]
+
+
+def test_the_follows_of_a_slow_session_take_turns_and_few_pages_are_read_in_vain(chat):
+    tab = chat.follow("quiet", reads=False)
+    tab.news()
+    topics = [f"t{number}" for number in range(10)]
+    for topic in topics * 4:
+        chat.post(topic, data=bytes(200_000))
+    chat.sent_messages = 0
+    for topic in topics:
+        tab.ask("stores.follow", topic=topic, after=tab.cursor)
+    news = []
+    for _ in range(60):
+        chat.serve()
+        news += tab.news()
+        chat.advance(0.1)
+    assert sorted(news) == list(range(1, 41))
+    assert max(news[:10]) <= 20  # No follow has got its third page before the others have begun.
+    assert chat.sent_messages <= 40 + len(topics)
+
+
+def test_a_follow_that_ends_during_its_turn_does_not_keep_the_others_of_its_session_blocked(chat):
+    tab = chat.follow("large", reads=False)
+    tab.ask("stores.follow", topic="a")
+    tab.ask("stores.follow", topic="b")
+    chat.serve()
+    chat.post("large", data=bytes(200_000))
+    chat.post("a", "b")
+    for _ in range(70):  # The gateway no longer has their page.
+        chat.post("other")
+    assert tab.news() == [1]
+    chat.advance(0.1)
+    tab.ask("stores.unfollow", topic="a")
+    chat.advance(0.1)
+    chat.serve()
+    assert tab.news() == [3]
 
 
 def test_a_session_with_many_follows_has_no_more_turns_than_another(chat):
