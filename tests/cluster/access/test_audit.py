@@ -38,6 +38,7 @@ TRAFFIC = (
     "stores.append",
     "stores.fetch",
     "stores.settle",
+    "stores.unfollow",
     "tunnels.check",
     "elections.pass",
 )
