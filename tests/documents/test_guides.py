@@ -26,7 +26,7 @@ from tests.patience import POLL_S
 PORT = "18080"
 GUIDES_AFTER_UP = (
     *("sdk", "sync", "topics", "rpc", "types", "streams", "messages", "middleware", "presence"),
-    *("http", "websocket", "../coming-from", "follow"),
+    *("http", "websocket", "../coming-from"),
 )
 CONTINUED_IN = {"http": "docs/reference/http-details.md"}
 """Reference pages whose examples use what their guide has set up."""
@@ -82,6 +82,12 @@ async def test_the_guide_is_true_after_majula_up(node_of_up: NodeOfUp, tmp_path:
     if guide in CONTINUED_IN:
         blocks += document(CONTINUED_IN[guide])
     await node_of_up.walk(blocks, tmp_path)
+
+
+async def test_the_guide_to_following_is_true_after_majula_up(tmp_path_factory: pytest.TempPathFactory, tmp_path: Path) -> None:
+    """It has a node of its own, because its log would keep the shared one from being deserted."""
+    with closing(Home(tmp_path_factory.mktemp("h"))) as home:
+        await NodeOfUp(home).walk(document("docs/guides/follow.md"), tmp_path)
 
 
 async def test_the_python_client_of_the_readme_works_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path) -> None:
