@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+from majula.errors import ProtocolError
+from majula.messages.base import DECODE_ERRORS
 from majula.store.operations import FollowedBatch
 from majula.wire.headers import MSGPACK, Followed
 from majula.wire.values import to_exact_json
@@ -13,8 +15,11 @@ _decode = msgspec.msgpack.Decoder(FollowedBatch).decode
 
 
 def batch_for_json(body: bytes) -> FollowedBatch:
-    """The body of a FOLLOWED frame, with payloads for an encoder of JSON."""
-    batch = _decode(body)
+    """The body of a FOLLOWED frame, with payloads for an encoder of JSON. Raises ProtocolError if it is malformed."""
+    try:
+        batch = _decode(body)
+    except DECODE_ERRORS as error:
+        raise ProtocolError(f"the body of a FOLLOWED frame is malformed: {error}") from None
     return msgspec.structs.replace(batch, messages=[entry.for_json() for entry in batch.messages])
 
 

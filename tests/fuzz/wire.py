@@ -334,7 +334,7 @@ def feed_packages(data: bytes) -> None:
 
 _RENDERED = {
     "SUB_RESULT", "RPC_RESULT", "RPC_CALL_FROM_REMOTE", "ACK", "REPLY", "PRIVATE_MESSAGE", "RECEIPT", "ERROR", "CANCEL",
-    "SLOW", "RECONNECT", "BATCH", "HOLD",
+    "SLOW", "RECONNECT", "BATCH", "HOLD", "FOLLOWED",
 }  # fmt: skip
 
 
