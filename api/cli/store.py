@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 import math
+import signal
 import sys
+import threading
 import time
 from collections.abc import Collection
 from functools import partial
@@ -17,7 +19,7 @@ from click.core import ParameterSource
 
 from majula.api.cli.config import DRY_RUN, show_changes
 from majula.api.cli.election import JobCommand
-from majula.api.cli.exits import unfinished
+from majula.api.cli.exits import Stopped, unfinished
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import can_ask, payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
@@ -496,6 +498,7 @@ def follow(options: NodeOptions, *, name: str, topic: str, last: int, after: str
             follower = await client.store(name).follow(topic, last=last, after=after, on_gap=on_gap, timeout_s=options.timeout_s)
             if is_terminal(sys.stderr):
                 click.echo(f"following {printable(topic)} in {name}", err=True)
+            _cancel_at_sigterm()
             try:
                 await _print_followed(options, follower, count=count, for_s=for_s)
             except (MajulaError, asyncio.CancelledError):  # After a failed write, the cursor would be past an unprinted message.
@@ -504,7 +507,24 @@ def follow(options: NodeOptions, *, name: str, topic: str, last: int, after: str
             _print_cursor(follower)
 
     with unfinished(count is not None):
-        run_stoppable(run(), is_endless=count is None)
+        try:
+            asyncio.run(run())
+        except asyncio.CancelledError:
+            raise Stopped(signal.SIGTERM) from None
+
+
+def _cancel_at_sigterm() -> None:
+    """Let SIGTERM cancel this task, and a second one end the process. `run_stoppable` hears neither while a full pipe blocks."""
+    task = asyncio.current_task()
+    assert task is not None
+
+    def cancel(number: int, frame: object) -> None:
+        signal.signal(number, signal.SIG_DFL)
+        if not task.done():
+            task.get_loop().call_soon_threadsafe(task.cancel)
+
+    if threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGTERM, cancel)
 
 
 async def _print_followed(options: NodeOptions, follower: majula.Follower, *, count: int | None, for_s: float | None) -> None:

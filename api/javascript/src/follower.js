@@ -5,7 +5,7 @@
 //     paused -> asking          when a loop finds the buffer empty
 //
 // A paused follower has no slot, and neither the gateway nor the client knows of it.
-import { Compacted, ConnectionLost, errorOfCode } from "./errors.js";
+import { Compacted, ConnectionLost, Unavailable, errorOfCode } from "./errors.js";
 import { Change, Wait, onAbort } from "./waiting.js";
 
 /** @import * as api from "../types/index.js" */
@@ -46,6 +46,8 @@ export class Follower {
   /** @type {Wait<void>} */
   #started;
   #startTimeoutMs = Infinity;
+  /** @type {number | undefined} Set by the first outage during the search for `last`. */
+  #searchDeadline;
   /** @type {unknown} */
   #error;
   #stopListening;
@@ -136,7 +138,7 @@ export class Follower {
     this.#advance(cursor || messages.at(-1)?.cursor);
     this.#changed.announce();
     if (error) this.end(errorOfCode(error.code, error.message, error.detail));
-    else if (problem && !this.#receivedCursor) this.#ask(this.#startTimeoutMs);
+    else if (problem && !this.#receivedCursor) this.#searchAgain(new Unavailable(problem));
     else if (this.#buffer.length >= MAX_FOLLOWED_MESSAGES || this.#bufferedBytes >= MAX_FOLLOWED_BYTES) this.#pause();
   }
 
@@ -144,7 +146,16 @@ export class Follower {
   connectionLost(error) {
     this.problem = error.message;
     if (this.#phase !== "receiving") return; // an open request is repeated anyway
-    this.#ask(this.#receivedCursor ? Infinity : this.#startTimeoutMs);
+    if (this.#receivedCursor) this.#ask(Infinity);
+    else this.#searchAgain(error);
+  }
+
+  /** @param {Error} error what has interrupted the search for `last`. */
+  #searchAgain(error) {
+    this.#searchDeadline ??= performance.now() + this.#startTimeoutMs;
+    const leftMs = this.#searchDeadline - performance.now();
+    if (leftMs > 0) this.#ask(leftMs);
+    else this.end(error);
   }
 
   /** @param {number} timeoutMs */

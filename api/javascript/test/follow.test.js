@@ -148,6 +148,16 @@ for (const lost of ["store", "connection"]) {
   });
 }
 
+test("a store that fails in each search for the last messages does not extend the timeout", async (t) => {
+  const { gateway, store } = await connected(t, { cursor: "" });
+  const seen = await looped(store.follow("room", { last: 5, timeoutMs: 3000 }));
+  for (const expected of [[], [], ["unavailable"]]) {
+    await gateway.push(batch([], { problem: "away" }));
+    await gateway.pass(2000);
+    assert.deepEqual(seen, expected);
+  }
+});
+
 test("a reply does not move a cursor past a gap that was not told yet", async (t) => {
   const { gateway } = await following(t, { after: "old", last: 5 });
   await gateway.cut();

@@ -49,7 +49,7 @@ PROGRESS_S: Final = 5.0
 RETRY_S: Final = 0.5
 
 _WAIT_S: Final = 20.0
-# Blocked readers are looked at after this pause, which grows with their number.
+# Sessions with blocked readers are looked at after this pause, which grows with their number.
 _UNBLOCK_S: Final = 0.05
 _UNBLOCK_EACH_S: Final = 0.000_1
 # Progress that cannot wait for `PROGRESS_S` pauses so long, and so long for each reader. It then takes about 2 % of a core.
@@ -95,7 +95,7 @@ class FollowedLog:
         self._waiting = WaitingReads()
         self._reading: list[_Readers] = []
         self._parked: _Readers = {}
-        self._blocked: _Readers = {}
+        self._blocked: dict[Session, _Readers] = {}
         self._is_unblocking = False
         self._resuming: set[Session] = set()
         """Sessions in which a blocked reader has its turn. Its page may fill the outbox again, so the others stay blocked."""
@@ -118,7 +118,7 @@ class FollowedLog:
         del self.readers[reader]
         self._followers -= reader.is_follower
         self._parked.pop(reader, None)
-        self._blocked.pop(reader, None)
+        self._leave_blocked(reader)
         self._leave_feed(reader)
         self._waiting.discard(reader)
         self._resuming.discard(reader.session)
@@ -287,6 +287,7 @@ class FollowedLog:
                 else:
                     steps += self._advance(reader)
             yield steps
+            yield from self._resume(reader.session)
 
     def _answer_history(self, reader: Reader, page: Page) -> None:
         assert reader.request is not None
@@ -331,24 +332,35 @@ class FollowedLog:
         return steps
 
     def _block(self, reader: Reader) -> None:
-        self._blocked[reader] = None
+        self._blocked.setdefault(reader.session, {})[reader] = None
         if self._unblock_at == inf and not self._is_unblocking:
             self._unblock_at = self._follows.now + _UNBLOCK_S
 
+    def _leave_blocked(self, reader: Reader) -> None:
+        blocked = self._blocked.get(reader.session, {})
+        blocked.pop(reader, None)
+        if not blocked:
+            self._blocked.pop(reader.session, None)
+
     def _unblock(self) -> Job:
         """The next pause begins when this job ends. Else such jobs would pile up before the pages of the tail."""
-        for reader in self._each(self._blocked):
-            if not reader.has_room() or reader.session in self._resuming:
-                yield 1
-                continue
-            del self._blocked[reader]
-            steps = _READER_STEPS + self._advance(reader)
-            if reader in self._waiting:
-                self._resuming.add(reader.session)
-            yield steps
+        for session in list(self._blocked):
+            yield from self._resume(session)
+            yield 1
         self._is_unblocking = False
         if self._blocked:
             self._unblock_at = self._follows.now + _UNBLOCK_S + len(self._blocked) * _UNBLOCK_EACH_S
+
+    def _resume(self, session: Session) -> Job:
+        """Advance the blocked readers of a session while it has room, until one of them needs the store."""
+        for reader in self._each(self._blocked.get(session, ())):
+            if session in self._resuming or not reader.has_room():
+                return
+            self._leave_blocked(reader)
+            steps = _READER_STEPS + self._advance(reader)
+            if reader in self._waiting:
+                self._resuming.add(session)
+            yield steps
 
     def _join_feed(self, follower: Reader) -> None:
         header = follower.header

@@ -150,7 +150,7 @@ async def test_command_names_its_cursor_at_sigterm(node, store):
         await process.stdout.readline()
         process.terminate()
         cursor = (await process.stderr.read()).decode().split()[-1]
-        assert await process.wait() == 0
+        assert await process.wait() == -signal.SIGTERM
     await append(store, "term", [2])
     assert await take(store.follow("term", after=cursor), 1) == [2]
 

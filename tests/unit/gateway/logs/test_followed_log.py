@@ -244,6 +244,22 @@ def test_the_follows_of_a_slow_session_take_turns_and_few_pages_are_read_in_vain
     assert chat.sent_messages <= 40 + len(topics)
 
 
+def test_the_blocked_follows_of_a_session_that_reads_again_need_only_one_pause(chat):
+    tab = chat.follow("large", reads=False)
+    topics = [f"t{number}" for number in range(10)]
+    for topic in topics:
+        tab.ask("stores.follow", topic=topic)
+    chat.serve()
+    chat.post("large", data=bytes(200_000))
+    chat.post(*topics)
+    for _ in range(70):  # The gateway no longer has their page.
+        chat.post("other")
+    assert tab.news() == [1]
+    chat.advance(0.1)
+    chat.serve()
+    assert tab.news() == list(range(2, 12))
+
+
 def test_a_follow_that_ends_during_its_turn_does_not_keep_the_others_of_its_session_blocked(chat):
     tab = chat.follow("large", reads=False)
     tab.ask("stores.follow", topic="a")
