@@ -21,7 +21,7 @@ import msgspec
 import majula
 from benchmarks import node, report, targets
 from benchmarks.scope import Scope
-from majula.store.operations import FOLLOW, HISTORY, MOST_MESSAGES, UNFOLLOW, HistoryRequest
+from majula.store import operations  # `before` loads this module with releases that lack the names used here
 
 _SIZES = (10_000, 1_000_000)
 _TOPIC_MESSAGES = 50
@@ -103,13 +103,15 @@ class _Log:
             while not indexing.done():
                 self.figures.append_ms = max(self.figures.append_ms, await self._append_ms())
         # Each read scans the newest messages while they are too few to index. Their number must not decide the ratio.
-        await self._store.append_many([majula.NewMessage("other", _PAYLOAD)] * MOST_MESSAGES)
+        await self._store.append_many([majula.NewMessage("other", _PAYLOAD)] * operations.MOST_MESSAGES)
         await self.history(0)
 
     async def history(self, room: int) -> tuple[list[int], float]:
         """The sequence numbers that one request gives, and its seconds."""
         began = time.perf_counter()
-        answer = await self._client.ask(HISTORY, HistoryRequest(self.name, f"room.{room}", limit=_TOPIC_MESSAGES))
+        answer = await self._client.ask(
+            operations.HISTORY, operations.HistoryRequest(self.name, f"room.{room}", limit=_TOPIC_MESSAGES)
+        )
         spent_s = time.perf_counter() - began
         return [message.sequence for message in answer.messages], spent_s
 
@@ -118,12 +120,14 @@ class _Log:
         key = {"name": self.name, "topic": f"room.{room}"}
         sequences: list[int] = []
         began = time.perf_counter()
-        await socket.send_json({"method": "REQUEST", "operation": FOLLOW.name, "args": {**key, "last": _TOPIC_MESSAGES}, "id": 1})
+        await socket.send_json(
+            {"method": "REQUEST", "operation": "stores.follow", "args": {**key, "last": _TOPIC_MESSAGES}, "id": 1}
+        )
         while len(sequences) < _TOPIC_MESSAGES:
             package = await _receive(socket, "FOLLOWED")
             sequences += [message["sequence"] for message in package["args"]["messages"]]
         spent_s = time.perf_counter() - began
-        await socket.send_json({"method": "REQUEST", "operation": UNFOLLOW.name, "args": key, "id": 2})
+        await socket.send_json({"method": "REQUEST", "operation": "stores.unfollow", "args": key, "id": 2})
         await _receive(socket, "ACK")
         return sequences, spent_s
 
