@@ -486,10 +486,10 @@ def _cursor(text: str) -> str:
 @click.option("--for", "for_s", type=Duration(lasts=True), help="End after this time, such as 30s.")
 @node_options
 def follow(options: NodeOptions, *, name: str, topic: str, last: int, after: str, count: int | None, for_s: float | None) -> None:
-    """Print the messages of TOPIC in the log NAME until it is stopped.
+    """Print the messages of TOPIC in the log NAME until Ctrl-C.
 
     TOPIC may be a pattern. Each message comes once and in order, also across outages. Standard error tells of outages and of
-    possible gaps, and at the end names the cursor for --after. With --json, each message has its cursor.
+    possible gaps. At the end, also after SIGTERM, it names the cursor for --after. With --json, each message has its cursor.
     """
 
     async def run() -> None:
