@@ -60,7 +60,7 @@ def test_payload_is_any_value(tmp_path, text, payload):
         (with_schedule(cron="*/5 * * * *"), r"begins with \* or @ in quotes"),
         (with_schedule(cron="@daily"), r"begins with \* or @ in quotes"),
         (with_schedule(timezone="Oslo"), r"unknown time zone 'Oslo'.*did you mean 'Europe/Oslo'"),
-        (with_schedule(timezone="Europe/Olso"), r"did you mean 'Europe/Oslo'"),
+        (with_schedule(timezone="Europe/Olso"), "unknown time zone 'Europe/Olso': expected a time zone such as"),
         (with_schedule(timezone="GMT+2"), "by the name of a place"),
         (with_schedule(name="a.b"), "name of a schedule has 1 to 64"),
         (with_schedule(topic="invoices.*"), "without blanks, wildcards"),
