@@ -9,7 +9,6 @@ import re
 import zoneinfo
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
-from difflib import get_close_matches
 from functools import cache, lru_cache
 from typing import Final
 from zlib import crc32
@@ -40,6 +39,11 @@ _FIELDS: Final = (
 )
 """The name, the values and the longest step of each field."""
 _ZONE: Final = re.compile(r"[A-Za-z0-9_+-]{1,32}(?:/[A-Za-z0-9_+-]{1,32}){0,2}")
+_CITY: Final = re.compile(
+    r"(africa|america|antarctica|arctic|asia|atlantic|australia|europe|indian|pacific)/(?:.+/)?"
+    r"(?!(?:act|center|north|south|victoria|west)$)([^/]+)"
+)
+"""The area and the city of a zone, in lower case. The end of `US/Central` or `Australia/West` would fit other places too."""
 
 
 class Cron:
@@ -146,9 +150,26 @@ def find_zone(name: str) -> tzinfo:
         return zoneinfo.ZoneInfo(zones[wanted])
     if re.fullmatch(r"(gmt|utc)? ?[+-][0-9:]+", wanted):  # the sign of Etc/GMT+2 is the opposite
         raise ValueError("expected a time zone by the name of a place, such as Europe/Oslo, which also knows its summer time")
-    near = [zone for zone in zones if zone.endswith(f"/{wanted}")] or get_close_matches(wanted, zones, n=1, cutoff=0.8)
-    meant = f" (did you mean '{zones[near[0]]}'?)" if near else ""
-    raise ValueError(f"expected a time zone such as Europe/Oslo or UTC{meant}")
+    if meant := _surely_meant(wanted):
+        raise ValueError(f"expected a time zone such as Europe/Oslo or UTC (did you mean '{meant}'?)")
+    if re.fullmatch(r"[a-z]{1,3}t|msk", wanted):
+        raise ValueError(
+            "expected a time zone by the name of a place, such as Europe/Berlin or America/New_York: "
+            "an abbreviation may stand for several zones, or for only a part of the year"
+        )
+    raise ValueError("expected a time zone such as Europe/Oslo or UTC: a zone is named after an area and its largest city")
+
+
+def _surely_meant(wanted: str) -> str:
+    """The zone of this very city, or none. A name that only looks alike is hours off: Mumbai and Dubai, CEST and EST."""
+    zones = _zones_by_lower_case()
+    name = "/".join("_".join(part.split()) for part in wanted.split("/"))
+    if name in zones:
+        return zones[name]
+    for lower, zone in zones.items():
+        if (city := _CITY.fullmatch(lower)) and name in (city[2], f"{city[1]}/{city[2]}"):
+            return zone
+    return ""
 
 
 @cache

@@ -132,6 +132,33 @@ def test_names_that_are_no_zones_are_refused(zone):
         Cron("@daily", zone)
 
 
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("berlin", "Europe/Berlin"),
+        ("New York", "America/New_York"),
+        ("America/New York", "America/New_York"),
+        ("Europe / Oslo", "Europe/Oslo"),
+        ("America/La Rioja", "America/Argentina/La_Rioja"),
+    ],
+)
+def test_zone_of_the_same_city_is_suggested(typed, meant):
+    with pytest.raises(ValueError, match=f"did you mean '{meant}'"):
+        Cron("@daily", typed)
+
+
+@pytest.mark.parametrize("zone", ["Asia/Mumbai", "Europe/Olso", "Europe/Cordoba", "America/London", "Central", "North"])
+def test_no_zone_is_suggested_for_a_name_that_only_looks_alike(zone):
+    with pytest.raises(ValueError, match="an area and its largest city$"):
+        Cron("@daily", zone)
+
+
+@pytest.mark.parametrize("zone", ["CEST", "AEST", "ET", "ist", "PDT", "ACT", "MSK"])
+def test_abbreviation_is_refused_with_the_advice_to_name_a_place(zone):
+    with pytest.raises(ValueError, match=r"by the name of a place, .* an abbreviation may stand for several zones"):
+        Cron("@daily", zone)
+
+
 @given(st.integers(0, 4), st.lists(st.sampled_from([*"0135*/,-#LW?²", "31", "SUN", "FEB"]), min_size=1, max_size=6))
 def test_any_field_is_valid_or_refused_with_a_reason(position, parts):
     fields = ["*"] * 5
