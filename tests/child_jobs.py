@@ -141,6 +141,14 @@ def note_at_exit(path):
     atexit.register(note, path)
 
 
+def leave_thread_and_program(port):
+    """Leave a thread that keeps this process from exiting, and a program. The test's connection ends when both have."""
+    connection = socket.create_connection(("127.0.0.1", port))
+    subprocess.Popen(["sleep", str(FOREVER_S)], stdout=connection)
+    threading.Thread(target=connection.recv, args=(1,)).start()
+    connection.sendall(f"{os.getpid()}\n".encode())
+
+
 class NeedsTwo(Exception):
     def __init__(self, status, text):
         super().__init__(f"{status} {text}")

@@ -41,6 +41,7 @@ _log = logging.getLogger("majula.sdk")
 START_S = 300.0
 """The time in which a child must be ready. An initializer may load a large model."""
 _EXIT_S = 1.0  # for an idle child to end by itself, and for a killed one to be gone
+_RETIRE_S = 5.0  # for a child that has run its last job to end by itself
 _WATCH_S = 1.0
 _SIGNAL_S = 1.0  # for the worker to begin its drain, after a signal has reached a child
 _POLL_S = 0.005
@@ -68,7 +69,9 @@ class _Child:
     def __init__(self, setup: tuple[bytes, ...]) -> None:
         self.is_ready = False
         self.is_killed = False
+        self.jobs_begun = 0
         self._seen_at = time.monotonic()
+        self._ready_by = self._seen_at + START_S
         self._process: SpawnProcess | None = None
         self._lifeline: Any = None
         self._spawned: Future[ProcessPoolExecutor] = Future()
@@ -112,9 +115,9 @@ class _Child:
         if self.is_ready:
             return
         try:
-            if await self._wait(self._spawned, START_S):
+            if await self._wait(self._spawned, self._ready_by - time.monotonic()):
                 self._spawned.result()
-            if not (self._spawned.done() and await self._wait(self.work, START_S)):
+            if not (self._spawned.done() and await self._wait(self.work, self._ready_by - time.monotonic())):
                 raise NoChild(f"a child process was not ready after {START_S:g} s")
             failure = self.work.result()
         except BrokenProcessPool:
@@ -135,6 +138,7 @@ class _Child:
             self.work = self._spawned.result().submit(inside.run, message)
         except RuntimeError:  # the pool is broken, or the program ends
             return False
+        self.jobs_begun += 1
         return True
 
     async def outcome(self, timeout_s: float) -> Failure | None:
@@ -165,7 +169,7 @@ class _Child:
         return work.done()
 
     async def _cause_of_death(self) -> str:
-        await self.wait_for_exit()
+        await self.wait_for_exit(_EXIT_S)
         code = self._process.exitcode if self._process else None
         if code is None or code >= 0:
             return "has ended" if code is None else f"has ended with exit code {code}"
@@ -176,10 +180,10 @@ class _Child:
     def is_gone(self) -> bool:
         return self._spawned.done() and not self._is_alive()
 
-    async def wait_for_exit(self) -> None:
-        """Return when the process has ended, or after `_EXIT_S`."""
+    async def wait_for_exit(self, timeout_s: float) -> None:
+        """Return when the process has ended, or the time has passed."""
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + _EXIT_S
+        deadline = loop.time() + timeout_s
         while not self.is_gone and loop.time() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)  # only the pool's thread may wait for it
 
@@ -233,7 +237,14 @@ class Children:
     """
 
     def __init__(
-        self, handler: Callable[..., object], initializer: object, payload_type: Any, *, count: int, timeout_s: float | None
+        self,
+        handler: Callable[..., object],
+        initializer: object,
+        payload_type: Any,
+        *,
+        count: int,
+        timeout_s: float | None,
+        jobs_per_child: int | None,
     ) -> None:
         if initializer is not None and not callable(initializer):
             raise InvalidRequest("the initializer is not callable")
@@ -243,10 +254,13 @@ class Children:
         self._setup = tuple(_pickled(value, what) for what, value in parts.items())
         self._count = count
         self._timeout_s = inf if timeout_s is None else timeout_s
+        self._jobs_per_child = jobs_per_child
         self.is_ending = asyncio.Event()
         """Set by the worker when it drains or stops."""
         self._children: set[_Child] = set()  # also those that are killed, until the next one starts
         self._idle: deque[_Child] = deque()  # the last one has run a job most recently; those that start come first
+        self._retiring: dict[_Child, asyncio.Task[None]] = {}
+        self._freed: asyncio.Future[None] | None = None  # done when the next child becomes idle
 
     async def start(self) -> None:
         """Return when all children are ready. The first one starts alone, so that an error is printed once.
@@ -280,7 +294,7 @@ class Children:
             if isinstance(error, TimeoutError | ChildDied):
                 self._idle.appendleft(self._new_child())
             raise
-        self._idle.append(child)
+        self._take_back(child)
         if failure is None:
             return
         if failure.follows_signal and not failure.is_give_up:
@@ -289,6 +303,26 @@ class Children:
                 await asyncio.wait_for(self.is_ending.wait(), _SIGNAL_S)
                 raise RetryLater(0)
         raise failure.exception()
+
+    def _take_back(self, child: _Child) -> None:
+        """Keep a child for the next job, or replace it after its last one."""
+        if child.jobs_begun == self._jobs_per_child:
+            child.dismiss()
+            self._retiring[child] = asyncio.create_task(self._retire(child), name="majula retiring child")
+            if not self.is_ending.is_set():
+                self._idle.appendleft(self._new_child())
+            return
+        self._idle.append(child)
+        if self._freed is not None:
+            self._freed.set_result(None)
+            self._freed = None
+
+    async def _retire(self, child: _Child) -> None:
+        try:
+            await child.wait_for_exit(_RETIRE_S)
+        finally:
+            child.kill()  # also the programs that its jobs have left
+            del self._retiring[child]
 
     async def _hand_over(self, message: bytes) -> _Child:
         """Give a job to a child. One that has died while it was idle is no fault of the job."""
@@ -304,13 +338,29 @@ class Children:
 
     async def _begin(self, child: _Child, message: bytes) -> _Child:
         try:
-            await child.wait_until_ready()
+            if not child.is_ready:
+                child = await self._first_ready(child)
             if not child.submit(message):
                 raise NoChild(_PROGRAM_ENDS if _program_ends.is_set() else "a child process has ended while it had no job")
         except BaseException:
             child.kill()
             raise
         return child
+
+    async def _first_ready(self, starting: _Child) -> _Child:
+        """Wait for a child that starts. If another one finishes its job sooner, take that one in exchange."""
+        loading = asyncio.create_task(starting.wait_until_ready(), name="majula starting child")
+        try:
+            while not loading.done():
+                if self._idle and self._idle[-1].is_ready:
+                    self._idle.appendleft(starting)
+                    return self._idle.pop()
+                self._freed = self._freed or asyncio.get_running_loop().create_future()
+                await asyncio.wait([loading, self._freed], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            loading.cancel()
+        loading.result()
+        return starting
 
     def _new_child(self) -> _Child:
         child = _Child(self._setup)
@@ -323,14 +373,16 @@ class Children:
         try:
             for child in idle:
                 child.dismiss()
-            await asyncio.gather(*(child.wait_for_exit() for child in idle))
+            await asyncio.gather(*(child.wait_for_exit(_EXIT_S) for child in (*idle, *self._retiring)))
         finally:
             self.kill()
-        await asyncio.gather(*(child.wait_for_exit() for child in self._children))
+        await asyncio.gather(*(child.wait_for_exit(_EXIT_S) for child in self._children))
 
     def kill(self) -> None:
         """End all children now."""
         self._idle.clear()
+        for task in self._retiring.values():
+            task.cancel()
         for child in self._children:
             child.kill()
 

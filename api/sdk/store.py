@@ -228,6 +228,7 @@ class Store:
         handler_timeout_s: float | None = None,
         processes: bool = False,
         initializer: Initializer | None = None,
+        jobs_per_child: int | None = None,
         timeout_s: float = PATIENCE_S,
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
@@ -247,11 +248,13 @@ class Store:
             backoff_s: the pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
             handler_timeout_s: None: no limit. Else seconds after which the attempt fails, and an async handler is cancelled. One
                 that goes on, as a thread does, counts against `concurrency` until it returns. Its result is ignored.
-            processes: run the handler in `concurrency` spawned child processes. One that passes `handler_timeout_s` is killed,
-                and one that dies fails only its own job. The handler is a plain function at the top level of a module, and the
-                program starts below `if __name__ == "__main__":`. Context variables do not reach a child. While jobs are
-                short, up to 64 more are fetched; those that cannot begin within a second are handed back.
+            processes: run the handler in `concurrency` spawned child processes. One that dies fails only its own job. At
+                `handler_timeout_s`, the handler gets `SystemExit` and 5 s to clean up, and its child is then killed; on Windows,
+                at once. The handler is a plain function at the top level of a module, and the program starts below
+                `if __name__ == "__main__":`. Context variables do not reach a child. While jobs are short, up to 64 more are
+                fetched; those that cannot begin within a second are handed back.
             initializer: with `processes`, a function that each child calls before it imports the handler, as `django.setup`.
+            jobs_per_child: with `processes`, a child exits after this many jobs, and a new one replaces it. None: no limit.
             timeout_s: seconds to wait for the store at the beginning.
         Raises:
             Conflict: the store is a queue, and has a consumer of another name.
@@ -270,13 +273,20 @@ class Store:
             raise InvalidRequest(f"processes is True or False, not {processes!r:.80}; `concurrency` is the number of children")
         if initializer is not None and not processes:
             raise InvalidRequest("an initializer runs in child processes: add `processes=True`")
+        if jobs_per_child is not None:
+            if not (is_number(jobs_per_child) and isinstance(jobs_per_child, int) and jobs_per_child >= 1):
+                raise InvalidRequest(f"jobs_per_child is None, or a whole number from 1, not {jobs_per_child!r:.80}")
+            if not processes:
+                raise InvalidRequest("jobs_per_child replaces child processes: add `processes=True`")
         threads = getattr(handler, "majula_threads", None)  # of the synchronous client
         concurrency = min(concurrency, threads or concurrency)
         children = None
         if processes:
             from majula.api.sdk.children import Children  # noqa: PLC0415 - most programs need no multiprocessing
 
-            children = Children(handler, initializer, type, count=concurrency, timeout_s=handler_timeout_s)
+            children = Children(
+                handler, initializer, type, count=concurrency, timeout_s=handler_timeout_s, jobs_per_child=jobs_per_child
+            )
             handler, handler_timeout_s = children.run, None
         handler = to_completion(handler, type)
         worker = secrets.token_urlsafe(12)

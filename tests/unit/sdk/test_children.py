@@ -157,6 +157,8 @@ def local_class():
         ({"initializer": "django.setup"}, "the initializer is not callable"),
         ({"initializer": print, "processes": False}, "add `processes=True`"),
         ({"type": list[local_class()]}, "the type cannot be sent"),
+        ({"jobs_per_child": 5, "processes": False}, "jobs_per_child replaces child processes: add `processes=True`"),
+        *(({"jobs_per_child": wrong}, "jobs_per_child is None, or a whole number") for wrong in (0, -1, 1.5, True, "5")),
         ({"processes": 4}, "`concurrency` is the number of children"),
         ({"initializer": partial(child_jobs.exit_at_once, 3)}, "exit code 3 before it had the handler"),
         ({"initializer": partial(child_jobs.initialize, __file__)}, "OSError: the database is away at .* in initialize"),
@@ -292,6 +294,71 @@ async def test_a_worker_that_cannot_replace_its_child_hands_the_job_back_and_end
     with pytest.raises(Unavailable, match="the database is away"):
         await worker.wait()
     assert len(ends) == 1 and any(record.levelno == logging.ERROR for record in caplog.records)
+
+
+# --- jobs_per_child
+
+
+async def test_a_child_exits_in_good_order_after_its_last_job_whether_its_jobs_succeed_or_fail(client, tmp_path, caplog):
+    exits = tmp_path / "exits"
+    await start(client, jobs_per_child=3)
+    assert (await verdict_on(client, "note_at_exit", str(exits))).how == "done"
+    first, same, second = [await pid_of_child(client) for _ in range(3)]
+    assert first == same != second
+    await until(lambda: [one.pid for one in spawned()] == [second])
+    assert exits.read_text() == f"{first}\n" and "child.lost" not in caplog.text
+
+
+async def test_a_child_that_does_not_exit_after_its_last_job_is_killed_with_its_programs(client, monkeypatch):
+    monkeypatch.setattr(children, "_RETIRE_S", 0.01)
+    await start(client, jobs_per_child=1)
+    async with meeting() as (port, meet):
+        assert (await verdict_on(client, "leave_thread_and_program", port)).how == "done"
+        _, reader, _ = await meet()
+        assert await reader.read() == b""
+
+
+async def test_a_child_that_is_slow_to_exit_delays_no_job_and_ends_with_its_worker(client, monkeypatch):
+    monkeypatch.setattr(children, "_RETIRE_S", child_jobs.FOREVER_S)
+    worker = await start(client, jobs_per_child=1)
+    async with meeting() as (port, meet):
+        await verdict_on(client, "leave_thread_and_program", port)
+        _, reader, _ = await meet()
+        assert (await verdict_on(client, "nothing")).how == "done"
+        await worker.stop()
+        assert (spawned(), await reader.read()) == ([], b"")
+
+
+async def test_a_job_that_waits_for_a_new_child_takes_one_that_is_free_sooner(client, tmp_path):
+    gate = tmp_path / "gate"
+    await start(client, concurrency=2, jobs_per_child=2, initializer=partial(child_jobs.wait_while, gate))
+    gate.touch()
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("wait_for_test", port)))
+        busy, _, writer = await meet()
+        for number in (2, 3, 4):
+            topic = "tell_pid" if number == 4 else "nothing"
+            await client.answer("fetch", FetchAnswer([FetchedMessage(number, 1, f"r{number}", topic)], fetched().ack_s))
+            await (idle() if number == 4 else client.verdict())
+        writer.close()
+        errors = [(await client.verdict()).error for _ in range(2)]
+    assert f"<{busy}>" in "".join(errors)
+
+
+async def test_a_job_that_ends_in_a_drain_starts_no_child_and_its_own_exits_in_good_order(client, monkeypatch, tmp_path):
+    monkeypatch.setattr(children, "_EXIT_S", PATIENCE_S)
+    exits, starts = tmp_path / "exits", tmp_path / "starts"
+    worker = await start(client, jobs_per_child=2, initializer=partial(child_jobs.note, starts))
+    await verdict_on(client, "note_at_exit", str(exits))
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("wait_for_test", port)))
+        pid, _, writer = await meet()
+        draining = asyncio.create_task(worker.drain())
+        await idle()
+        writer.close()
+        assert (await client.verdict()).how == "done"
+    await draining
+    assert (spawned(), starts.read_text(), exits.read_text()) == ([], f"{pid}\n", f"{pid}\n")
 
 
 # --- the end
