@@ -97,13 +97,23 @@ async def test_settings_that_are_not_given_may_differ_but_the_kind_may_not(nodes
         await client.create_store("history")
 
 
-async def test_schedules_are_created_and_compared(client):
+async def test_schedules_that_differ_stay_and_the_warning_names_them_without_their_payload(client, caplog):
     schedule = {"name": "report", "cron": "@daily", "timezone": "europe/oslo", "topic": "report", "payload": {"days": [1, 2]}}
     for schedules in ([schedule], [schedule], ()):
         await client.create_store("timed", attempts=0, schedules=schedules)
     assert [one.name for line in (await client.stores()).stores for one in line.schedules] == ["report"]
-    with pytest.raises(Conflict, match="schedules"):
-        await client.create_store("timed", schedules=[schedule | {"cron": "@hourly"}])
+    before = (await client.config()).revision
+    changed = [schedule | {"cron": "@hourly", "payload": "private"}, schedule | {"name": "more"}]
+    await client.create_store("timed", schedules=changed)
+    assert [line for line in caplog.messages if "schedules" in line] == [
+        "schedules.differ store=timed schedules=report (payload, cron), more (missing): "
+        "the node keeps its own; give update_schedules=True to apply these, or use `majula config apply`"
+    ]
+    with pytest.raises(Conflict, match=r"\(attempts is 0, not 3\)"):
+        await client.create_store("timed", attempts=3, schedules=changed, update_schedules=True)
+    with pytest.raises(ConfigError, match="did you mean 'timezone'"):
+        await client.create_store("timed", schedules=[schedule | {"time_zone": "UTC"}], update_schedules=True)
+    assert (await client.config()).revision == before
 
 
 async def test_local_store_is_found_without_its_settings_although_another_node_offers_that_name(nodes, client):
