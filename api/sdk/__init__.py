@@ -12,6 +12,7 @@
 - `follower`: what `store.follow` and `store.history` return. `feeds`: the requests and frames that keep a follower supplied.
 - `backup_file`: the file that the backup of a store or a Raft group is written to.
 - `store_operations`: the steps of a store's creation, of a retry of dead letters, and of a backup.
+  `store_schedules`: how the schedules in a program differ from those of its store.
 - `config_changes`: read a node's configuration and change it, beside other clients.
 - `transfer`: progress and result of `client.upload` and `client.download`. `tunnels`: the leases of `client.tunnel`.
 - `requests`: operations that the node answers; `operations` has the rest of them, written by `make docs`.

@@ -556,14 +556,15 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         forward: str = "",
         local: bool | None = None,
         schedules: Sequence[Mapping[str, object]] = (),
+        update_schedules: bool = False,
         node: str = "",
         timeout_s: float = CREATE_S,
     ) -> Store:
         """Add a store to the configuration of a node, and return it once it answers. It needs the scope `admin:config`.
 
         If the node has the store already, nothing changes, so every worker may call this at its start. Only `kind` and the
-        settings that are given must be equal. Workers on several machines give the same `node`, unless the engine is `nats`.
-        A local store of another node is created too, but this client cannot use it.
+        settings that are given must be equal, except `schedules`. Workers on several machines give the same `node`, unless the
+        engine is `nats`. A local store of another node is created too, but this client cannot use it.
 
         Args:
             name: 1 to 59 letters, digits, _ and -.
@@ -577,7 +578,10 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             capture: topics and patterns whose publications are stored too.
             forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
             local: only the programs of its node reach it, so every node may have one of this name. Default: false.
-            schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone` and `payload`.
+            schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone`, `payload` and
+                `shared`. If those of an existing store differ, they stay, and the client logs the warning `schedules.differ`.
+            update_schedules: add or replace the given schedules by their names instead. The store keeps its other schedules.
+                It restarts only if one differs.
             node: the node that offers the store, by default this client's.
             timeout_s: seconds to wait for each of its steps.
         Raises:
@@ -600,7 +604,15 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             "schedules": list(schedules) or None,  # An older node does not know this key.
         }
         own_node = self.node_id
-        await store_operations.create(self, store, settings, node=node or own_node, own_node=own_node, timeout_s=timeout_s)
+        await store_operations.create(
+            self,
+            store,
+            settings,
+            node=node or own_node,
+            own_node=own_node,
+            timeout_s=timeout_s,
+            update_schedules=update_schedules,
+        )
         return store
 
     async def retry_dead_letters(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -15,6 +16,7 @@ from majula.api.sdk.backup_file import backup_file
 from majula.api.sdk.config_changes import read_and_change
 from majula.api.sdk.requests import ASK_S, Requests
 from majula.api.sdk.store import Store, check_store_name
+from majula.api.sdk.store_schedules import ScheduleChanges
 from majula.errors import Conflict, InvalidRequest, MajulaError, PermissionDenied, Unavailable
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.store import offers
@@ -26,6 +28,8 @@ CREATE_S = 30.0
 STEP_S = ASK_S + stores.WHOLE_STORE_S
 
 Ask = Callable[[Operation, msgspec.Struct], Awaitable[Any]]
+
+_log = logging.getLogger("majula.sdk")
 
 
 class Retried(msgspec.Struct):
@@ -46,7 +50,14 @@ class StoreBackup(msgspec.Struct, frozen=True):
 
 
 async def create(
-    client: Requests, store: Store, settings: Mapping[str, object], *, node: str, own_node: str, timeout_s: float
+    client: Requests,
+    store: Store,
+    settings: Mapping[str, object],
+    *,
+    node: str,
+    own_node: str,
+    timeout_s: float,
+    update_schedules: bool,
 ) -> None:
     """Create a store, as `Client.create_store` describes. node, own_node: the ids of its node and of the client's."""
     wanted = _with_defaults(_entry(store.name, settings))
@@ -65,7 +76,7 @@ async def create(
                     f"the node {offer.node} offers the store {store.name} already, and a second one would stop both: "
                     f"use `client.store`, or give node={offer.node!r}"
                 )
-    await configure(client, store.name, settings, node=node, timeout_s=timeout_s)
+    await configure(client, store.name, settings, node=node, timeout_s=timeout_s, update_schedules=update_schedules)
     if wanted.local and node != own_node:
         return  # this client cannot reach it
     # If the client may not peek, or the node is too old for that, the first request waits for the store instead.
@@ -74,12 +85,21 @@ async def create(
 
 
 async def configure(
-    client: Requests, name: str, settings: Mapping[str, object], *, node: str, timeout_s: float, dry_run: bool = False
+    client: Requests,
+    name: str,
+    settings: Mapping[str, Any],
+    *,
+    node: str,
+    timeout_s: float,
+    dry_run: bool = False,
+    update_schedules: bool = False,
 ) -> ConfigChangeAnswer:
     """Add an entry to the `stores` of a node, unless it has one of this name. A setting that is None is not given.
 
+    Schedules that differ are applied with `update_schedules`, and else logged as a warning.
+
     Raises:
-        Conflict: the node's store is of another kind, or differs in a setting that is given.
+        Conflict: the node's store is of another kind, or differs in another setting that is given.
     """
     entry = _entry(name, settings)
     wanted = _with_defaults(entry)
@@ -87,7 +107,13 @@ async def configure(
     def change_of(document: dict[str, Any]) -> dict[str, Any]:
         entries = _entries(document)
         if name in entries:
-            _check_same(_with_defaults(entries[name]), wanted, {"kind", *_given(settings)})
+            _check_same(_with_defaults(entries[name]), wanted, {"kind", *_given(settings)} - {"schedules"})
+            schedules = ScheduleChanges(entries[name].get("schedules", ()), settings.get("schedules") or ())
+            if update_schedules:
+                return {"stores": {name: {"schedules": change}}} if (change := schedules.change()) else {}
+            if differences := schedules.differences():
+                step = "the node keeps its own; give update_schedules=True to apply these, or use `majula config apply`"
+                _log.warning("schedules.differ store=%s schedules=%s: %s", name, ", ".join(differences), step)
             return {}
         # A mapping leaves the other entries as they are written. The node recognizes a new one by its `kind`.
         return {"stores": {name: entry | {"kind": wanted.kind}} if entries else [entry]}

@@ -54,7 +54,7 @@ class Cron:
     """
 
     def __init__(self, expression: str, timezone: str) -> None:
-        self._expression = _five_fields(expression)
+        self._expression = five_fields(expression)
         self._zone = find_zone(timezone)
         self.checksum = crc32(f"{self._expression} {self._zone}".encode())
         if self.next_after(CLOCK_IS_SET) == NEVER:
@@ -104,7 +104,7 @@ def _shown(time: int, zone: tzinfo) -> datetime:
     return datetime.fromtimestamp(time, zone).replace(tzinfo=None)
 
 
-def _five_fields(expression: str) -> str:
+def five_fields(expression: str) -> str:
     """The expression as `cronsim` reads it. Raises ValueError with the text of the problem."""
     if len(expression) > _MOST_CHARACTERS:
         raise ValueError(f"a cron expression has at most {_MOST_CHARACTERS} characters")

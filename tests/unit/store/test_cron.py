@@ -149,7 +149,7 @@ def test_zone_of_the_same_city_is_suggested(typed, meant):
 
 @pytest.mark.parametrize("zone", ["Asia/Mumbai", "Europe/Olso", "Europe/Cordoba", "America/London", "Central", "North"])
 def test_no_zone_is_suggested_for_a_name_that_only_looks_alike(zone):
-    with pytest.raises(ValueError, match="an area and its largest city$"):
+    with pytest.raises(ValueError, match=r"an area and its largest city$"):
         Cron("@daily", zone)
 
 
