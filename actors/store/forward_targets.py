@@ -29,6 +29,7 @@ from majula.errors import (
 from majula.store import records
 from majula.store.engine import Delivery, Record
 from majula.store.operations import LATEST_TIME, NewMessage, function_of
+from majula.store.schedules import SHARED_KEY
 
 _PAUSE_S: Final = 0.5
 _IDLE_S: Final = 60.0
@@ -70,10 +71,8 @@ class StreamTarget:
         return await asyncio.gather(*(self._publish(file_id, delivery) for delivery in batch))
 
     async def _publish(self, file_id: str, delivery: Delivery) -> MajulaError | None:
-        record = delivery.record
-        id = f"{file_id}.{delivery.sequence}" + (f".{record.mark:x}" if record.mark else "")  # without one: as 0.2 has sent it
         try:
-            await self._api.append([Record(record.topic, record.encoding, record.data, record.headers, id)])
+            await self._api.append([_record_of(file_id, delivery)])
         except MajulaError as error:
             return error
         return None
@@ -158,6 +157,15 @@ class MeshTarget:
         if isinstance(error, NoRoute) or not isinstance(error, CallerError | DiskFull):
             return inf
         return _RESTART_S if isinstance(error, NotFound | LimitReached) else 0.0
+
+
+def _record_of(file_id: str, delivery: Delivery) -> Record:
+    """A message for a stream. Its id is new, unless it is the job of a shared schedule, which all replicas send alike."""
+    record = delivery.record
+    if record.repeat_key.startswith(SHARED_KEY):
+        return Record(record.topic, record.encoding, record.data, record.headers, record.id, repeat_key=record.repeat_key)
+    id = f"{file_id}.{delivery.sequence}" + (f".{record.mark:x}" if record.mark else "")  # without one: as 0.2 has sent it
+    return Record(record.topic, record.encoding, record.data, record.headers, id)
 
 
 def _message_of(file_id: str, delivery: Delivery) -> NewMessage:

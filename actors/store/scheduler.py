@@ -34,10 +34,13 @@ class Scheduler:
     """The schedules of one store. The owner awaits `load`, and spawns `run`.
 
     Their states are only in the store's file, so a failed commit or a replaced file needs no care here.
+
+    Args:
+        queue: the site and the name of the store. Schedules with `shared` share their jobs with those of the same queue.
     """
 
-    def __init__(self, engine: SqliteEngine, *, node: str, record_bytes: int) -> None:
-        self._engine, self._node, self._record_bytes = engine, node, record_bytes
+    def __init__(self, engine: SqliteEngine, *, node: str, record_bytes: int, queue: str = "") -> None:
+        self._engine, self._node, self._record_bytes, self._queue = engine, node, record_bytes, queue
         self._schedules: list[tuple[Schedule, Cron]] = []
         self._next_due: dict[str, int] = {}
         self._refusals: dict[str, MajulaError] = {}  # by schedule, while its job waits
@@ -73,7 +76,7 @@ class Scheduler:
             return
         state, due = schedules.advance(former, cron, now)
         try:
-            jobs = [] if due is None else [self._job(schedule, cron.as_text(due))]
+            jobs = [] if due is None else [self._job(schedule, cron, due)]
             if state != former:
                 await self._engine.advance_schedule(schedule.name, state, jobs)
         except MajulaError as error:
@@ -84,9 +87,11 @@ class Scheduler:
             self._refusals.pop(schedule.name, None)
             self._next_due[schedule.name] = schedules.next_due(state, cron)
 
-    def _job(self, schedule: Schedule, due: str) -> Record:
-        headers = {schedules.SCHEDULE: schedule.name, schedules.DUE: due}
-        message = NewMessage(schedule.topic, schedule.payload, headers=headers, id=f"{schedule.name}@{due}")
+    def _job(self, schedule: Schedule, cron: Cron, due: int) -> Record:
+        due_text = cron.as_text(due)
+        headers = {schedules.SCHEDULE: schedule.name, schedules.DUE: due_text}
+        key = schedules.shared_key(self._queue, schedule.name, due) if schedule.shared else ""
+        message = NewMessage(schedule.topic, schedule.payload, headers=headers, id=f"{schedule.name}@{due_text}", repeat_key=key)
         return records.record_of(message, self._record_bytes, self._node)
 
     def lines(self) -> tuple[ScheduleLine, ...]:

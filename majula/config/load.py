@@ -32,7 +32,7 @@ from majula.config.schema.signaling_server import (
     is_server_file,
     node_of,
 )
-from majula.config.stores import check_stores
+from majula.config.stores import check_stores, warn_of_stores
 from majula.config.tokens import check_secret, check_tokens, other_secrets, warn_of_tokens
 from majula.config.values import name as checked_name
 from majula.config.values import public_key
@@ -255,6 +255,7 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     warn_of_issuers(config, places, warned)
     _warn_of_folders(config, places, warned)
     warn_of_policy(config, places, warned)
+    warn_of_stores(config, places, warned)
     rules.refuse_start(config, places, refused)
     _check_client_files(config, places, warned, refused)
     return LoadedConfig(

@@ -41,10 +41,29 @@ def check_stores(config: NodeConfig, places: Places, problems: Problems) -> None
         names.add(store.name)
         for key, problem in _problems_of(store, has_nats=config.nats is not None):
             problems.add(places.mark("stores", at, key), problem)
-        for place, problem in _problems_of_schedules(store):
+        for place, problem in _problems_of_schedules(store, has_nats=config.nats is not None):
             problems.add(places.mark("stores", at, "schedules", *place), problem)
         if store.name.endswith(DEAD) and store.attempts and places.is_given("stores", at, "attempts"):
             problems.add(places.mark("stores", at, "attempts"), "a store of dead letters has none of its own: remove 'attempts'")
+
+
+def warn_of_stores(config: NodeConfig, places: Places, warned: Problems) -> None:
+    """Add a warning for each queue whose jobs the replicas of this node would multiply, unless its schedules have `shared`."""
+    names = {store.name for store in config.stores}
+    for at, store in enumerate(config.stores):
+        undecided = [schedule.name for schedule in store.schedules if schedule.shared is None]
+        if not undecided or not store.forward:
+            continue
+        if config.nats is not None:
+            step = "set 'shared: true' for one job in all, or 'shared: false' if each node is to add one"
+        elif store.local and store.forward not in names:
+            step = "set 'shared: false' if that is meant, or keep the schedule at one node only"
+        else:
+            continue  # in a mesh, only one node can have this queue; or the jobs stay at this node
+        jobs = f"each node with the queue {store.name} adds its own job to {store.forward}"
+        warned.add(
+            places.mark("stores", at, "schedules"), f"{jobs} for the schedule {' and '.join(map(quote, undecided))}: {step}"
+        )
 
 
 def _circle_of(name: str, targets: Mapping[str, str]) -> list[str]:
@@ -76,7 +95,7 @@ def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
                 yield "capture", f"{quote(pattern)} overlaps {quote(other)}, so messages would be stored twice: keep one of them"
 
 
-def _problems_of_schedules(store: Store) -> Iterator[tuple[Path, str]]:
+def _problems_of_schedules(store: Store, *, has_nats: bool) -> Iterator[tuple[Path, str]]:
     if not store.schedules:
         return
     if store.kind != "queue":
@@ -93,6 +112,14 @@ def _problems_of_schedules(store: Store) -> Iterator[tuple[Path, str]]:
             yield (at, "name"), f"duplicate schedule {quote(schedule.name)}"
         for key, problem in _problems_of_schedule(schedule):
             yield (at, key), problem
+        if schedule.shared and not store.forward:
+            yield (
+                (at, "shared"),
+                "a shared schedule needs `forward` to JetStream, which keeps one job: add that, or remove 'shared'",
+            )
+        elif schedule.shared and not has_nats:
+            reason = "a store of the mesh keeps the jobs of each node, so only `forward` to JetStream can share a schedule"
+            yield (at, "shared"), f"{reason}: give it to a queue at the node of {store.forward} alone, without 'shared'"
 
 
 def _problems_of_schedule(schedule: StoreSchedule) -> Iterator[tuple[str, str]]:

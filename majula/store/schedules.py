@@ -9,6 +9,7 @@ clock that is set back repeats jobs. So a schedule follows the clock in both dir
 from __future__ import annotations
 
 from bisect import bisect_right
+from hashlib import blake2s
 from typing import Final, Protocol
 
 import msgspec
@@ -20,6 +21,8 @@ PAYLOAD_BYTES: Final = 2 << 10
 
 SCHEDULE, DUE = "Majula-Schedule", "Majula-Due"
 """The headers of a schedule's job."""
+SHARED_KEY: Final = "Majula-Shared."
+"""The start of the `repeat_key` of a shared schedule's job. `forward` passes on no other key."""
 
 CLOCK_IS_SET: Final = 1_577_836_800
 """The start of 2020. A clock before it is not set yet, as on a device without a battery."""
@@ -77,6 +80,15 @@ def next_due(state: ScheduleState, times: DueTimes) -> int:
     while run := _run_with(state, due):
         due = times.next_after(run[1])
     return due
+
+
+def shared_key(queue: str, schedule: str, due: int) -> str:
+    """The `repeat_key` by which JetStream keeps one of the jobs that replicas add. queue: its site and its name.
+
+    Only names and the time count, so replicas agree also while a release changes the payload. Replicas of different versions
+    must agree too: never change the result.
+    """
+    return SHARED_KEY + blake2s(f"{queue} {schedule} {due}".encode(), digest_size=16).hexdigest()
 
 
 def _latest_due(times: DueTimes, first_due: int, now: int) -> int:

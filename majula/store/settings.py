@@ -22,6 +22,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True):
     timezone: str = "UTC"
     topic: str
     payload: Any = None
+    shared: bool | None = None
 
 
 class StoreSettings(msgspec.Struct, frozen=True, kw_only=True):

@@ -18,6 +18,14 @@ class StoreSchedule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     timezone: Annotated[str, meta("The time zone of `cron`, such as `Europe/Oslo`.")] = "UTC"
     topic: Annotated[str, meta("The topic of its jobs.", "stored_topic")]
     payload: Annotated[Any, meta(f"The payload of its jobs, of at most {PAYLOAD_BYTES // KIB} KiB.", shown="`null`")] = None
+    shared: Annotated[
+        bool | None,
+        meta(
+            "With `forward` to JetStream, `true`: the nodes of a site that have this queue add one job together, if they forward "
+            "it within two minutes of the first. `false`: each node adds its own, and does not warn of that.",
+            shown="each node adds its own",
+        ),
+    ] = None
 
 
 class Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
+from contextlib import AsyncExitStack
 
 import pytest
 
 from majula.testing import Node
 from tests.cluster.rigs.store_rig import command, take
+from tests.nats_servers import NatsServers
+from tests.patience import PATIENCE_S, POLL_S
+from tests.releases import release_tree
 from tests.unit.store.rig import at
 from tests.wall_clock import Clock, library
 
@@ -100,3 +105,73 @@ async def test_schedules_change_while_the_node_runs_and_a_full_queue_is_in_the_s
         )
         await client.purge_store("jobs")
         assert await days_of_jobs(node) == ["2031-01-02"]
+
+
+@pytest.mark.parametrize("release", ["", "0.4.0"])
+async def test_workers_of_a_new_release_update_their_schedules_once_and_keep_those_of_the_operator(clock, release):
+    by_hand = "      - {name: manual, cron: '@yearly', topic: t, payload: {token: abc}}  # by the operator\n"
+    extra = f"processes: compact\nstores:\n  - name: jobs\n    schedules:\n{by_hand}"
+    environment = clock.environment | ({"PYTHONPATH": str(release_tree(release))} if release else {})
+    invoices = {"name": "invoices", "cron": "0 3 * * *", "timezone": "Europe/Oslo", "topic": "t"}
+
+    async def start_worker(payload):
+        worker = await node.connect()
+        await worker.create_store("jobs", schedules=[invoices | {"payload": payload}], update_schedules=True)
+
+    async with Node(extra=extra, environment=environment) as node:
+        client = await node.connect()
+        await start_worker({"days": 1, "dropped": True})
+        await next_times(node)
+        clock.show("2031-01-02T03:00:01")
+        await next_times(node)
+        before = (await client.config()).revision
+        for _ in range(2):
+            await asyncio.gather(*(start_worker({"days": 2, "password": "p"}) for _ in range(10)))
+            assert (await client.config()).revision == before + 1
+        assert list(await next_times(node)) == ["manual", "invoices"]
+        clock.show("2031-01-03T03:00:01")
+        assert await days_of_jobs(node) == ["2031-01-02", "2031-01-03"]
+        assert (await client.store("jobs").peek())[1].payload == {"days": 2, "password": "p"}
+        assert by_hand in await asyncio.to_thread(node.config.read_text)
+
+
+def replica(servers, clock, node_id, *, site="shop", queue="timer"):
+    entry = "cron: '0 3 * * *', topic: t"
+    schedules = f"[{{name: once, {entry}, shared: true}}, {{name: each, {entry}, shared: false}}, {{name: unsaid, {entry}}}]"
+    extra = f"""\
+processes: single
+nats: {{servers: {servers.urls}, site: {site}}}
+stores:
+  - {{name: jobs, engine: nats, replicas: 1, max_bytes: 1 MiB, attempts: 0}}
+  - {{name: {queue}, local: true, forward: jobs, attempts: 0, schedules: {schedules}}}
+"""
+    return Node(node_id=node_id, extra=extra, environment=clock.environment)
+
+
+async def forwarded_by(nodes):
+    """The jobs in the stream, after each node has added and forwarded what is due."""
+    for node in nodes:
+        client = await node.connect()
+        async with asyncio.timeout(PATIENCE_S):
+            while [line.messages for line in (await client.stores()).stores if line.schedules] != [0]:
+                await asyncio.sleep(POLL_S)
+    return await client.store("jobs").peek(limit=100)
+
+
+async def test_three_replicas_add_one_job_of_a_shared_schedule_and_warn_of_one_without_the_key(tmp_path, clock):
+    with NatsServers(tmp_path, jetstream=True) as servers:
+        async with AsyncExitStack() as stack:
+            nodes = [await stack.enter_async_context(replica(servers, clock, name)) for name in "abc"]
+            assert await forwarded_by(nodes) == []
+            id, headers = "once@2031-01-02T03:00:00Z", {"Majula-Schedule": "once", "Majula-Due": "2031-01-02T03:00:00Z"}
+            client = await nodes[0].connect()
+            for store in ("timer", "jobs"):  # as a handler would that passes its job on
+                await client.store(store).append("copy", None, headers=headers, id=id)
+            clock.show("2031-01-02T04:00:01")
+            jobs = await forwarded_by(nodes)
+            scheduled = sorted(job.headers["Majula-Schedule"] for job in jobs if job.topic == "t")
+            assert (scheduled, len(jobs)) == (["each"] * 3 + ["once"] + ["unsaid"] * 3, 9)
+            assert [job.topic for job in jobs if job.id == id] == ["copy", "t"]
+            (warning,) = [said["reason"] for said in nodes[0].said("config.warning") if "shared" in said["reason"]]
+            assert "for the schedule 'unsaid': set 'shared: true'" in warning
+            assert (await command(nodes[0], "status")).exit_code == 0

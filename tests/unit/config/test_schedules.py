@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from majula.admin.backup.create import named_files
+from majula.config import load_node_config
 from majula.config.changes.compare import differences
 from majula.config.changes.editing import edited
 from majula.config.plain import given_values
@@ -62,6 +63,8 @@ def test_payload_is_any_value(tmp_path, text, payload):
         (with_schedule(timezone="Oslo"), r"unknown time zone 'Oslo'.*did you mean 'Europe/Oslo'"),
         (with_schedule(timezone="Europe/Olso"), "unknown time zone 'Europe/Olso': expected a time zone such as"),
         (with_schedule(timezone="GMT+2"), "by the name of a place"),
+        (with_schedule(shared="true"), "a shared schedule needs `forward` to JetStream"),
+        (with_schedule("name: timer\n    forward: jobs", shared="true"), "a store of the mesh keeps the jobs of each node"),
         (with_schedule(name="a.b"), "name of a schedule has 1 to 64"),
         (with_schedule(topic="invoices.*"), "without blanks, wildcards"),
         (with_schedule(payload="{day: 2027-01-31}"), "'2027-01-31': put it in quotes"),
@@ -77,6 +80,32 @@ def test_payload_is_any_value(tmp_path, text, payload):
 def test_problem_of_a_schedule_names_its_cause(tmp_path, text, problem):
     with pytest.raises(ConfigError, match=problem):
         store_roles(tmp_path, text)
+
+
+NATS = "nats: {servers: ['nats://127.0.0.1:4222'], site: shop}\n"
+OUTBOX = "name: timer\n    local: true\n    forward: jobs"
+
+
+@pytest.mark.parametrize(
+    ("text", "step"),
+    [
+        (NATS + with_schedule(OUTBOX), "set 'shared: true'"),
+        (NATS + with_schedule("name: timer\n    forward: jobs"), "set 'shared: true'"),
+        (with_schedule(OUTBOX), "set 'shared: false' if that is meant"),
+        (NATS + with_schedule(OUTBOX, shared="true"), None),
+        (NATS + with_schedule(OUTBOX, shared="false"), None),
+        (with_schedule(OUTBOX, shared="false"), None),
+        (with_schedule(OUTBOX) + "  - {name: jobs, local: true}", None),
+        (with_schedule("name: timer\n    forward: jobs"), None),
+        (NATS + with_schedule(shared="false"), None),
+        (NATS + with_schedule(), None),
+    ],
+)
+def test_node_warns_only_where_its_replicas_would_multiply_a_job_unasked(tmp_path, text, step):
+    path = tmp_path / "node.yaml"
+    path.write_text(f"node_id: n1\n{text}\n")
+    warnings = [line for line in load_node_config(path).warnings if "for the schedule 'a'" in line]
+    assert [step in line for line in warnings] == ([True] if step else [])
 
 
 def test_largest_job_of_a_schedule_fits_the_lowest_limit_of_messages():

@@ -13,7 +13,7 @@ from majula.store.closed_file import count_waiting
 from majula.store.cron import Cron
 from majula.store.engine import Record
 from majula.store.file import Totals
-from majula.store.schedules import ScheduleState, advance, next_due
+from majula.store.schedules import ScheduleState, advance, next_due, shared_key
 from majula.store.settings import Schedule
 from majula.store.tables import Tables
 from tests.unit.store.rig import at, damaged, sql_edit
@@ -188,3 +188,10 @@ def test_earlier_releases_and_this_one_read_the_totals_of_each_other():
     earlier = msgspec.defstruct("Earlier", [(field.name, field.type) for field in fields[:13]], array_like=True)
     read = msgspec.msgpack.decode(msgspec.msgpack.encode(Totals("id", "queue", schedules={"a": STATE})), type=earlier)
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(read), type=Totals) == Totals("id", "queue")
+
+
+def test_key_of_a_shared_job_is_the_same_in_every_version_and_differs_with_each_name_and_the_time():
+    key = shared_key("shop/timer", "a", 1_800_000_000)
+    assert key == "Majula-Shared.ba1a715c4bf66c08d57498a395c5b90f"
+    others = [("depot/timer", "a", 0), ("shop/other", "a", 0), ("shop/timer", "b", 0), ("shop/timer", "a", 60)]
+    assert key not in [shared_key(queue, name, 1_800_000_000 + later_s) for queue, name, later_s in others]
