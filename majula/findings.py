@@ -379,6 +379,12 @@ RAFT_NO_LEADER: Final = _declare(
     "A Raft group is electing a leader.",
     "Wait; if it lasts, look at the links between its members.",
 )
+RAFT_FULL: Final = _declare(
+    "raft_full",
+    "problem",
+    "A Raft group has no room for another key of its usual size, or has just refused a write.",
+    "Delete keys, or raise `limit_bytes` at each member.",
+)
 RAFT_MEMBERS_MISSING: Final = _declare(
     "raft_members_missing",
     "warning",

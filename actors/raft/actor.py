@@ -420,6 +420,10 @@ class RaftGroupActor(MajulaActor):
 
         if member is not None:
             yield from missing_voter_findings(self.role, member.missing_voters(), apart=self._splits.apart)
+        # A learner never leads, so its `limit_bytes` refuses nothing.
+        if member is not None and not self.settings.is_learner:
+            group, limit_bytes = self.settings.group, self.settings.limit_bytes
+            yield from member.fullness.findings(member.state, self.loop.time(), group=group, limit_bytes=limit_bytes)
         if self._disk.is_unlinked:
             yield lost_file_finding(self.role, self.settings)
         yield from self._other_group_findings()

@@ -23,13 +23,14 @@ from majula.raft.comparison import CHECKPOINT, INTERVAL_S, Comparison
 from majula.raft.core import NotLeader, RaftCore, Timing, Write
 from majula.raft.expiry import Expiry
 from majula.raft.freshness import Freshness
+from majula.raft.fullness import Fullness
 from majula.raft.lanes import Lanes
 from majula.raft.messages import decode_message, encode_message
 from majula.raft.problems import Problem
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.snapshots import SnapshotPart, SnapshotSender, SnapshotWanted, decode_transfer, encode_transfer
 from majula.raft.splits import VoterClaim
-from majula.raft.state import Outcome, Snapshot, State, StateWrite
+from majula.raft.state import FULL, Outcome, Snapshot, State, StateWrite
 from majula.raft.store import Store
 from majula.system import clock
 from majula.wire.mesh import RAFT_TYPE, SNAPSHOT_TYPE
@@ -72,6 +73,7 @@ class RaftMember:
         self._actor, self.settings = actor, settings
         self._disk, self._transport, self._on_applied = disk, transport, on_applied
         self.state = state
+        self.fullness = Fullness()
         self.core = RaftCore(
             me=actor.node_id,
             member=store.file.member,
@@ -440,6 +442,8 @@ class RaftMember:
         state = self.state
         for entry in committed:
             outcome = state.apply(entry)
+            if outcome.result == FULL:
+                self.fullness.refused(self._actor.loop.time())
             if entry.index % CHECKPOINT == 0:
                 self._comparison.checkpoint(entry.index, state.hash)
             on_write = self._writes.pop(entry.index, None)

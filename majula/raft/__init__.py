@@ -24,7 +24,7 @@ in comments are those of the paper, or of Ongaro's thesis. Read in this order:
 - `groups`: where the members of each group run, and which one leads. `settings`: of the actor of a group.
 - `view`: which group of a name a gateway uses. `splits`: what a member does about another group of its name.
 - `restore`: a new group from a backup. `successors`: what one of `majula restore` waits for.
-- `copies`: files that no member uses.
+- `copies`: files that no member uses. `fullness`: the finding for a group at its limit.
 
 `tests/simulation/raft.py` runs whole groups with loss, crashes and lost disks.
 """

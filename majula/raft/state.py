@@ -144,6 +144,8 @@ class State:
         self.members = summary.members
         self.hash = summary.hash
         self.size_bytes = 0
+        self.refused_bytes = 0
+        """What the last write over the limit would have added; 0: the keys have grown since. It is not stored."""
         self.untimed: dict[str, Leased | None] = {}
         """The keys whose lease has begun or ended, until `Expiry` takes them."""
         self.scans = OpenScans()
@@ -211,7 +213,10 @@ class State:
             elif row is not None and isinstance(change, Delete | Expire):
                 growth -= size_of(row)
         if growth > 0 and self.size_bytes + growth > command.limit_bytes:
+            self.refused_bytes = growth
             return Outcome(revision, FULL)
+        if growth > 0:
+            self.refused_bytes = 0
         self.size_bytes += growth
         for change in command.changes:
             if (new := _made_by(change, revision)) is not None:

@@ -328,6 +328,17 @@ async def group_restarts_and_is_slow_to_elect(stage):
     await (await nodes[1].connect()).change_config({"raft": {"orders": {"election_s": 1.5}}}, timeout_s=PATIENCE_S)
 
 
+@scene(Expected(findings.RAFT_FULL, GROUP, "the group orders is full"))
+async def keys_fill_a_group(stage):
+    node = await stage.start(stage.node(raft=[{"group": "orders", "peers": ["a"], "limit_bytes": "64 KiB"}]))
+    orders = (await node.connect()).raft("orders")
+    yield
+    for key in range(6):
+        await until_passes(orders.put, str(key), bytes(10_000))
+    yield
+    await orders.delete("0")
+
+
 @scene(Expected(findings.ELECTION_NO_HOLDER, "election_group", "group 'reports': it is backed_by 'orders', and "))
 async def election_is_backed_by_a_group_that_does_not_exist(stage):
     client = await (await stage.start(stage.node())).connect()
