@@ -3,7 +3,8 @@
 Calls do not pass through it. Each gateway publishes its local part of the table `registrations`, and the router exchanges the
 functions with other nodes. The broker merges both into the table `services`, from which every gateway chooses providers itself.
 It makes the table `groups` likewise, which says where the members of Raft groups are and which ones lead. The gateways get that
-table, and each member on this node gets the entries of its own group.
+table, and each member on this node gets the entries of its own group. It also carries the claims to the names of stores
+between the config actor and other nodes.
 
 While the broker is down, the gateways use their copies. After a restart it gathers the local parts again. The rules are in
 `majula.tables` and `majula.rpc`.
@@ -17,13 +18,19 @@ from math import inf
 from majula import roles
 from majula.actorsystem.actor import MajulaActor, NoConfig
 from majula.messages.base import Address, Message, Role
-from majula.messages.config import FindOffers, GroupDestroyed, OffersFound, OtherMembers
+from majula.messages.config import (
+    AnnounceClaims,
+    ClaimsAcknowledged,
+    ClaimsFound,
+    FindClaims,
+    GroupDestroyed,
+    OtherMembers,
+    StoreClaim,
+)
 from majula.raft.groups import GROUPS, MEMBERS, GroupMerge
-from majula.rpc.services import REGISTRATIONS, SERVICES, ServiceMerge
-from majula.tables import Effect, TableExchange
-
-# The note of another node's offer is cut to this length. The note of a store is shorter.
-_NOTE_CHARACTERS = 64
+from majula.rpc.claims import NOTE_CHARACTERS
+from majula.rpc.services import NODE_SERVICES, REGISTRATIONS, SERVICES, ServiceMerge
+from majula.tables import Acknowledged, Effect, TableExchange
 
 
 class RpcBrokerActor(MajulaActor):
@@ -35,6 +42,10 @@ class RpcBrokerActor(MajulaActor):
 
         self._services = ServiceMerge()
         self._tables.gather_with_nodes(REGISTRATIONS, of=roles.GATEWAYS, into=SERVICES, merge=self._services, mesh="services")
+        # The config actor makes one change at a time, so only its last request of each kind can be open.
+        self._open_search: tuple[FindClaims, Address] | None = None
+        self._open_announcement: tuple[AnnounceClaims, Address] | None = None
+        self._last_token = 0
 
         self._groups = GroupMerge()
         self._groups_table = self._tables.gather_with_nodes(
@@ -60,8 +71,11 @@ class RpcBrokerActor(MajulaActor):
             case GroupDestroyed():
                 changes = self._groups.destroy(message.group, message.identities)
                 self._step(self._tables.change_gathered(MEMBERS, changes, self.loop.time()))
-            case FindOffers():
-                self.send(sender, self._find_offers(message))
+            case AnnounceClaims():
+                self._announce_claims(message, sender)
+            case FindClaims():
+                self._open_search = (message, sender)
+                self._answer_search()
             case _:
                 table_effects = self._tables.receive(message, sender, self.loop.time())
                 if table_effects is None:
@@ -83,16 +97,44 @@ class RpcBrokerActor(MajulaActor):
             "groups_unreadable": self._groups.unreadable,
         }
 
-    def _find_offers(self, request: FindOffers) -> OffersFound:
-        """List the other nodes that provide the requested functions."""
+    def _announce_claims(self, request: AnnounceClaims, sender: Address) -> None:
+        """Send the claims of this node to the others, and ask for their acknowledgements if the sender waits for them."""
+        now = self.loop.time()
+        self._open_search = None
+        self._open_announcement = None
+        table_effects: list[Effect] = []
+        if changes := self._services.claims.set_own(request.claims):
+            table_effects += self._tables.change_gathered(REGISTRATIONS, changes, now)
+        if request.wait_s:
+            self._open_announcement = (request, sender)
+            self._last_token += 1
+            table_effects += self._tables.confirm(NODE_SERVICES, self._last_token, now, timeout_s=request.wait_s)
+        self._step(table_effects)
+
+    def _answer_announcement(self, token: int) -> None:
+        if self._open_announcement is not None and token == self._last_token:
+            request, sender = self._open_announcement
+            self.send(sender, ClaimsAcknowledged(request.number))
+
+    def _answer_search(self) -> None:
+        """List the offers and claims of other nodes, unless the config actor waits for them to change."""
+        if self._open_search is None:
+            return
+        request, sender = self._open_search
         providers = self._services.of_other_nodes(request.functions)
-        offers = tuple((provider.function, provider.node, provider.note[:_NOTE_CHARACTERS]) for provider in providers)
-        return OffersFound(request.number, offers)
+        offered = [StoreClaim(one.function, one.node, one.note[:NOTE_CHARACTERS], "offered") for one in providers]
+        claims = (*offered, *self._services.claims.of_other_nodes(request.functions))
+        if claims != request.unlike:
+            self._open_search = None
+            self.send(sender, ClaimsFound(request.number, claims))
 
     def _step(self, table_effects: list[Effect]) -> None:
-        """Carry out the effects of the tables, update the Raft members, and set the timer."""
+        """Carry out the effects of the tables, answer the config actor, update the Raft members, and set the timer."""
         # The exchange merges the local parts by itself, so the changes that it returns need no handling.
-        self._tables.carry_out(table_effects, self.send, self.loop.time())
+        for news in self._tables.carry_out(table_effects, self.send, self.loop.time()):
+            if isinstance(news, Acknowledged):
+                self._answer_announcement(news.token)
+        self._answer_search()
         self._update_members()
         self._arm_timer()
 

@@ -23,6 +23,7 @@ from majula.actors.config.handlers import ConfigHandlers
 from majula.actors.config.losses import Losses
 from majula.actors.config.revocations import Revocations
 from majula.actors.config.rollout import RunnerLink, SettingsRollout
+from majula.actors.config.store_claims import StoreClaims
 from majula.actors.config.stores import StoreQuestions
 from majula.actors.config.temporary import TemporaryPorts
 from majula.actors.config.tokens import TokenWriter
@@ -75,7 +76,9 @@ class ConfigActor(MajulaActor):
         token_store = await asyncio.to_thread(TokenStore, Path(config.data_dir), secrets.token_bytes)
         self._runner = RunnerLink(self)
         self._stores = StoreQuestions(self)
+        self._claims = StoreClaims(self)
         live = self._live = await asyncio.to_thread(self._open, config)
+        self._claims.follow(live.config)
         losses = Losses(Path(config.data_dir))
         await losses.follow(live.config)
         declared = declared_of(live.config)
@@ -91,7 +94,16 @@ class ConfigActor(MajulaActor):
         self._temporary = TemporaryPorts(self, live, changing, self._disk, self._tokens, self._rollout, self._withdrawals)
         self._revocations = Revocations(self, self._tokens, self._withdrawals, self._temporary)
         self._transactions = Transactions(
-            self, live, changing, self._disk, self._tokens, self._rollout, self._withdrawals, self._temporary, losses
+            self,
+            live,
+            changing,
+            self._disk,
+            self._tokens,
+            self._rollout,
+            self._withdrawals,
+            self._temporary,
+            losses,
+            self._claims,
         )
         self.serve(ConfigHandlers(self._transactions), self._tokens, self._revocations, self._temporary)
         self.spawn(self._transactions.follow_file(), name="config file")
@@ -100,6 +112,8 @@ class ConfigActor(MajulaActor):
         self._tokens.role_changed(role, address, incarnation)
         if address is None and role.startswith(roles.RAFT_GROUPS):
             self._live.validator.voters.pop(role.removeprefix(roles.RAFT_GROUPS), None)
+        if address is not None and role == roles.RPC_BROKER:
+            self._claims.announce()
         if address is not None:
             self._withdrawals.role_started(role)
         self._rollout.role_changed(role, address)
@@ -181,7 +195,8 @@ class ConfigActor(MajulaActor):
             why_unusable,
             prepare,
             self._stores.count,
-            find_offers=self._stores.find_offers,
+            find_offers=self._claims.find_offers,
+            claim_stores=self._claims.win,
             descriptors=descriptors,
         )
         error = live.begin(is_first=self.incarnation == 1, at=time.time(), now=clock.now(), unstored=self._unstored.revision)

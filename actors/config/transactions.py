@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from majula.actors.config.disk import ConfigDisk
 from majula.actors.config.losses import Losses
 from majula.actors.config.rollout import SettingsRollout
+from majula.actors.config.store_claims import StoreClaims
 from majula.actors.config.temporary import TemporaryPorts, audit_notes
 from majula.actors.config.tokens import TokenWriter
 from majula.actors.config.withdrawals import WithdrawalSender
@@ -49,6 +50,7 @@ class Transactions:
     withdrawals: WithdrawalSender
     temporary: TemporaryPorts
     losses: Losses
+    claims: StoreClaims
     _reloads: asyncio.Queue[str] = field(default_factory=lambda: asyncio.Queue(1), init=False)
 
     async def reload(self, who: str, source: str, *, is_dry: bool = False) -> ConfigChangeAnswer:
@@ -70,7 +72,7 @@ class Transactions:
             before, temporary = self.rollout.varying_children(), self.live.temporary
             entries = self._named_entries()
             policy = self.live.config.mesh.remote_policy
-            outcome = await asyncio.to_thread(change, who=who, at=time.time())
+            outcome = await asyncio.to_thread(self._run, change, who)
             if outcome.is_new:
                 await self.disk.changed()
                 detail = {**outcome.audit_detail(), **changed_entries(entries, self._named_entries())}
@@ -98,6 +100,13 @@ class Transactions:
         if ends_caller:  # the answer must leave before the caller's session closes
             self.actor.spawn(self.tokens.publish_declared(), name="tokens.declared")
         return answer
+
+    def _run(self, change: Callable[..., Outcome], who: str) -> Outcome:
+        """Make a change, in its thread. However it ends, other nodes learn at once which stores this one has."""
+        try:
+            return change(who=who, at=time.time())
+        finally:
+            self.actor.loop.call_soon_threadsafe(self.claims.follow, self.live.config)
 
     def _named_entries(self) -> dict[str, object]:
         return named_entries(self.live.config, self.live.tunnel)

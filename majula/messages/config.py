@@ -4,9 +4,12 @@ config -> any role       Settings (the role applies them and answers with Settin
 runner -> config         Attach (send me changes too), Reload (SIGHUP was received), ClosedListeners
 config -> runner         Settings, Condition, Prepare (answered by Prepared)
 config -> supervisor     the supervisor's own Settings (`Children`), and those of its children, for their next start
+config -> rpc_broker     AnnounceClaims (answered by ClaimsAcknowledged), FindClaims (answered by ClaimsFound)
 """
 
 from __future__ import annotations
+
+from typing import Literal
 
 import msgspec
 
@@ -137,18 +140,52 @@ class OtherMembers(Message, frozen=True, array_like=True, tag="config.OtherMembe
     entries: dict[str, bytes]
 
 
-class FindOffers(Message, frozen=True, array_like=True, tag="config.FindOffers"):
-    """Ask the RPC broker which other nodes offer these functions. number: chosen by the sender."""
+class StoreClaim(msgspec.Struct, frozen=True, array_like=True):
+    """A node's claim to the name of a store. function, note: as in the offer of the store's `append`.
+
+    state: `wanted`: a change under way may still fail. `configured`: the node has the store. `offered`: the store runs; nodes of
+    0.4.0 and older announce only this.
+    """
+
+    function: str
+    node: str
+    note: str
+    state: Literal["wanted", "configured", "offered"]
+
+
+class AnnounceClaims(Message, frozen=True, array_like=True, tag="config.AnnounceClaims"):
+    """Give the RPC broker all claims of this node. Of two for one function, the later counts.
+
+    number: chosen by the sender. wait_s: how long the sender waits for ClaimsAcknowledged; 0: it wants none.
+    """
+
+    number: int
+    claims: tuple[StoreClaim, ...]
+    wait_s: float
+
+
+class ClaimsAcknowledged(Message, frozen=True, array_like=True, tag="config.ClaimsAcknowledged"):
+    """The answer to AnnounceClaims: the brokers of all reachable nodes have the claims."""
+
+    number: int
+
+
+class FindClaims(Message, frozen=True, array_like=True, tag="config.FindClaims"):
+    """Ask the RPC broker for the claims of other nodes to these functions. It forgets an earlier question that is still open.
+
+    number: chosen by the sender. unlike: an earlier answer; the broker answers only when the claims differ from it.
+    """
 
     number: int
     functions: tuple[str, ...]
+    unlike: tuple[StoreClaim, ...] | None = None
 
 
-class OffersFound(Message, frozen=True, array_like=True, tag="config.OffersFound"):
-    """The answer to FindOffers. offers: the function, the node and the note of each."""
+class ClaimsFound(Message, frozen=True, array_like=True, tag="config.ClaimsFound"):
+    """The answer to FindClaims."""
 
     number: int
-    offers: tuple[tuple[str, str, str], ...]
+    claims: tuple[StoreClaim, ...]
 
 
 class CountWaiting(Message, frozen=True, array_like=True, tag="config.CountWaiting"):

@@ -5,6 +5,7 @@ Read in this order:
 
 - `services`: the tables `registrations` (a local part for each gateway) and `services` (all merged), and a gateway's view
   of them.
+- `claims`: the names of stores that nodes have or want, which travel with the services.
 - `choice`: which provider gets a call.
 - `absences`: which functions have gone with their gateway, and are expected back.
 - `pending`: the calls that wait for an answer, with their deadlines, and what happens to them when a caller or provider

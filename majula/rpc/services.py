@@ -3,7 +3,7 @@
 There are four tables, with one entry for each function and provider (`service_key`):
 
     registrations   a local part for each gateway
-    node.services   made from all local parts, for the other nodes; without the functions of local stores
+    node.services   made from all local parts, for the other nodes; without the functions of local stores, with `claims`
     mesh.services   the services of the other nodes, by `NODE\\nKEY`
     services        all merged by the RPC broker; entries of other nodes have the same keys as in `mesh.services`
 
@@ -21,6 +21,7 @@ import msgspec
 from majula import roles
 from majula.errors import InvalidRequest
 from majula.messages.base import DECODE_ERRORS, Role
+from majula.rpc.claims import Claims
 from majula.rpc.operations import Service as PublicService
 from majula.tables.gathering import Changes, OwnedValues
 from majula.tables.mesh import far_role, split_mesh_key
@@ -220,6 +221,8 @@ class ServiceMerge:
         self.unreadable = 0
         """Entries that are malformed or out of range. They are ignored."""
         self._mesh: dict[str, bytes] = {}
+        self.claims = Claims()
+        """The entries of `node.services` and `mesh.services` that are no services."""
 
     def apply(self, owner: Role, entries: Mapping[str, bytes], removed: Iterable[str]) -> Changes:
         removed = list(removed)
@@ -244,6 +247,8 @@ class ServiceMerge:
         removed = list(removed)
         changes: Changes = {}
         for mesh_key, value in entries.items():
+            if self.claims.take(mesh_key, value):
+                continue
             far = _far(value, mesh_key)
             if far is None:
                 self.unreadable += 1
@@ -251,6 +256,7 @@ class ServiceMerge:
                 continue
             changes[mesh_key] = self._mesh[mesh_key] = far
         for mesh_key in removed:
+            self.claims.drop(mesh_key)
             if mesh_key in self._mesh:
                 del self._mesh[mesh_key]
                 changes[mesh_key] = None
@@ -262,6 +268,8 @@ class ServiceMerge:
         return [_decode(self._mesh[key]) for key in keys]
 
     def for_mesh(self, key: str) -> bytes | None:
+        if key in self.claims.own:
+            return self.claims.own[key]
         value = self._value(key)
         if value is not None and key.startswith(STORE_PREFIX) and _decode(value).is_local:
             return None

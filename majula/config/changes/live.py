@@ -2,7 +2,7 @@
 
 Each change, whether by the file, the API or a rollback, takes three steps:
 
-1. The text is read as at a start, and `validation` checks it against what runs.
+1. The text is read as at a start, and `validation` checks it against what runs. New stores win their names (`rival_stores`).
 2. `persistence` writes it as the next revision. A change by API or rollback also replaces the operator's file.
 3. It becomes active. `Outcome.settings` has the new settings of each role that they affect.
 
@@ -31,7 +31,7 @@ from majula.config.changes.engines import Count
 from majula.config.changes.outcome import Outcome
 from majula.config.changes.persistence import OperatorFile, RevisionWriter, UnstoredRevision
 from majula.config.changes.revisions import RevisionStore, Source
-from majula.config.changes.rival_stores import FindOffers
+from majula.config.changes.rival_stores import ClaimStores, FindOffers, StoreContest
 from majula.config.changes.temporary import TemporaryTunnels
 from majula.config.changes.validation import ChangeValidator, Proposal, count_nothing
 from majula.config.checks.check import Certificate
@@ -49,7 +49,7 @@ from majula.config.role_settings import gateway_role, listening_of
 from majula.config.schema.node import NodeConfig
 from majula.config.schema.tunnel import Tunnel
 from majula.config.watched import watched_paths
-from majula.errors import ConfigError, ConfigProblem, Conflict, InvalidRequest, MajulaError, NotFound
+from majula.errors import ConfigError, ConfigProblem, Conflict, InvalidRequest, MajulaError, NotFound, Unavailable
 from majula.gateway.capacity import MAX_DESCRIPTORS
 from majula.messages.base import Role
 from majula.messages.config import Condition, Listening, RunnerSettings
@@ -78,6 +78,7 @@ class LiveConfiguration:
         derive: returns the settings of each role.
         prepare: binds the listening sockets. Called before a change, and again with the old sockets if the change fails.
         certificate, count, find_offers, is_managed_node: see `ChangeValidator`.
+        claim_stores: wins the names of new stores against other nodes.
         descriptors: how many file descriptors each process of the node may open.
     """
 
@@ -93,6 +94,7 @@ class LiveConfiguration:
         prepare: Prepare = lambda listening: "",
         count: Count = count_nothing,
         find_offers: FindOffers = lambda functions: (),
+        claim_stores: ClaimStores = lambda contest: None,
         is_managed_node: bool = False,
         descriptors: int = MAX_DESCRIPTORS,
     ) -> None:
@@ -103,6 +105,7 @@ class LiveConfiguration:
         self.validator = ChangeValidator(
             certificate=certificate, count=count, find_offers=find_offers, is_managed_node=is_managed_node
         )
+        self._claim_stores = claim_stores
         self._derive = derive
         self._prepare = prepare
         self._descriptors = descriptors
@@ -213,7 +216,7 @@ class LiveConfiguration:
         """Carry out `config.change`.
 
         Raises:
-            InvalidRequest, Conflict, ConfigError, DiskFull: nothing has changed.
+            InvalidRequest, Conflict, ConfigError, DiskFull, Unavailable: nothing has changed.
         """
         if (request.change is None) == (not request.text):
             raise InvalidRequest("give either 'change' or 'text'")
@@ -359,6 +362,7 @@ class LiveConfiguration:
         # The text may be the same while a secret that it refers to has changed.
         is_new = not is_dry and (text != self.newest.text or bool(items))
         with self._bind_listeners(proposal):
+            self._win_stores(proposal, source, is_dry=is_dry)
             if is_new:
                 self.writer.append(self.newest, wanted, source=source, who=who, at=at)
                 self._running = active_config(self.config, wanted.config)
@@ -372,6 +376,22 @@ class LiveConfiguration:
         if is_dry:
             return Outcome(answer, is_new, settings={})
         return Outcome(answer, is_new, settings=self._activate())
+
+    def _win_stores(self, proposal: Proposal, source: Source, *, is_dry: bool) -> None:
+        """Make sure that no other node creates one of the new stores at the same moment.
+
+        Raises:
+            Conflict, Unavailable: as `StoreContest`. For the file it is ConfigError, which the node's status then shows.
+        """
+        contest = StoreContest(proposal.active_before, proposal.active_after, is_dry=is_dry)
+        if not contest.functions:
+            return
+        try:
+            self._claim_stores(contest)
+        except (Conflict, Unavailable) as error:
+            if source == "file":
+                raise ConfigError.of([ConfigProblem(error.message, proposal.wanted.source)]) from None
+            raise
 
     def _propose(self, wanted: LoadedConfig) -> Proposal:
         running = active_config(self._running, wanted.config)
@@ -447,13 +467,14 @@ def open_live(
     count: Count = count_nothing,
     *,
     find_offers: FindOffers = lambda functions: (),
+    claim_stores: ClaimStores = lambda contest: None,
     descriptors: int = MAX_DESCRIPTORS,
 ) -> LiveConfiguration:
     """The configuration of a running node; call its `begin`. Reads files: call it in a thread.
 
     Args:
         certificate: see `check.Certificate`. prepare: see `Prepare`. count: see `engines.Count`.
-        find_offers: see `rival_stores.FindOffers`. descriptors: see `LiveConfiguration`.
+        find_offers: see `rival_stores.FindOffers`. claim_stores, descriptors: see `LiveConfiguration`.
     Raises:
         ConfigError: the configuration of the start cannot be read again.
     """
@@ -471,6 +492,7 @@ def open_live(
         prepare=prepare,
         count=count,
         find_offers=find_offers,
+        claim_stores=claim_stores,
         is_managed_node=settings.is_managed_node,
         descriptors=descriptors,
     )
