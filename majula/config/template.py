@@ -133,7 +133,7 @@ _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
     ProxyAcme: ({"email": "you@example.org", "agree_tos": True, "ca_file": "./acme-ca.crt"},),
     ProxyCertificate: ({"cert_file": "./shop.crt", "key_file": "./shop.key"},),
     Store: ({"name": "outbox", "forward": "events"},),
-    StoreSchedule: ({"name": "report", "cron": "0 3 * * *", "topic": "reports.send"},),
+    StoreSchedule: ({"name": "report", "cron": "0 3 * * *", "topic": "reports.send", "shared": False},),
     RaftGroup: ({"group": "group-1", "peers": [_NODE, "node2", "node3"], "dbpath": "./raft-group-1"},),
     MeshPeer: ({"id": "node2", "key": "00112233445566778899aabbccddeeff" * 2, "addresses": ["192.0.2.2:29090"]},),
     RemoteRule: ({"nodes": ["*"]},),
