@@ -5,6 +5,7 @@ A job's topic says what `handle` does. Its payload is the argument.
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import ctypes
 import multiprocessing
@@ -15,6 +16,7 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -79,6 +81,44 @@ def wait_for_test(port):
         connection.sendall(f"{os.getpid()}\n".encode())
         if connection.recv(1):
             raise OSError("the test lets this job fail")
+
+
+def clean_up(payload):
+    """Hang. Once interrupted, wait for the test, and then end in the given way."""
+    port, way = payload
+    try:
+        with suppress(Exception):
+            wait_for_test(port)
+    except SystemExit:
+        wait_for_test(port)
+        if way == "raise":
+            raise
+        if way != "return":
+            raises(way)
+
+
+def hang_with_own_signals(path):
+    for number in (signal.SIGUSR1, signal.SIGALRM):
+        signal.signal(number, signal.SIG_IGN)
+    try:
+        asyncio.run(asyncio.sleep(FOREVER_S))
+    finally:
+        note(path, "cleaned")
+
+
+def hang_in_größe(_):  # noqa: PLC2401 - `faulthandler` escapes such names
+    while True:
+        with suppress(BaseException):
+            time.sleep(FOREVER_S)
+
+
+def interrupt_fork_and_program(number):
+    """Give up with the exit codes of a fork and of a program that get this signal."""
+    if not (pid := os.fork()):
+        signal.raise_signal(number)
+        os._exit(0)
+    program = subprocess.run(["sh", "-c", f"kill -{number} $$"], check=False)
+    raise majula.GiveUp(f"{os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])} {program.returncode}")
 
 
 def hold_lock_beside_program(port):
@@ -222,14 +262,14 @@ def wait_while(path):
         time.sleep(0.01)
 
 
-def work(address, store, *, is_async=False, concurrency=2):
+def work(address, store, *, is_async=False, concurrency=2, drain_s=30):
     """A whole worker program."""
 
     async def main():
         async with majula.connect(address) as client:
             await client.store(store).consume("workers", handle, concurrency=concurrency, processes=True)
             print("ready", flush=True)
-            await client.run_until_stopped()
+            await client.run_until_stopped(timeout_s=drain_s)
 
     if is_async:
         majula.run(main())
@@ -237,8 +277,8 @@ def work(address, store, *, is_async=False, concurrency=2):
     with majula.sync.connect(address) as client:
         client.store(store).consume("workers", handle, concurrency=concurrency, processes=True)
         print("ready", flush=True)
-        client.run_until_stopped()
+        client.run_until_stopped(timeout_s=drain_s)
 
 
 if __name__ == "__main__":
-    work(*sys.argv[1:3], is_async="async" in sys.argv)
+    work(*sys.argv[1:3], is_async="async" in sys.argv, drain_s=0.1 if "hasty" in sys.argv else 30)

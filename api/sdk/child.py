@@ -10,6 +10,7 @@ import faulthandler
 import inspect
 import os
 import pickle
+import re
 import signal
 import sys
 import traceback
@@ -23,11 +24,17 @@ from tblib import Traceback
 from majula.api.sdk.callbacks import error_text
 from majula.api.sdk.failures import free_locals, leading
 from majula.api.sdk.jobs import PLAIN_ONLY, GiveUp, RetryLater, StoredMessage, check_result
-from majula.system.process import isolate_child, on_fork
+from majula.system.process import catch_interrupt, isolate_child, on_fork
 from majula.system.terminal import SHUTDOWN_SIGNALS
 
 _MOST_FRAMES = 100  # the innermost ones
 _MOST_CAUSES = 8
+_DUMPED_FRAME = re.compile(r'^  File "(.+)", line (\d+) in (.+)$', re.MULTILINE)
+_ESCAPE = re.compile(r"\\(x[0-9a-f]{2}|u[0-9a-f]{4}|U[0-9a-f]{8})")
+
+
+class JobInterrupted(SystemExit):
+    """Raised in a handler whose time is up. `except Exception`, asyncio and gevent all let a SystemExit pass."""
 
 
 class Failure(NamedTuple):
@@ -87,18 +94,57 @@ def _innermost(trace: TracebackType | None) -> TracebackType | None:
     return trace
 
 
+def traceback_of_dump(dump: str) -> TracebackType | None:
+    """The frames of the handler in a stack that `faulthandler` has written. None: it shows no handler."""
+    frames: list[tuple[str, int, str]] = []
+    for file, line, function in _DUMPED_FRAME.findall(_ESCAPE.sub(lambda escape: chr(int(escape[1][1:], 16)), dump)):
+        if file == __file__:
+            break
+        if function == "_process_worker":  # the pool's own loop: the job has not begun, or has ended
+            return None
+        frames.insert(0, (file, int(line), function))
+    return _traceback_of(frames)
+
+
+def traceback_of_interrupt(failure: Failure) -> TracebackType | None:
+    """The frames of the handler that a `JobInterrupted` has passed.
+
+    Those of Cython, as in gevent, are left out. Their paths are relative, so they would look like the program's own.
+    """
+    steps = traceback.walk_tb(failure.exception().__traceback__)
+    frames = [(frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in steps]
+    return _traceback_of([frame for frame in frames if frame[0] != __file__ and os.path.isabs(frame[0])])
+
+
+def _traceback_of(frames: list[tuple[str, int, str]]) -> TracebackType | None:
+    """frames: file, line and function, the outermost first."""
+    lines = [f'File "{file}", line {line}, in {function}' for file, line, function in frames]
+    trace: TracebackType | None = Traceback.from_string("\n".join(lines), strict=False).as_traceback() if lines else None
+    return trace
+
+
 class _State:
     handler: Callable[[StoredMessage], object]
     lifeline: Any  # a connection of multiprocessing, whose class differs by system
+    stack_pipe: Any
     was_signalled = False
+    is_interruptible = False
 
 
 _state = _State()
 
 
-def begin(lifeline: Any, worker: int) -> None:
-    """Leave the signals to the worker, and end with it. lifeline: a pipe that only the worker can write. worker: its pid."""
+def begin(lifeline: Any, stack_pipe: Any, worker: int) -> None:
+    """Leave the signals to the worker, and end with it.
+
+    Args:
+        lifeline: a pipe that only the worker can write.
+        stack_pipe: a pipe that tells the worker where an interrupt has found this process.
+        worker: its pid.
+    """
     _state.lifeline = lifeline
+    _state.stack_pipe = stack_pipe
+    catch_interrupt(_interrupt_job, stack_pipe.fileno())
     # systemd signals each process of a service. With SIG_IGN, the programs that a handler starts would ignore the signals too.
     for number in SHUTDOWN_SIGNALS:
         signal.signal(number, _note_signal)
@@ -110,6 +156,13 @@ def begin(lifeline: Any, worker: int) -> None:
 
 def _note_signal(*_: object) -> None:
     _state.was_signalled = True
+
+
+def _interrupt_job(*_: object) -> None:
+    """Raise only within a handler, and only once: the pool's own code and the handler's cleanup must go on."""
+    if _state.is_interruptible:
+        _state.is_interruptible = False
+        raise JobInterrupted("the worker has interrupted this job")
 
 
 def _restore_signals() -> None:
@@ -135,7 +188,7 @@ def run(message: bytes) -> Failure | None:
     _state.was_signalled = False
     pid, exit_code = os.getpid(), 0
     try:
-        _finish(_state.handler(pickle.loads(message)))  # noqa: S301 - the worker has pickled what it had decoded
+        _call_handler(message)
     except BaseException as raised:
         exit_code = (raised.code or 0) if isinstance(raised, SystemExit) and isinstance(raised.code, int | None) else 1
         failure = _failure_of_job(leading(raised))
@@ -146,6 +199,14 @@ def run(message: bytes) -> Failure | None:
         if os.getpid() != pid:  # a fork of the handler must not answer for the job
             os._exit(exit_code)
     return None
+
+
+def _call_handler(message: bytes) -> None:
+    try:
+        _state.is_interruptible = True
+        _finish(_state.handler(pickle.loads(message)))  # noqa: S301 - the worker has pickled what it had decoded
+    finally:
+        _state.is_interruptible = False
 
 
 def _failure_of_job(error: BaseException) -> Failure:

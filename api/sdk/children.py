@@ -2,6 +2,9 @@
 
 Each child has a `ProcessPoolExecutor` of its own. The children of one pool share a queue and its lock, so one that is killed
 takes the others with it (decision 0025).
+
+A child whose job must end is interrupted, and killed when its handler has ended or its time to clean up has passed. It gets no
+further job, so a late interrupt cannot hit one. Nothing that its handler returns or raises changes the verdict.
 """
 
 from __future__ import annotations
@@ -34,12 +37,17 @@ from majula.api.sdk.failures import NoChild, describe
 from majula.api.sdk.jobs import PLAIN_ONLY, ChildDied, RetryLater, StoredMessage, overdue
 from majula.api.sdk.subscription import DRAIN_S
 from majula.errors import InvalidRequest
+from majula.system.process import interrupt, read_stack
 from majula.system.programs import KILL, signal_group
 
 _log = logging.getLogger("majula.sdk")
 
 START_S = 300.0
 """The time in which a child must be ready. An initializer may load a large model."""
+CLEANUP_S = 5.0
+"""The time from the interrupt of an overdue job to the kill of its child."""
+STOP_CLEANUP_S = 2.0
+"""The same when the worker stops. The whole stop must fit into the 5 s that the guide tells programs to leave for it."""
 _EXIT_S = 1.0  # for an idle child to end by itself, and for a killed one to be gone
 _RETIRE_S = 5.0  # for a child that has run its last job to end by itself
 _WATCH_S = 1.0
@@ -70,10 +78,12 @@ class _Child:
         self.is_ready = False
         self.is_killed = False
         self.jobs_begun = 0
+        self._is_interrupted = False
         self._seen_at = time.monotonic()
         self._ready_by = self._seen_at + START_S
         self._process: SpawnProcess | None = None
         self._lifeline: Any = None
+        self._stack_pipe: Any = None
         self._spawned: Future[ProcessPoolExecutor] = Future()
         self.work: Future[Failure | None]
         _living.add(self)
@@ -97,8 +107,9 @@ class _Child:
             raise NoChild(_PROGRAM_ENDS)
         context = _Context()
         lifeline, self._lifeline = context.Pipe(duplex=False)
-        with lifeline:
-            pool = ProcessPoolExecutor(1, context, inside.begin, (lifeline, os.getpid()))
+        self._stack_pipe, stack_pipe = context.Pipe(duplex=False)
+        with lifeline, stack_pipe:
+            pool = ProcessPoolExecutor(1, context, inside.begin, (lifeline, stack_pipe, os.getpid()))
             self._results = vars(pool)["_result_queue"]._writer
             self.work = pool.submit(inside.load, *setup)
         if sys.version_info < (3, 11, 5):  # or the pool waits for ever to write a large job to a dead child (CPython's gh-94777)
@@ -142,15 +153,41 @@ class _Child:
         return True
 
     async def outcome(self, timeout_s: float) -> Failure | None:
-        """The failure of the job; None: it has succeeded. Raises TimeoutError or ChildDied if its handler has not ended."""
+        """The failure of the job; None: it has succeeded. Raises TimeoutError or ChildDied if it has not ended by itself."""
         if not await self._wait(self.work, timeout_s):
-            raise overdue(timeout_s)
+            await self.end_job(CLEANUP_S)
+            raise self._with_place(overdue(timeout_s))
+        if self._is_interrupted:
+            raise NoChild(_PROGRAM_ENDS)
         try:
             return self.work.result()
         except BrokenProcessPool:
             if self.is_killed:
                 raise NoChild(_PROGRAM_ENDS) from None
             raise ChildDied(f"the job's process {await self._cause_of_death()}") from None
+
+    def interrupt(self) -> bool:
+        """Raise `JobInterrupted` in the running handler, once. False: there is no cleanup to wait for."""
+        if self.is_killed or self.work.done() or not (self.pid and self._is_alive()):
+            return False
+        if not self._is_interrupted:
+            self._is_interrupted = True  # before the handler can end: another thread may await its outcome
+            self._is_interrupted = interrupt(self.pid)
+        return self._is_interrupted
+
+    async def end_job(self, cleanup_s: float) -> None:
+        """Interrupt the running handler, and wait for its end, for `cleanup_s` at most."""
+        if self.interrupt():
+            await self._wait(self.work, cleanup_s)
+
+    def _with_place(self, error: TimeoutError) -> TimeoutError:
+        """Give an error the traceback of the place at which the job was interrupted."""
+        failure = self.work.result() if self.work.done() and not self.work.exception() else None
+        if failure is not None and failure.name == inside.JobInterrupted.__name__:
+            return error.with_traceback(inside.traceback_of_interrupt(failure))  # under gevent, the dump shows only the hub
+        error.__cause__ = failure.exception() if failure else None  # as of a cleanup that has failed
+        dump = "" if self._stack_pipe.closed else read_stack(self._stack_pipe.fileno())
+        return error.with_traceback(inside.traceback_of_dump(dump))
 
     async def _wait(self, work: Future[Any], timeout_s: float) -> bool:
         loop = asyncio.get_running_loop()
@@ -203,8 +240,12 @@ class _Child:
             self._process.kill()  # one that starts has no group yet
             self._break_pool()
             spawned.result().shutdown(wait=False)
-        if self._lifeline is not None:
-            self._lifeline.close()
+        self._close_pipes()
+
+    def _close_pipes(self) -> None:
+        for pipe in (self._lifeline, self._stack_pipe):
+            if pipe is not None:
+                pipe.close()
 
     def _break_pool(self) -> None:
         """End the pool by a result that it cannot read. It misses a death for as long as forks of the child hold its pipes."""
@@ -224,8 +265,7 @@ class _Child:
     def abandon(self) -> None:
         """This is a fork of the worker, which must neither keep the child alive nor end it."""
         self.is_killed = True
-        if self._lifeline is not None:
-            self._lifeline.close()
+        self._close_pipes()
         _living.discard(self)
 
 
@@ -280,7 +320,7 @@ class Children:
     async def run(self, message: StoredMessage) -> None:
         """Run a job, and raise what its handler has raised. Its time limit begins when a child has it.
 
-        If it is cancelled, the child is killed.
+        If it is cancelled, the handler is interrupted, and the child is killed within `STOP_CLEANUP_S`.
 
         Raises:
             TimeoutError, ChildDied: the handler has not ended.
@@ -289,6 +329,12 @@ class Children:
         child = await self._hand_over(pickle.dumps(message))
         try:
             failure = await child.outcome(self._timeout_s)
+        except asyncio.CancelledError:
+            try:
+                await child.end_job(STOP_CLEANUP_S)
+            finally:
+                child.kill()
+            raise
         except BaseException as error:
             child.kill()
             if isinstance(error, TimeoutError | ChildDied):
@@ -303,6 +349,11 @@ class Children:
                 await asyncio.wait_for(self.is_ending.wait(), _SIGNAL_S)
                 raise RetryLater(0)
         raise failure.exception()
+
+    @property
+    def cleanup_s(self) -> float:
+        """The longest time that `run` takes after it is cancelled."""
+        return STOP_CLEANUP_S
 
     def _take_back(self, child: _Child) -> None:
         """Keep a child for the next job, or replace it after its last one."""
@@ -417,6 +468,7 @@ def _end_with_program() -> None:
     for child in ready:
         child.dismiss()
     concurrent.futures.wait([child.work for child in ready], DRAIN_S)
+    concurrent.futures.wait([child.work for child in ready if child.interrupt()], STOP_CLEANUP_S)
     for child in children:
         child.kill()
 

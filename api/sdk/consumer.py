@@ -51,7 +51,7 @@ _MOST_EXCUSES = 10  # deliveries without a failure, after which a refusal counts
 # How long the end of a worker waits.
 _LAST_FETCH_S = 1.0  # for its open fetch; the store may be away, or too old to end it
 _LAST_LINE_S = 0.02  # for a handler that has just told the program that its work is done
-_THREAD_S = 1.0  # for a thread, which cannot be cancelled, and for a child, which would be killed
+_THREAD_S = 1.0  # for a thread, which cannot be cancelled, and for a child, which would be interrupted
 _VERDICTS_S = 2.0
 
 _Tasks = Set[asyncio.Task[Any] | None]
@@ -158,7 +158,7 @@ class Consumer:
     async def drain(self, *, timeout_s: float = DRAIN_S) -> None:
         """Fetch no more, and return when the messages at hand, and those on their way, are handled and settled.
 
-        It does not wait for a handler that is past its `handler_timeout_s`.
+        It does not wait for a handler that is past its `handler_timeout_s`, except for the cleanup in a child process.
 
         Raises:
             DeadlineExceeded: some are still being handled, and go on until `stop` hands them back.
@@ -178,8 +178,8 @@ class Consumer:
         """Fetch no more, cancel the running handlers, and hand their messages back. That counts as no failure.
 
         Other workers get them at once. A handler that awaits a thread has a second to finish; after that, its message is handed
-        back for `ack_s` later. A child process has a second too, and is then killed. It waits 2 s at most for the store, and not
-        for a handler that is past its `handler_timeout_s`.
+        back for `ack_s` later. A handler in a child process has a second too. It is then interrupted, and has 2 s to clean up
+        before it is killed. `stop` waits 2 s at most for the store, and not for a task or thread past its `handler_timeout_s`.
         """
         own = callers()
         if calling := self._held.get(_receipt.get("")):  # perhaps through another task, as of `wait_for`
@@ -192,6 +192,8 @@ class Consumer:
     async def _stop(self, own: _Tasks, *, cleanup_s: float | None) -> None:
         """Stop the worker. own: handlers that wait for this, and go on. cleanup_s: how long cancelled handlers may take."""
         self._is_stopping = True
+        if cleanup_s is not None and self._children is not None:  # a job goes back only when its child is killed
+            cleanup_s += self._children.cleanup_s
         self._fetch_no_more(_LAST_FETCH_S)
         await self._until(lambda: not self._unconcluded(own), timeout_s=_LAST_LINE_S)
         self._cut_off(own, spares_threads=True)

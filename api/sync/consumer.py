@@ -23,7 +23,7 @@ class Consumer(Wrapper[AsyncConsumer]):
     def drain(self, *, timeout_s: float = DRAIN_S) -> None:
         """Fetch no more, and return when the messages at hand, and those on their way, are handled and settled.
 
-        It does not wait for a handler that is past its `handler_timeout_s`.
+        It does not wait for a handler that is past its `handler_timeout_s`, except for the cleanup in a child process.
 
         Raises:
             DeadlineExceeded: some are still being handled, and go on until `stop` hands them back.
@@ -34,6 +34,7 @@ class Consumer(Wrapper[AsyncConsumer]):
         """Fetch no more, and give the running handlers a second to finish.
 
         The others go on in their threads. Their messages are handed back for `ack_s` later, which counts as no failure.
-        Child processes are killed instead, and their messages are handed back at once.
+        A handler in a child process is interrupted instead, and has 2 s to clean up. Its child is then killed, and its message is
+        handed back at once.
         """
         self._thread.wait(self._async.stop())

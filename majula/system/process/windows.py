@@ -7,6 +7,7 @@ import ctypes
 import mmap
 import signal
 import sys
+from collections.abc import Callable
 from contextlib import ExitStack
 from ctypes.wintypes import BOOL, DWORD, HANDLE
 from typing import Final
@@ -56,6 +57,20 @@ def join_job_of_parent(parent: int) -> None:
         _winapi.DuplicateHandle(own, job, holder, 0, False, _winapi.DUPLICATE_SAME_ACCESS)
         if not limit(job, _EXTENDED_LIMITS, ctypes.byref(limits), ctypes.sizeof(limits)) or not enter(job, own):
             raise last_error()
+
+
+def catch_interrupt(handler: Callable[[int, object], None], stack_descriptor: int) -> None:
+    """Do nothing: see `interrupt`."""
+
+
+def interrupt(pid: int) -> bool:
+    """Return False: Windows has no signal that ends a blocking call of one process."""
+    return False
+
+
+def read_stack(descriptor: int) -> str:
+    """Return no stack: see `interrupt`."""
+    return ""
 
 
 def untouched_memory(size: int) -> mmap.mmap:

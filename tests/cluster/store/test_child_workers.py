@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -25,6 +26,7 @@ ROOT = Path(child_jobs.__file__).parent.parent
 GOOD_JOBS = 200
 STORES = {"mixed": {"attempts": 2}, "held": {"ack_s": 1}, "pool": {"attempts": 2}}
 STORES |= {name: {} for name in ("async", "sync", "service", "killed", "unguarded", "unclosed")}
+STORES |= {name: {} for name in ("late", "twice", "left", "leaky", "green")}
 
 OWN_POOL = """
 import sys, majula
@@ -47,8 +49,22 @@ import sys, majula
 from majula.api.sdk import children
 from tests.child_jobs import handle
 children.DRAIN_S = 0.1
-majula.sync.connect(sys.argv[1]).store("unclosed").consume("workers", handle, processes=True)
+majula.sync.connect(sys.argv[1]).store(sys.argv[2]).consume("workers", handle, processes=True)
 sys.stdin.readline()
+"""
+
+GREEN = """
+from gevent import monkey; monkey.patch_all()
+import sys, time, majula
+def convert(message):
+    try:
+        time.sleep(3600)
+    finally:
+        print("cleaned")
+if __name__ == "__main__":
+    with majula.sync.connect(sys.argv[1]) as client:
+        client.store("green").consume("workers", convert, processes=True, handler_timeout_s=1, jobs_per_child=1)
+        client.run_until_stopped()
 """
 
 FORKING = """
@@ -102,8 +118,8 @@ async def test_good_jobs_run_once_beside_ones_that_hang_crash_and_hold_the_inter
     ledger = tmp_path / "ledger"
     overdue = "TimeoutError: the handler has not returned within its handler_timeout_s of 3 s"
     reasons = {
-        "hang": overdue,
-        "hold_lock": overdue,
+        "hang": f"{overdue} at {child_jobs.__file__}:{child_jobs.hang.__code__.co_firstlineno + 2} in hang",
+        "hold_lock": f"{overdue} at {child_jobs.__file__}:{child_jobs.hold_lock.__code__.co_firstlineno + 1} in hold_lock",
         "killed": "ChildDied: the job's process was killed by SIGKILL, perhaps for lack of memory",
         "segfault": "ChildDied: the job's process was killed by SIGSEGV",
         "bug": f"KeyError: 'email' at {child_jobs.__file__}:{child_jobs.bug.__code__.co_firstlineno + 1} in bug",
@@ -146,6 +162,54 @@ async def test_a_signal_to_all_processes_drains_the_worker_and_spends_no_attempt
     assert (await client.store(name).peek(), await dead_letters(client, name)) == ([], {})
 
 
+@pytest.mark.parametrize("name", ["late", "twice"])
+async def test_a_job_that_a_drain_cuts_off_cleans_up_and_is_neither_done_nor_failed(node, client, name):
+    store, kind = client.store(name), "hasty" if name == "late" else "async"
+    async with meeting() as (port, meet), running("-m", "tests.child_jobs", node.address(), name, kind) as worker:
+        await store.append("clean_up", [port, "return"])
+        await meet()
+        worker.send_signal(signal.SIGTERM)
+        if name == "twice":
+            worker.send_signal(signal.SIGINT)
+        *_, cleaning = await meet()
+        cleaning.close()
+        await worker.communicate()
+    (job,) = await store.fetch("workers", wait_s=PATIENCE_S / 2)
+    assert job.failures == 0
+
+
+async def test_a_job_that_the_end_of_its_program_cuts_off_cleans_up_and_is_neither_done_nor_failed(node, client):
+    async with meeting() as (port, meet), running("-c", UNCLOSED, node.address(), "left") as worker:
+        await client.store("left").append("clean_up", [port, "return"])
+        await meet()
+        worker.stdin.close()
+        *_, cleaning = await meet()
+        cleaning.close()
+        assert await worker.wait() == 0
+    (job,) = await client.store("left").fetch("workers", wait_s=PATIENCE_S / 2)
+    assert job.failures == 0
+
+
+async def test_an_overdue_job_under_gevent_cleans_up_and_its_line_is_named(node, client, tmp_path):
+    (tmp_path / "worker.py").write_text(GREEN)
+    async with running(tmp_path / "worker.py", node.address()) as worker:
+        await client.store("green").append("convert", 1)
+        assert await worker.stdout.readline() == b"cleaned\n"
+        await until_empty(client.store("green"))
+    assert (await dead_letters(client, "green"))["convert"].endswith("worker.py:6 in convert")
+
+
+async def test_short_jobs_run_once_while_their_children_are_replaced(node, client, tmp_path):
+    ledger, starts = tmp_path / "ledger", tmp_path / "starts"
+    await client.store("leaky").append_many(NewMessage("good", [str(ledger), number]) for number in range(GOOD_JOBS))
+    with await asyncio.to_thread(majula.sync.connect, node.address()) as blocking:
+        options = {"concurrency": 2, "processes": True, "jobs_per_child": 40, "initializer": partial(child_jobs.note, starts)}
+        await asyncio.to_thread(blocking.store("leaky").consume, "workers", child_jobs.handle, **options)
+        await until_empty(client.store("leaky"))
+    assert sorted(map(int, ledger.read_text().split())) == list(range(GOOD_JOBS))
+    assert len(starts.read_text().split()) >= GOOD_JOBS // 40
+
+
 async def test_a_child_that_holds_the_lock_ends_with_its_killed_worker_although_that_has_a_fork(node, client):
     async with meeting() as (port, meet), running("-c", FORKING, node.address()) as worker:
         await worker.stdout.readline()
@@ -161,7 +225,7 @@ async def test_a_child_that_holds_the_lock_ends_with_its_killed_worker_although_
 
 
 async def test_a_program_ends_although_its_client_is_open_and_a_job_hangs(node, client):
-    async with meeting() as (port, meet), running("-c", UNCLOSED, node.address()) as worker:
+    async with meeting() as (port, meet), running("-c", UNCLOSED, node.address(), "unclosed") as worker:
         await client.store("unclosed").append("wait_for_test", port)
         _, reader, _ = await meet()
         await worker.communicate(b"\n")

@@ -21,10 +21,12 @@ import pytest
 
 from majula.api.sdk import children, consumer, prefetch
 from majula.api.sdk.callbacks import error_text
-from majula.api.sdk.child import Failure
+from majula.api.sdk.child import Failure, traceback_of_dump
+from majula.api.sdk.jobs import overdue
 from majula.api.sdk.store import Store
 from majula.errors import InvalidRequest, PermissionDenied, Unavailable
 from majula.store.operations import FetchAnswer, FetchedMessage
+from majula.system.process.posix import INTERRUPT_SIGNAL
 from tests import child_jobs
 from tests.patience import PATIENCE_S, until
 from tests.unit.sdk.handlers import meeting
@@ -294,6 +296,118 @@ async def test_a_worker_that_cannot_replace_its_child_hands_the_job_back_and_end
     with pytest.raises(Unavailable, match="the database is away"):
         await worker.wait()
     assert len(ends) == 1 and any(record.levelno == logging.ERROR for record in caplog.records)
+
+
+# --- the interrupt
+
+
+@pytest.fixture
+def patient_cleanup(monkeypatch):
+    monkeypatch.setattr(children, "CLEANUP_S", child_jobs.FOREVER_S)
+    monkeypatch.setattr(children, "STOP_CLEANUP_S", child_jobs.FOREVER_S)
+    monkeypatch.setattr(consumer, "_THREAD_S", 0.01)
+
+
+WAYS = ["raise", "return", "throttled", "refused"]
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_an_overdue_job_cleans_up_and_fails_with_its_line_however_its_handler_ends(client, patient_cleanup, way):
+    await start(client, handler_timeout_s=1)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("clean_up", [port, way])))
+        await meet()
+        pid, _, cleaning = await meet()
+        assert client.asked["settle"].empty()
+        cleaning.close()
+        verdict = await client.verdict()
+    place = f"{child_jobs.__file__}:{child_jobs.wait_for_test.__code__.co_firstlineno + 4} in wait_for_test"
+    assert (verdict.how, verdict.error) == ("retry", f"TimeoutError: {overdue(1)} at {place}")
+    assert await pid_of_child(client) != pid
+
+
+async def test_the_log_of_an_overdue_job_has_the_error_of_its_cleanup(client, patient_cleanup, caplog):
+    await start(client, handler_timeout_s=1)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("clean_up", [port, "needs two"])))
+        await meet()
+        (await meet())[2].close()
+        await client.verdict()
+    assert "NeedsTwo: 503 busy" in caplog.text
+
+
+@pytest.mark.parametrize("topic", ["hold_lock", "hang_in_größe"])
+async def test_a_job_that_does_not_heed_the_interrupt_is_killed_and_its_line_is_named(client, monkeypatch, topic):
+    monkeypatch.setattr(children, "CLEANUP_S", 1)
+    await start(client, handler_timeout_s=1)
+    pid = await pid_of_child(client)
+    assert re.fullmatch(rf"TimeoutError: .* at .*child_jobs.py:\d+ in {topic}", (await verdict_on(client, topic)).error)
+    await until(lambda: not psutil.pid_exists(pid))
+
+
+async def test_a_handler_with_its_own_signals_and_event_loop_is_interrupted(client, patient_cleanup, tmp_path):
+    await start(client, handler_timeout_s=1)
+    assert (await verdict_on(client, "hang_with_own_signals", str(tmp_path / "notes"))).error.endswith("hang_with_own_signals")
+    assert (tmp_path / "notes").read_text() == "cleaned\n"
+
+
+async def test_an_interrupt_between_two_jobs_harms_neither_the_child_nor_the_next_job(client):
+    await start(client)
+    pid = await pid_of_child(client)
+    os.kill(pid, INTERRUPT_SIGNAL)
+    assert await pid_of_child(client) == pid
+
+
+def test_a_stack_outside_the_handler_names_no_line():
+    idle_stack = '  File "connection.py", line 378 in _recv\n  File "process.py", line 244 in _process_worker\n'
+    assert (traceback_of_dump(idle_stack), traceback_of_dump("")) == (None, None)
+
+
+async def test_forks_and_programs_of_a_handler_do_not_inherit_the_interrupt(client):
+    await start(client)
+    verdict = await verdict_on(client, "interrupt_fork_and_program", int(INTERRUPT_SIGNAL))
+    assert verdict.error.startswith(f"GiveUp: {-INTERRUPT_SIGNAL} {-INTERRUPT_SIGNAL} at ")
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_a_stop_renews_the_lease_during_the_cleanup_and_then_hands_the_job_back(client, patient_cleanup, way):
+    worker = await client.consume(child_jobs.handle, fetched(ack_s=0.03), processes=True)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", FetchAnswer(jobs(("clean_up", [port, way])).messages, 0.03))
+        await meet()
+        stopping = asyncio.create_task(worker.stop())
+        *_, cleaning = await meet()
+        assert [(await client.answer("settle")).how for _ in range(3)] == ["working"] * 3
+        cleaning.close()
+        verdict = await client.verdict()
+    await stopping
+    assert (verdict.how, verdict.delay_s, spawned()) == ("postpone", 0, [])
+
+
+async def test_a_close_kills_a_cleanup_that_hangs_before_it_hands_the_job_back(client, patient_cleanup, monkeypatch):
+    monkeypatch.setattr(children, "STOP_CLEANUP_S", 1)
+    worker = await start(client)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("clean_up", [port, "return"])))
+        await meet()
+        closing = asyncio.create_task(consumer.close_consumers([worker], 0.9))
+        _, reader, _ = await meet()
+        verdict = await client.verdict()
+        await closing
+        assert (verdict.how, verdict.delay_s, await reader.read()) == ("postpone", 0, b"")
+
+
+async def test_a_stop_shortens_the_cleanup_of_an_overdue_job_and_hands_it_back(client, patient_cleanup, monkeypatch):
+    monkeypatch.setattr(children, "STOP_CLEANUP_S", 0.1)
+    worker = await start(client, handler_timeout_s=1)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("clean_up", [port, "return"])))
+        await meet()
+        await meet()
+        stopping = asyncio.create_task(worker.stop())
+        assert (await client.verdict()).how == "postpone"
+        await stopping
+        assert spawned() == []
 
 
 # --- jobs_per_child
