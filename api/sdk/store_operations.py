@@ -17,7 +17,7 @@ from majula.api.sdk.config_changes import read_and_change
 from majula.api.sdk.requests import ASK_S, Requests
 from majula.api.sdk.store import Store, check_store_name
 from majula.api.sdk.store_schedules import ScheduleChanges
-from majula.errors import Conflict, InvalidRequest, MajulaError, PermissionDenied, Unavailable
+from majula.errors import ConfigError, Conflict, InvalidRequest, MajulaError, PermissionDenied, Unavailable
 from majula.operations import ConfigChangeAnswer, Operation
 from majula.store import offers
 from majula.store import operations as stores
@@ -68,15 +68,22 @@ async def create(
             wanted = _with_defaults(present)
         return {}
 
+    async def check_no_other_offer() -> None:
+        with suppress(PermissionDenied):
+            for offer in await client.services(function=stores.function_of(store.name, "append"), timeout_s=timeout_s):
+                if offers.conflict(wanted, node, [offer]):
+                    raise Conflict(
+                        f"the node {offer.node} offers the store {store.name} already, and a second one would stop both: "
+                        f"use `client.store`, or give node={offer.node!r}"
+                    )
+
     await read_and_change(client, take_present, node=node, timeout_s=timeout_s)
-    with suppress(PermissionDenied):
-        for offer in await client.services(function=stores.function_of(store.name, "append"), timeout_s=timeout_s):
-            if offers.conflict(wanted, node, [offer]):
-                raise Conflict(
-                    f"the node {offer.node} offers the store {store.name} already, and a second one would stop both: "
-                    f"use `client.store`, or give node={offer.node!r}"
-                )
-    await configure(client, store.name, settings, node=node, timeout_s=timeout_s, update_schedules=update_schedules)
+    await check_no_other_offer()
+    try:
+        await configure(client, store.name, settings, node=node, timeout_s=timeout_s, update_schedules=update_schedules)
+    except ConfigError:
+        await check_no_other_offer()  # the node may have refused the entry for an offer that has come meanwhile
+        raise
     if wanted.local and node != own_node:
         return  # this client cannot reach it
     # If the client may not peek, or the node is too old for that, the first request waits for the store instead.

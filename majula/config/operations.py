@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from majula import roles
-from majula.errors import ConfigError, Conflict, DiskFull, NotFound
+from majula.errors import ConfigError, Conflict, DiskFull, NotFound, Unavailable
 from majula.operations import ClientName, FunctionName, ListOffset, Operation, Resource
 from majula.operations import ConfigChangeAnswer as ConfigChangeAnswer  # noqa: PLC0414 - programs import it from here
 from majula.operations import ConfigItem as ConfigItem  # noqa: PLC0414 - programs import it from here
@@ -317,7 +317,7 @@ CHANGE = Operation(
     path="/config",
     method="PATCH",
     one_of=("change", "text"),
-    errors=(Conflict, ConfigError, DiskFull),
+    errors=(Conflict, ConfigError, DiskFull, Unavailable),
     sdk="change_config",
     cli="config apply",
     role=roles.CONFIG,
@@ -341,7 +341,7 @@ ROLLBACK = Operation(
     summary="Restore an earlier revision of the configuration.",
     request=RollbackRequest,
     answer=ConfigChangeAnswer,
-    errors=(NotFound, Conflict, ConfigError, DiskFull),
+    errors=(NotFound, Conflict, ConfigError, DiskFull, Unavailable),
     sdk="rollback_config",
     cli="config rollback",
     role=roles.CONFIG,

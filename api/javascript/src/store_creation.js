@@ -1,6 +1,6 @@
 // `client.createStore`: adds an entry to the `stores` of a node's configuration, while other programs may do the same.
 import { IS, WAIT_OPTIONS, checkOptions } from "./checks.js";
-import { Conflict, InvalidRequest, Overloaded, PermissionDenied } from "./errors.js";
+import { ConfigError, Conflict, InvalidRequest, Overloaded, PermissionDenied } from "./errors.js";
 import { pause } from "./waiting.js";
 
 /** @import * as api from "../types/index.js" */
@@ -106,6 +106,8 @@ async function addStoreEntry(client, entry, options) {
       await client.ask("config.change", { change: { stores }, revision }, options);
       return entry;
     } catch (error) {
+      // The node may have refused the entry for an offer that has come meanwhile.
+      if (error instanceof ConfigError) await checkNoOtherOffer(client, entry, options);
       if (performance.now() >= deadline) throw error;
       if (error instanceof Overloaded) await pause(CONFIG_BUSY_MS, options.signal);
       else if (!(error instanceof Conflict && "revision" in error.detail)) throw error;
