@@ -470,6 +470,12 @@ UNREAD_DELETED: Final = _declare(
     "A store has deleted messages for their size or age before they were consumed. It ends ten minutes after the last loss.",
     "Start the consumer or forget it, or raise `max_bytes` or `max_age_s`.",
 )
+NEW_JOBS_STARVED: Final = _declare(
+    "new_jobs_starved",
+    "warning",
+    "For five minutes, a queue on JetStream has delivered retries, and none of the new jobs that wait.",
+    "Lengthen the pauses of retries, add workers, or give such jobs a queue of their own.",
+)
 QUEUE_UNATTENDED: Final = _declare(
     "queue_unattended",
     "warning",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from math import inf
 from pathlib import Path
 from typing import Any, Final
@@ -42,6 +42,7 @@ from majula.operations import Operation
 from majula.store import offers
 from majula.store import operations as declared
 from majula.store.engine import Contents, Delivery, Engine
+from majula.store.log_pages import ScanAnswer
 from majula.store.operations import AcceptLossAnswer, AcceptLossRequest, FetchRequest, NewMessage, StoreLine, Verb
 from majula.store.settings import StoreRoleSettings
 from majula.wire.headers import JSON, RAW
@@ -58,6 +59,7 @@ _ANSWER_S: Final = 0.25  # a fetch stops waiting so long before its caller does:
 _LOSS_EVENT_S: Final = 10.0
 _REVIVE_S: Final = 15.0
 _REPAIRS: Final = Bound(8, "too many retries, purges and backups of this store are under way")
+_DELETIONS: Final = Bound(1_024, "too many deletions of jobs of this store are under way")
 _SERIES: Final = 20  # consumers with metrics of their own
 
 
@@ -110,7 +112,8 @@ class StoreActor(MajulaActor):
 
     async def _start_scheduler(self) -> None:
         assert isinstance(self._engine, SqliteEngine)
-        self._scheduler = Scheduler(self._engine, node=self.node_id, record_bytes=self._functions.record_bytes)
+        queue = f"{self._config.nats.site}/{self._store.name}" if self._config.nats else ""
+        self._scheduler = Scheduler(self._engine, node=self.node_id, record_bytes=self._functions.record_bytes, queue=queue)
         await self._scheduler.load(self._store.schedules)
         self.spawn(self._scheduler.run(), name="store.schedules")
 
@@ -213,7 +216,7 @@ class StoreActor(MajulaActor):
             return await self._scan(request.scan, request.wait_s)
         return await self._fetches.fetch(request, call.headers.get(declared.FETCH_HEADER, ""))
 
-    async def _scan(self, scan: declared.Scan, wait_s: float) -> declared.ScanAnswer:
+    async def _scan(self, scan: declared.Scan, wait_s: float) -> ScanAnswer:
         name = self._store.name
         if self._store.kind != "log":
             raise InvalidRequest(f"the store {name} is a queue, which deletes what is done: only a log can be followed")
@@ -308,6 +311,17 @@ class StoreActor(MajulaActor):
         messages = await self._engine.purge()
         self._audit(declared.PURGE, caller, name=request.name, messages=messages)
         return declared.PurgeAnswer(messages)
+
+    @serves(declared.DELETE, bound=_DELETIONS)
+    async def delete(self, request: declared.DeleteRequest, caller: Caller) -> declared.DeleteAnswer:
+        if self._store.kind == "log":
+            raise InvalidRequest(f"the store {request.name} is a log, which has no holes: only a queue deletes one message")
+        # A retry that has read a letter would move it back after its deletion.
+        async with self._retrying if request.name.endswith(declared.DEAD) else nullcontext():
+            answer = await self._engine.delete_job(request.sequence, request.id)
+        if answer.deleted:
+            self._audit(declared.DELETE, caller, name=request.name, sequence=request.sequence)
+        return answer
 
     @serves(declared.BACKUP, bound=_REPAIRS)
     async def backup(self, request: declared.BackupRequest, caller: Caller) -> declared.BackupAnswer:

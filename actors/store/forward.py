@@ -107,7 +107,7 @@ class Forwarder:
 
     async def _forward_batch(self) -> None:
         wait_s = self._target.idle_s if self._failure is None else 0.0  # a failure may end when nothing waits
-        purges = self._source.purges
+        deletions = self._source.deletions
         waiting = await self._source.fetch(FORWARDER, limit=_BATCH, limit_bytes=self._batch_bytes, wait_s=wait_s, start="first")
         if not waiting:
             await self._target.check()
@@ -122,9 +122,9 @@ class Forwarder:
                 await self._target.ready()
             except MajulaError as error:
                 await self._pause_after(error)
-                if self._source.purges == purges:
+                if self._source.deletions == deletions:
                     continue
-            if self._source.purges != purges:
+            if self._source.deletions != deletions:
                 await self._source.reclaim(FORWARDER)  # what is left of the batch
                 return
             step_s = time.time() - clock.now() - wall_offset_s  # a device may set its clock only when its line is back

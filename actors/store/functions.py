@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from majula.actors.store.sqlite import SqliteEngine
 from majula.errors import InvalidRequest, MajulaError, NoProvider, TooLarge
 from majula.store import records
 from majula.store.engine import BURY_AGAIN_S, Delivery, Engine, Record
@@ -84,6 +85,8 @@ class StoreFunctions:
     async def fetch(self, request: FetchRequest) -> FetchAnswer:
         if request.peek:
             return FetchAnswer(await self._peek(request), self._settings.ack_s)
+        if request.only is not None:
+            raise InvalidRequest("`only` needs `peek`: a worker cannot choose its jobs")
         if not request.consumer:
             raise InvalidRequest("a fetch needs `consumer`, or `peek`")
         loop = asyncio.get_running_loop()
@@ -169,7 +172,15 @@ class StoreFunctions:
             return []
         limit, limit_bytes = records.fetch_limits(request.limit, self._message_bytes)
         start = 1 if request.start == "first" else request.start
-        deliveries = await self._engine.peek(start, limit=limit, limit_bytes=limit_bytes)
+        if request.only is None:
+            deliveries = await self._engine.peek(start, limit=limit, limit_bytes=limit_bytes)
+        elif self._settings.kind == "queue" and isinstance(self._engine, SqliteEngine):
+            deliveries = await self._engine.find(request.only, start, limit=limit, limit_bytes=limit_bytes)
+        else:
+            what = "a log" if self._settings.kind == "log" else "on JetStream"
+            raise InvalidRequest(
+                f"the store {self._settings.name} is {what}: only a queue on SQLite knows its {request.only} jobs"
+            )
         messages = records.answer_of(deliveries, self._message_bytes)
         if deliveries and not messages:  # the first one is too large for an answer
             return [records.omitted(deliveries[0])]

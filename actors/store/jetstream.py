@@ -26,7 +26,8 @@ from majula.store import nats_messages, streams
 from majula.store.attempts import WAITING, Attempts
 from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, Contents, Delivery, Record, Settling
 from majula.store.nats_attempts import ConsumerAttempts, Receipt
-from majula.store.operations import MOST_CONSUMERS, BackupAnswer, Return, Start
+from majula.store.operations import MOST_CONSUMERS, BackupAnswer, DeleteAnswer, Return, Start
+from majula.store.records import has_id
 from majula.store.settings import StoreSettings
 
 if TYPE_CHECKING:
@@ -447,14 +448,23 @@ class JetStreamEngine:
         first = max(state["first_seq"], 1)
         await _each(self._delete, [sequence for sequence in sequences if first <= sequence <= state["last_seq"]])
 
-    async def _delete(self, sequence: int) -> None:
+    async def delete_job(self, sequence: int, id: str | None) -> DeleteAnswer:
+        self._require_open()
+        answer = await self._stream.find("STREAM.MSG.GET", request={"seq": sequence})
+        if answer is None or not has_id(nats_messages.stored_record(self._name, answer["message"]), id):
+            return DeleteAnswer(deleted=False)
+        return DeleteAnswer(deleted=await self._delete(sequence))
+
+    async def _delete(self, sequence: int) -> bool:
+        """Returns whether the message was there."""
         try:
             await self._api.ask("STREAM.MSG.DELETE", request={"seq": sequence, "no_erase": True})
         except Refusal as refusal:
             if refusal.number not in _NOT_DELETED or await self._stream.find("STREAM.MSG.GET", request={"seq": sequence}):
                 raise
-        else:
-            self._stream.purged()
+            return False
+        self._stream.purged()
+        return True
 
     async def purge(self) -> int:
         self._require_open()

@@ -17,7 +17,8 @@ from majula.errors import MajulaError, Overloaded, Unavailable
 from majula.inventory import Entry
 from majula.store.database import Database, Request
 from majula.store.engine import Contents, Delivery, Record, Settling
-from majula.store.operations import BackupAnswer, Scan, ScanAnswer, Start
+from majula.store.log_pages import ScanAnswer
+from majula.store.operations import BackupAnswer, DeleteAnswer, Scan, Selection, Start
 from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.tables import Tables
@@ -31,7 +32,7 @@ _STALLED_S: Final = 10.0
 # What may wait for the disk.
 _WAITING_BYTES: Final = 64 << 20
 _WAITING_REQUESTS: Final = 16_384
-_MAX_SEARCHES: Final = 2  # scans for a topic in one commit, which appends share
+_MAX_SEARCHES: Final = 2  # for a topic or for failing jobs in one commit, which appends share
 
 
 @asynccontextmanager
@@ -83,8 +84,8 @@ class SqliteEngine:
         self._busy_since: float | None = None
         """When the present commit was scheduled; None: no commit is under way."""
         self._salvages = 0
-        self.purges = 0
-        """Steps of purges so far. Whoever keeps fetched messages learns by it that they may be unwanted."""
+        self.deletions = 0
+        """Steps of purges, and deleted jobs that were running. The forwarder learns by it that its batch may be unwanted."""
         self._is_closed = False
 
     @property
@@ -252,6 +253,14 @@ class SqliteEngine:
     async def peek(self, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
         return await self._ask(lambda tables: tables.peek(start, limit, limit_bytes))
 
+    async def find(self, only: Selection, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
+        """A `peek` of the running or the failing jobs of a queue. A long search takes several commits."""
+        while True:
+            async with self._searches:
+                found, start = await self._ask(partial(Tables.find, only=only, start=start, limit=limit, limit_bytes=limit_bytes))
+            if found or not start:
+                return found
+
     async def scan(self, scan: Scan, *, message_bytes: int, wait_s: float, stop: asyncio.Event) -> ScanAnswer:
         """Read a page of a log. At its end, wait for news up to `wait_s`, or until `stop` is set."""
 
@@ -273,12 +282,21 @@ class SqliteEngine:
     async def delete(self, sequences: Sequence[int]) -> None:
         await self._ask(lambda tables: tables.delete(sequences))
 
+    async def delete_job(self, sequence: int, id: str | None) -> DeleteAnswer:
+        def request(tables: Tables) -> DeleteAnswer:
+            answer = tables.delete_job(sequence, id)
+            if answer.was_running:  # counted here, because the caller may be cancelled before the answer
+                self.deletions += 1
+            return answer
+
+        return await self._ask(request)
+
     async def purge(self) -> int:
         last = await self._ask(lambda tables: tables.totals.last)
         total = 0
         while count := await self._ask(lambda tables: tables.purge(last)):
             total += count
-            self.purges += 1
+            self.deletions += 1
         return total
 
     async def backup(self, copy: int, position: int) -> BackupAnswer:

@@ -70,6 +70,7 @@ DECLARED = {
     "status": "telemetry:STATUS",
     "store accept-loss": "store:ACCEPT_LOSS",
     "store backup": "store:BACKUP",
+    "store delete": "store:DELETE",
     "store list": "store:LIST",
     "store purge": "store:PURGE",
     "store remove": "store:REMOVE",

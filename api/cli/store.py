@@ -404,11 +404,17 @@ def _payload_text(payload: object) -> str:
 @click.argument("name", type=_name)
 @click.option("--start", type=_SEQUENCE, default=1, metavar="SEQUENCE", help="Begin at this message. Default: the oldest.")
 @click.option("--count", type=Integer(1), default=10, show_default=True, help="Maximum number of messages.")
+@click.option(
+    "--only",
+    type=click.Choice(("running", "failing"), case_sensitive=False),
+    help="Show only the jobs that run now, or that have failed at least once. It needs a queue on SQLite.",
+)
 @node_options
-def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
+def peek(options: NodeOptions, *, name: str, start: int, count: int, only: stores.Selection | None) -> None:
     """Show the messages of NAME, and take none.
 
-    NAME-dead has the jobs that have failed, each with its last error. Long texts are cut, except with --json.
+    A queue on SQLite also shows whether a job is waiting, delayed or running, and its failures. NAME-dead has the jobs that were
+    given up, each with its last error. Long texts are cut, except with --json.
     """
     rows: list[dict[str, object]] = []
 
@@ -417,12 +423,13 @@ def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
         left = count
         at = start
         async with connect(options) as client:
-            source = client.store(name)
+            read = partial(client.store(name).peek, only=only, timeout_s=options.timeout_s)
             # One more than is shown tells whether there are more.
-            while page := await source.peek(start=at, limit=min(left + 1, stores.MOST_MESSAGES), timeout_s=options.timeout_s):
+            while page := await read(at, limit=min(left + 1, stores.MOST_MESSAGES)):
                 for message in page[:left]:
                     if options.as_json:
-                        print_json(_as_json(message) | {"due_at": message.due_at}, is_line=True)
+                        state = {"due_at": message.due_at, "state": message.state, "failures": message.failures}
+                        print_json(_as_json(message) | state, is_line=True)
                     else:
                         rows.append(_row_of(message, is_dead=name.endswith(stores.DEAD)))
                 if len(page) > left:
@@ -435,7 +442,8 @@ def peek(options: NodeOptions, *, name: str, start: int, count: int) -> None:
     if rows:
         _print_filled_columns(rows)
     elif not options.as_json:
-        click.echo(f"{name} has no messages from {start} on" if start > 1 else f"{name} has no messages")
+        nothing = f"{name} has no {only} jobs" if only else f"{name} has no messages"
+        click.echo(f"{nothing} from {start} on" if start > 1 else nothing)
     if following:
         click.echo(f"there are more: go on with --start {following}, or raise --count", err=True)
 
@@ -456,6 +464,8 @@ def _row_of(message: majula.StoredMessage, *, is_dead: bool) -> dict[str, object
     return {
         "sequence": message.sequence,
         "stored": rfc3339(message.stored_at),
+        "state": "" if letter and message.state == "waiting" else message.state,  # a dead letter does not wait for a worker
+        "failures": message.failures or "",
         "due": rfc3339(message.due_at),
         "from": message.source_node,
         "stored there": rfc3339(message.source_stored_at),
@@ -639,6 +649,32 @@ def retry(options: NodeOptions, name: str, sequences: tuple[int, ...]) -> None:
         raise NotFound(f"{name}{stores.DEAD} has no letter with the sequence {', '.join(map(str, done['missing']))}")
     if done["refused"]:
         raise MajulaError(f"{_counted(len(done['refused']), 'dead letter')} cannot go back")
+
+
+@store.command("delete")
+@click.argument("name", type=_name)
+@click.argument("sequence", type=_SEQUENCE)
+@click.option("--id", metavar="ID", help="Delete the job only if it has this id.")
+@mesh_options
+def delete_one(options: NodeOptions, name: str, sequence: int, id: str | None) -> None:
+    """Delete one job of the queue NAME.
+
+    `majula store append` and `majula store peek` show its SEQUENCE. A dead letter is a job of NAME-dead, with a sequence of its
+    own. A handler that has begun the job runs on. If the job is not there, the command fails.
+    """
+    from majula.api.sdk.job_deletion import delete_job  # noqa: PLC0415  # the help needs no client
+
+    async def run() -> stores.DeleteAnswer:
+        async with connect(options) as client:
+            request = stores.DeleteRequest(name, sequence, id)
+            return await delete_job(client.ask, request, node=options.node, timeout_s=options.timeout_s)
+
+    answer = asyncio.run(run())
+    if not answer.deleted:
+        with_id = "" if id is None else f" with the id {id!r:.140}"
+        raise NotFound(f"{name} has no job {sequence}{with_id}; nothing was deleted")
+    running = "; a worker has it, and goes on" if answer.was_running else ""
+    print_answer(options, answer, lambda _: click.echo(f"deleted job {sequence} of {name}{running}"))
 
 
 @store.command("purge")

@@ -16,7 +16,8 @@ from majula.errors import InvalidRequest, MajulaError, PermissionDenied, Unautho
 from majula.gateway.session import Session
 from majula.gateway.transport import GatewayContext
 from majula.store.cursors import as_place
-from majula.store.operations import FOLLOW, HISTORY, SCAN_S, FollowAnswer, FollowedBatch, FollowRequest, HistoryRequest
+from majula.store.log_pages import FollowedBatch
+from majula.store.operations import FOLLOW, HISTORY, SCAN_S, FollowAnswer, FollowRequest, HistoryRequest
 from majula.wire.frames import split_frame
 from majula.wire.headers import JSON, MSGPACK, Error, Followed, Reply, Request
 

@@ -41,7 +41,7 @@ async def settle(context: GatewayContext, http: web.Request, request: declared.S
 
 async def peek(context: GatewayContext, http: web.Request, request: declared.StorePeekRequest) -> web.StreamResponse:
     """Serve `GET /majula/v1/stores/{name}/peek`."""
-    arguments = declared.FetchRequest(limit=request.limit, start=request.start, peek=True)
+    arguments = declared.FetchRequest(limit=request.limit, start=request.start, peek=True, only=request.only)
     return json_answer(await _call(context, http, request, "fetch", arguments))
 
 

@@ -6,7 +6,7 @@ import msgspec
 
 from majula.errors import ProtocolError
 from majula.messages.base import DECODE_ERRORS
-from majula.store.operations import FollowedBatch
+from majula.store.log_pages import FollowedBatch
 from majula.wire.headers import MSGPACK, Followed
 from majula.wire.values import to_exact_json
 

@@ -33,7 +33,8 @@ from majula.errors import (
 )
 from majula.operations import Operation
 from majula.store import operations as declared
-from majula.store.operations import FollowedBatch, FollowRequest, LogEntry
+from majula.store.log_pages import FollowedBatch, LogEntry
+from majula.store.operations import FollowRequest
 from majula.wire.headers import MSGPACK, Followed, Request
 
 MAX_BUFFERED = 16_384

@@ -17,7 +17,7 @@ from majula.api.sdk.feeds import Feed
 from majula.api.sdk.payloads import PayloadType, T, decode_payload
 from majula.errors import Compacted, ConnectionLost, InvalidRequest
 from majula.store.cursors import as_place
-from majula.store.operations import LogEntry
+from majula.store.log_pages import LogEntry
 from majula.wire.headers import Encoding
 from majula.wire.values import encode_value
 

@@ -29,13 +29,15 @@ class StoredMessage(msgspec.Struct, frozen=True):
     attempt: counts all its deliveries to this consumer, from 1; 0 from `peek`.
     receipt: identifies this delivery at the store; empty from `peek`.
     stored_at: when it was appended, in seconds since 1970; 0 from a node of version 0.2.
-    due_at: in the result of `peek`, when a delayed message is first delivered; else 0.
+    due_at: in the result of `peek`, when its retry or else its delay is due; else 0.
     alone: two of its workers fell silent, so it may have killed them. `consume` runs no other message beside it.
     failures: its earlier deliveries that count against the store's `attempts`.
     is_last_attempt: a failure now makes it a dead letter. Always false from a node of version 0.3.
     source_node: the node whose program or `forward` has appended it. The mesh proves it, and no sender can set it. Empty for a
     captured message, and for one that a node of version 0.3 has stored.
     source_stored_at: when the store that has forwarded it got it, by the clock of that node; 0: it was not forwarded.
+    state: in a `peek` of a queue on SQLite, `waiting` for a worker, `delayed` until `due_at`, `running` at a worker, or
+    `given_up` while its dead letter is not stored yet; else empty.
     """
 
     topic: str
@@ -52,6 +54,7 @@ class StoredMessage(msgspec.Struct, frozen=True):
     is_last_attempt: bool = False
     source_node: str = ""
     source_stored_at: float = 0.0
+    state: str = ""
 
     @overload
     def payload_as(self, type: type[T]) -> T: ...
@@ -89,6 +92,7 @@ class Fetched(list[StoredMessage]):
                 one.is_last_attempt,
                 one.source_node,
                 one.source_stored_at,
+                one.state,
             )
             for one in answer.messages
         ]

@@ -512,6 +512,8 @@ class Operations(Requests):
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
         """
         found: ConfigChangeAnswer = await self.ask(
             config_operations.CHANGE,
@@ -558,6 +560,8 @@ class Operations(Requests):
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
         """
         found: ConfigChangeAnswer = await self.ask(
             config_operations.ROLLBACK,

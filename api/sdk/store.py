@@ -1,6 +1,6 @@
 """`Store`: append messages to a store, and consume or follow them.
 
-`follow` and `history` are operations of the gateway. Each other method calls one of the store's four functions.
+`follow`, `history` and `delete` are operations. Each other method calls one of the store's four functions.
 """
 
 from __future__ import annotations
@@ -22,9 +22,11 @@ from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.feeds import Feeds, final_error, repetition_pause_s
 from majula.api.sdk.follower import EntryReader, Follower, GapCallback, History, LogMessage, UnfitCallback
 from majula.api.sdk.interests import warn_subscriber
+from majula.api.sdk.job_deletion import delete_job
 from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage, check_handler, is_number, to_completion
 from majula.api.sdk.middleware import Chain, Passed, Step
 from majula.api.sdk.payloads import PayloadType
+from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.verdicts import Owner
 from majula.errors import (
     ConnectionLost,
@@ -40,7 +42,8 @@ from majula.errors import (
 )
 from majula.operations import Operation
 from majula.store import operations as declared
-from majula.store.operations import How, NewMessage, Start
+from majula.store.log_pages import HistoryAnswer
+from majula.store.operations import How, NewMessage, Selection, Start
 from majula.wire.outcomes import UNKNOWN
 from majula.wire.values import Encoded
 
@@ -135,7 +138,7 @@ class _Client(Owner, Protocol):
 
     def _check_not_closed(self) -> None: ...
 
-    async def ask(self, operation: Operation, request: msgspec.Struct, *, timeout_s: float) -> Any: ...
+    async def ask(self, operation: Operation, request: msgspec.Struct, *, node: str = "", timeout_s: float) -> Any: ...
 
 
 class Store:
@@ -349,21 +352,46 @@ class Store:
         _checked(request)
         return await self._fetch(request, wait_s + check_timeout(timeout_s))
 
-    async def peek(self, start: int = 1, *, limit: int = 100, timeout_s: float = PATIENCE_S) -> list[StoredMessage]:
+    async def peek(
+        self, start: int = 1, *, limit: int = 100, only: Selection | None = None, timeout_s: float = PATIENCE_S
+    ) -> list[StoredMessage]:
         """Show the messages that the store keeps, in order, and take none. It needs the right to fetch.
 
         The list may be shorter than `limit` although more follow: go on after its last `sequence`, until it is empty.
+        In a queue on SQLite, each job has its `state` and its `failures`.
 
         Args:
             start: the lowest sequence number.
             limit: most messages, 1 to 256.
+            only: show only the jobs that are `running`, or those that are `failing`: they have failed at least once. None: all.
             timeout_s: seconds to keep trying.
         Raises:
-            InvalidRequest: the store's node is too old.
+            InvalidRequest: the store's node is too old, or `only` is given and the store is not a queue on SQLite.
         """
-        request = declared.FetchRequest(limit=limit, start=start, peek=True)
+        request = declared.FetchRequest(limit=limit, start=start, peek=True, only=only)
         _checked(request)
         return list(await self._fetch(request, timeout_s))
+
+    async def delete(self, sequence: int, *, id: str | None = None, node: str = "", timeout_s: float = ASK_S) -> bool:
+        """Delete one job of a queue, and return whether it was there. It needs the scope `admin:stores`.
+
+        A handler that has begun the job goes on, but the job is not retried. A dead letter is a job of the queue `NAME-dead`.
+        This request is not repeated for you. If you repeat it after an error, False may mean that the first one has succeeded.
+
+        Args:
+            sequence: the job's number, from `append` or `peek`.
+            id: delete the job only if it has this id. After a restore, another job may have its number. None: any id.
+            node: the node that has the queue. Empty: this client's, or else the one that `services` shows.
+            timeout_s: seconds to wait for each answer.
+        Raises:
+            InvalidRequest: the store is a log, or a node is too old.
+            NotFound: the queue does not exist, or is at another node that this client cannot see.
+            PermissionDenied: the token lacks the scope, or the queue's node does not allow it to this client's node.
+            Unavailable, DeadlineExceeded, ConnectionLost: the job may be deleted.
+        """
+        request = declared.DeleteRequest(self._name, sequence, id)
+        _checked(request)
+        return (await delete_job(self._client.ask, request, node=node, timeout_s=timeout_s)).deleted
 
     def follow(
         self,
@@ -493,7 +521,7 @@ class Store:
         except InvalidRequest as error:
             raise RemoteError(f"{declared.function_of(self._name, 'fetch')}: {error}", type="ValidationError") from None
 
-    async def _read_page(self, request: declared.HistoryRequest, timeout_s: float) -> declared.HistoryAnswer:
+    async def _read_page(self, request: declared.HistoryRequest, timeout_s: float) -> HistoryAnswer:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + check_timeout(timeout_s)
         attempt = 0
@@ -501,7 +529,7 @@ class Store:
             attempt += 1
             try:
                 left_s = max(deadline - loop.time(), 1e-3)
-                page: declared.HistoryAnswer = await self._client.ask(declared.HISTORY, request, timeout_s=left_s)
+                page: HistoryAnswer = await self._client.ask(declared.HISTORY, request, timeout_s=left_s)
                 return page
             except MajulaError as error:
                 if final := final_error(error):

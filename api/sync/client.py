@@ -140,14 +140,15 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         forward: str = "",
         local: bool | None = None,
         schedules: Sequence[Mapping[str, object]] = (),
+        update_schedules: bool = False,
         node: str = "",
         timeout_s: float = CREATE_S,
     ) -> Store:
         """Add a store to the configuration of a node, and return it once it answers. It needs the scope `admin:config`.
 
         If the node has the store already, nothing changes, so every worker may call this at its start. Only `kind` and the
-        settings that are given must be equal. Workers on several machines give the same `node`, unless the engine is `nats`.
-        A local store of another node is created too, but this client cannot use it.
+        settings that are given must be equal, except `schedules`. Workers on several machines give the same `node`, unless the
+        engine is `nats`. A local store of another node is created too, but this client cannot use it.
 
         Args:
             name: 1 to 59 letters, digits, _ and -.
@@ -161,7 +162,10 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
             capture: topics and patterns whose publications are stored too.
             forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
             local: only the programs of its node reach it, so every node may have one of this name. Default: false.
-            schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone` and `payload`.
+            schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone`, `payload` and
+                `shared`. If those of an existing store differ, they stay, and the client logs the warning `schedules.differ`.
+            update_schedules: add or replace the given schedules by their names instead. The store keeps its other schedules.
+                It restarts only if one differs.
             node: the node that offers the store, by default this client's.
             timeout_s: seconds to wait for each of its steps.
         Raises:
@@ -184,6 +188,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
                     forward=forward,
                     local=local,
                     schedules=schedules,
+                    update_schedules=update_schedules,
                     node=node,
                     timeout_s=timeout_s,
                 )

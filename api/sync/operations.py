@@ -412,6 +412,8 @@ class Operations(Requests):
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
         """
         return self._thread.wait(
             self._async.change_config(change, text=text, revision=revision, dry_run=dry_run, node=node, timeout_s=timeout_s)
@@ -451,6 +453,8 @@ class Operations(Requests):
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+            Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
+                again later.
         """
         return self._thread.wait(self._async.rollback_config(revision, dry_run=dry_run, node=node, timeout_s=timeout_s))
 

@@ -10,11 +10,12 @@ from typing import Any
 from majula.api.sdk import store as asynchronous
 from majula.api.sdk.follower import GapCallback, History, UnfitCallback
 from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage
+from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.store import PATIENCE_S
 from majula.api.sync.consumer import Consumer
 from majula.api.sync.follower import Follower
 from majula.api.sync.session import Wrapper
-from majula.store.operations import How, NewMessage, Start
+from majula.store.operations import How, NewMessage, Selection, Start
 
 
 class Store(Wrapper[asynchronous.Store]):
@@ -78,6 +79,7 @@ class Store(Wrapper[asynchronous.Store]):
         handler_timeout_s: float | None = None,
         processes: bool = False,
         initializer: Initializer | None = None,
+        jobs_per_child: int | None = None,
         timeout_s: float = PATIENCE_S,
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
@@ -98,11 +100,13 @@ class Store(Wrapper[asynchronous.Store]):
             backoff_s: the pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
             handler_timeout_s: None: no limit. Else seconds after which the attempt fails. Its thread goes
                 on, and counts against `concurrency` until it returns. Its result is ignored.
-            processes: run the handler in `concurrency` spawned child processes. One that passes `handler_timeout_s` is killed,
-                and one that dies fails only its own job. The handler is a plain function at the top level of a module, and the
-                program starts below `if __name__ == "__main__":`. Context variables do not reach a child. While jobs are
-                short, up to 64 more are fetched; those that cannot begin within a second are handed back.
+            processes: run the handler in `concurrency` spawned child processes. One that dies fails only its own job. At
+                `handler_timeout_s`, the handler gets `SystemExit` and 5 s to clean up, and its child is then killed; on Windows,
+                at once. The handler is a plain function at the top level of a module, and the program starts below
+                `if __name__ == "__main__":`. Context variables do not reach a child. While jobs are short, up to 64 more are
+                fetched; those that cannot begin within a second are handed back.
             initializer: with `processes`, a function that each child calls before it imports the handler, as `django.setup`.
+            jobs_per_child: with `processes`, a child exits after this many jobs, and a new one replaces it. None: no limit.
             timeout_s: seconds to wait for the store at the beginning.
         Raises:
             Conflict: the store is a queue, and has a consumer of another name.
@@ -121,6 +125,7 @@ class Store(Wrapper[asynchronous.Store]):
                     handler_timeout_s=handler_timeout_s,
                     processes=processes,
                     initializer=initializer,
+                    jobs_per_child=jobs_per_child,
                     timeout_s=timeout_s,
                 )
             ),
@@ -153,19 +158,42 @@ class Store(Wrapper[asynchronous.Store]):
             self._async.fetch(consumer, limit=limit, wait_s=wait_s, start=start, worker=worker, timeout_s=timeout_s)
         )
 
-    def peek(self, start: int = 1, *, limit: int = 100, timeout_s: float = PATIENCE_S) -> list[StoredMessage]:
+    def peek(
+        self, start: int = 1, *, limit: int = 100, only: Selection | None = None, timeout_s: float = PATIENCE_S
+    ) -> list[StoredMessage]:
         """Show the messages that the store keeps, in order, and take none. It needs the right to fetch.
 
         The list may be shorter than `limit` although more follow: go on after its last `sequence`, until it is empty.
+        In a queue on SQLite, each job has its `state` and its `failures`.
 
         Args:
             start: the lowest sequence number.
             limit: most messages, 1 to 256.
+            only: show only the jobs that are `running`, or those that are `failing`: they have failed at least once. None: all.
             timeout_s: seconds to keep trying.
         Raises:
-            InvalidRequest: the store's node is too old.
+            InvalidRequest: the store's node is too old, or `only` is given and the store is not a queue on SQLite.
         """
-        return self._thread.wait(self._async.peek(start, limit=limit, timeout_s=timeout_s))
+        return self._thread.wait(self._async.peek(start, limit=limit, only=only, timeout_s=timeout_s))
+
+    def delete(self, sequence: int, *, id: str | None = None, node: str = "", timeout_s: float = ASK_S) -> bool:
+        """Delete one job of a queue, and return whether it was there. It needs the scope `admin:stores`.
+
+        A handler that has begun the job goes on, but the job is not retried. A dead letter is a job of the queue `NAME-dead`.
+        This request is not repeated for you. If you repeat it after an error, False may mean that the first one has succeeded.
+
+        Args:
+            sequence: the job's number, from `append` or `peek`.
+            id: delete the job only if it has this id. After a restore, another job may have its number. None: any id.
+            node: the node that has the queue. Empty: this client's, or else the one that `services` shows.
+            timeout_s: seconds to wait for each answer.
+        Raises:
+            InvalidRequest: the store is a log, or a node is too old.
+            NotFound: the queue does not exist, or is at another node that this client cannot see.
+            PermissionDenied: the token lacks the scope, or the queue's node does not allow it to this client's node.
+            Unavailable, DeadlineExceeded, ConnectionLost: the job may be deleted.
+        """
+        return self._thread.wait(self._async.delete(sequence, id=id, node=node, timeout_s=timeout_s))
 
     def follow(
         self,

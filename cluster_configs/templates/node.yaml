@@ -508,6 +508,10 @@ majula_servers:
 #        topic: "reports.send"
 ##         The payload of its jobs, of at most 2 KiB. Any value. Default: `null`.
 #        payload: null
+##         With `forward` to JetStream, `true`: the nodes of a site that have this queue add one job together, if
+##         they forward it within two minutes of the first. `false`: each node adds its own, and does not warn of
+##         that. `true`, `false`. Default: each node adds its own.
+#        shared: false
 
 ## The bridge to NATS.
 #nats:

@@ -30,8 +30,8 @@ ENTRIES_MOST = 1_024
 FORWARDED = "requests.forward"
 """The entry for a request by which a token starts something at another node."""
 
-# What programs do all day, without the scope `admin`.
-_ROUTINE = ("elections.", "transfers.", "files.", "mappings.", "tunnels.", FORWARDED)
+# What programs do all day.
+_ROUTINE = ("elections.", "transfers.", "files.", "mappings.", "tunnels.", "stores.delete", FORWARDED)
 
 _decode = msgspec.json.Decoder(AuditEntry).decode
 _encode = msgspec.json.Encoder().encode

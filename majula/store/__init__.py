@@ -4,6 +4,7 @@ A store is four functions, `@store.NAME.append`, `.fetch`, `.settle` and `.forge
 are those of calls. In reading order:
 
     operations   the arguments and results of the four functions, and the operations of operators
+    log_pages    what followers get of a log
     settings     what the configuration says of one store
     engine       what an engine does: it keeps messages, and the progress of each consumer
     attempts     which deliveries of a message count against it
@@ -13,6 +14,8 @@ are those of calls. In reading order:
     attendance   whether any worker attends to a queue while its jobs are due
     offers       whether several nodes may offer one store
     tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
+    shares       how it divides a fetch among retries, delayed and new messages
+    job_states   what it tells a `peek` about the jobs of a queue
     receipts     how it names a delivery
     scans        how it reads a log for followers; `cursors` are their places, and `topic_index` finds their messages
     database     its transactions; `file` is the format and its damage, `lineage` tells its write-ahead log from another

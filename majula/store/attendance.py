@@ -1,7 +1,7 @@
 """Whether any worker attends to a queue while its jobs are due.
 
 A fetch, a verdict and a running lease are work. A worker that is alive and does none of these, as with hanging threads, is
-the same as no worker.
+the same as no worker. On JetStream, workers may also be busy with retries alone.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from majula.store.settings import StoreSettings
 
 UNATTENDED_S: Final = 300.0
 _OWN_WORK_S: Final = 5.0  # the servers' figures show a call of this node within this time
+_MANY_RETRIES: Final = 10  # fewer may be those of one long job
 
 
 class _Redeliveries:
@@ -58,6 +59,34 @@ class _Redeliveries:
         self._due_at.pop(self._receipts.pop(sequence, ""), None)
 
 
+class _Starvation:
+    """Whether JetStream delivers only retries while new jobs wait. Its servers always prefer a retry that is due."""
+
+    def __init__(self) -> None:
+        self._reached = -1  # the last sequence that has had its first delivery
+        self._reached_at = self._retried_at = -inf
+        self._deliveries = self._retries = 0
+        self.starved = 0
+        """The new jobs that have waited behind retries for too long."""
+
+    def measured(self, contents: Contents, now: float) -> None:
+        work = contents.work
+        reached = contents.last_sequence - work.due
+        delivered = work.deliveries - self._deliveries
+        self._deliveries = work.deliveries
+        if reached > self._reached or not work.due or delivered < 0:  # the count begins anew with a new consumer
+            self._reached = reached
+            self._reached_at = now
+            self._retries = 0
+        elif delivered:
+            if not self._retries:  # until now there may have been no worker
+                self._reached_at = now
+            self._retries += delivered
+            self._retried_at = now
+        is_busy = self._retries >= _MANY_RETRIES and now < self._retried_at + UNATTENDED_S
+        self.starved = work.due if is_busy and now >= self._reached_at + UNATTENDED_S else 0
+
+
 class Attendance:
     """Counts for how long a queue has had due jobs and no work. The owner measures the queue about once a second."""
 
@@ -65,6 +94,7 @@ class Attendance:
         self._settings = settings
         self._needs_workers = settings.kind == "queue" and not settings.forward and not settings.name.endswith(DEAD)
         self._redeliveries = _Redeliveries(settings.ack_s) if self._needs_workers and settings.engine == "nats" else None
+        self._starvation = _Starvation()
         self._work: Work | None = None
         self._called_at = self._measured_at = -inf
         self._active_at = -inf  # the last work at any node, or the first measurement
@@ -96,6 +126,8 @@ class Attendance:
         if not self._needs_workers:
             return
         self._note_other_nodes(contents.work, now)
+        if self._settings.engine == "nats":
+            self._starvation.measured(contents, now)
         passed_s = min(now - self._measured_at, FROZEN_S)  # no worker can reach a store that does not run
         self._measured_at = now
         due = self._count_unattended(contents, now)
@@ -127,6 +159,11 @@ class Attendance:
         return contents.work.due + min(self._redeliveries.count_due(now), unsettled)
 
     def findings(self) -> Iterator[Finding]:
+        if count := self._starvation.starved:
+            yield findings.NEW_JOBS_STARVED(
+                f"for five minutes or more, JetStream has delivered only retries of the queue {self._settings.name}, "
+                f"and none of its new jobs ({count:,}): lengthen the pauses of retries, or add workers"
+            )
         if self._waited_s < UNATTENDED_S:
             return
         jobs = "1 job is" if self._due == 1 else f"{'at least ' if self._due >= MOST_DUE else ''}{self._due:,} jobs are"

@@ -13,7 +13,7 @@ from typing import Final, Literal, Protocol
 
 import msgspec
 
-from majula.store.operations import BackupAnswer, ConsumerLine, How, Kind, Start
+from majula.store.operations import BackupAnswer, ConsumerLine, DeleteAnswer, How, JobState, Kind, Start
 from majula.wire.headers import Encoding
 
 BURY_AGAIN_S: Final = 5.0
@@ -73,6 +73,10 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
     """
     failures: int = 0
     """Earlier deliveries that count against it."""
+    state: JobState = ""
+    """What a job of a `peek` is doing; see `FetchedMessage`."""
+    retry_at: float = 0.0
+    """In a `peek`, when its retry is due, in seconds since 1970; 0: it waits for none."""
 
 
 class Work(msgspec.Struct, frozen=True):
@@ -169,6 +173,9 @@ class Engine(Protocol):
 
     async def delete(self, sequences: Sequence[int]) -> None:
         """Delete those of these messages that exist, whoever holds them. They do not count as `unread_deleted`."""
+
+    async def delete_job(self, sequence: int, id: str | None) -> DeleteAnswer:
+        """Delete one message of a queue as `delete` does, if it exists and has this id. None: any id."""
 
     async def purge(self) -> int:
         """Delete all messages that the store has now, and return their number. Consumers and sequence numbers go on."""

@@ -16,7 +16,6 @@ from majula.errors import (
     Conflict,
     DeadlineExceeded,
     DiskFull,
-    InvalidRequest,
     LimitReached,
     NoProvider,
     NoSuchNode,
@@ -27,9 +26,8 @@ from majula.errors import (
 from majula.findings import Finding
 from majula.operations import END, ClientName, Operation
 from majula.store import cursors
-from majula.wire.headers import RAW, Encoding
+from majula.store.log_pages import HistoryAnswer
 from majula.wire.reserved import DEAD_SUFFIX
-from majula.wire.values import to_inner_json
 
 PREFIX: Final = "@store."
 """The functions of the store NAME are `@store.NAME.VERB`."""
@@ -72,6 +70,9 @@ Kind = Literal["queue", "log"]
 Return = Literal["retry", "postpone", "give_up"]
 """The verdicts on a message that is not done."""
 How = Literal["done", Return, "working", "alone", "beside"]
+JobState = Literal["", "waiting", "delayed", "running", "given_up"]
+Selection = Literal["running", "failing"]
+"""The jobs that a `peek` can find without reading the others."""
 Name = Annotated[str, msgspec.Meta(pattern=NAME)]
 SequenceNumber = Annotated[int, msgspec.Meta(ge=1, le=1 << 53)]
 Start = Literal["first", "new"] | SequenceNumber
@@ -173,7 +174,7 @@ class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     wait_s: how long to wait for the first one; the call needs a longer timeout. start: where a new consumer of a log begins: at
     the `first` message that is kept, at `new` ones, or at a sequence. worker: a random name of a worker that keeps to `alone`; a
     `settle` with it ends the wait. peek: show the messages from `start` on, and take none; it needs no `consumer`.
-    scan: a peek of gateways, for the followers of a log."""
+    scan: a peek of gateways, for the followers of a log. only: a peek shows only the `running` or the `failing` jobs."""
 
     consumer: Name = ""
     limit: FetchLimit = 1
@@ -182,6 +183,7 @@ class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     worker: Worker = ""
     peek: bool = False
     scan: Scan | None = None
+    only: Selection | None = None
 
 
 class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
@@ -190,11 +192,12 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     sequence: its number in the store. attempt: 1 at its first delivery to this consumer. receipt: identifies this delivery, for
     `settle`. payload: its value, unless it has `data`. data: its bytes, if it is no value; base64 in JSON. stored_at: seconds
     since 1970. alone: two of its workers fell silent, so it may have killed them; the answer has no other message, and the worker
-    should run no other beside it. due_at: in a `peek`, when a delayed message is first delivered; else 0. failures: earlier
+    should run no other beside it. due_at: in a `peek`, when its retry or else its delay is due; else 0. failures: earlier
     deliveries that count against it; a node of version 0.3 does not say. is_last_attempt: a `retry` would make it a dead letter.
     source_node: the node whose program or `forward` has appended it, as the mesh has proven; empty: unknown. source_stored_at:
     when the store that has forwarded it got it, by the clock of that node; 0: it was not forwarded.
-    A `peek` has no attempts and receipts.
+    state: in a `peek` of a queue on SQLite, `waiting` for a worker, `delayed` until `due_at`, `running` at a worker, or
+    `given_up` while its dead letter is not stored yet; else empty. A `peek` has no attempts and receipts.
     """
 
     sequence: int
@@ -212,6 +215,7 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     is_last_attempt: bool = False
     source_node: str = ""
     source_stored_at: float = 0.0
+    state: str = ""
 
 
 class FetchAnswer(msgspec.Struct, frozen=True):
@@ -308,10 +312,13 @@ class StorePeekRequest(StoreRequest, frozen=True):
 
     name: the name of the store. node: the node that must serve it. By default, any node may.
     start: the lowest sequence to show. limit: the most messages to show. The answer may have fewer although more follow.
+    only: show only the jobs that are `running`, or those that are `failing`: they have failed at least once. It needs a queue
+    on SQLite.
     """
 
     start: SequenceNumber = 1
     limit: FetchLimit = 100
+    only: Selection | None = None
 
 
 class FollowRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -354,89 +361,6 @@ class HistoryRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unk
     topic: FollowedTopic
     before: CursorText = ""
     limit: FetchLimit = 50
-
-
-class LogEntry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """A message of a log, as its followers get it.
-
-    topic, headers, id: the values that were appended. sequence: its number in the log. cursor: its place, for `after` and
-    `before`. stored_at: seconds since 1970. payload: its value, unless it has `data`. data: its bytes; base64 in JSON. An answer
-    in MessagePack has every payload here. encoding: what `data` is: 0 plain bytes, 1 MessagePack, 2 JSON.
-    """
-
-    topic: str
-    sequence: int
-    cursor: str
-    stored_at: float
-    payload: Any = None
-    data: bytes | None = None
-    encoding: Encoding = RAW
-    headers: dict[str, str] | None = None
-    id: str = ""
-
-    def for_json(self) -> LogEntry:
-        """A copy with its value in `payload`, for an encoder of JSON. Bytes stay in `data`, as do values without a JSON form."""
-        if self.data is None or self.encoding == RAW:
-            return self
-        try:
-            text = to_inner_json(self.encoding, self.data)
-        except InvalidRequest:
-            return self
-        return msgspec.structs.replace(self, payload=msgspec.Raw(text), data=None, encoding=RAW)
-
-
-class ScanAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One page of a log.
-
-    messages: the oldest first. cursor: where the next scan begins. has_more: a bound has ended the page. gap: messages
-    may be missing at the cursor of the request. first: the oldest sequence of the log. count: the messages that `seek` has found.
-    start: after `seek`, the cursor before the oldest of them, or else the end of the log.
-    """
-
-    messages: list[LogEntry]
-    cursor: Annotated[str, msgspec.Meta(pattern=cursors.PATTERN)]
-    has_more: bool
-    gap: bool
-    first: int
-    count: int = 0
-    start: Annotated[str, msgspec.Meta(pattern=cursors.PATTERN)] = ""
-
-
-class HistoryAnswer(msgspec.Struct, frozen=True):
-    """Earlier messages of a topic.
-
-    messages: the oldest first. They may be fewer than `limit`, or none, although there are more. cursor: `before` of the next
-    request. has_more: the log may have earlier ones. gap: the log no longer has the place of `before`, or has been
-    replaced, so messages may be missing.
-    """
-
-    messages: list[LogEntry]
-    cursor: str
-    has_more: bool
-    gap: bool
-
-
-class FollowError(msgspec.Struct, frozen=True):
-    """Why a follow has ended. code, message, detail: as in any error."""
-
-    code: str
-    message: str
-    detail: dict[str, Any] = {}
-
-
-class FollowedBatch(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The body of a FOLLOWED frame.
-
-    messages: the next ones, perhaps none. cursor: where to go on after them; empty: it has not changed. gap: messages may be
-    missing before these. problem: why the gateway cannot read the log now; it keeps trying, and a batch without a problem
-    follows. error: the follow has ended.
-    """
-
-    messages: list[LogEntry]
-    cursor: str = ""
-    gap: bool = False
-    problem: str = ""
-    error: FollowError | None = None
 
 
 class ConsumerLine(msgspec.Struct, frozen=True):
@@ -572,6 +496,29 @@ class PurgeAnswer(msgspec.Struct, frozen=True):
     """The result of a purge. messages: how many were deleted, or with `dry_run` would be."""
 
     messages: int
+
+
+class DeleteRequest(msgspec.Struct, frozen=True):
+    """A request for the operation `stores.delete`.
+
+    name: the name of a queue; its dead letters are the queue NAME-dead. sequence: the job's number, from `append` or `peek`.
+    id: delete the job only if it has this id. After a restore, another job may have its number.
+    """
+
+    name: Name
+    sequence: SequenceNumber
+    id: str | None = None
+
+
+class DeleteAnswer(msgspec.Struct, frozen=True):
+    """The result of a deletion.
+
+    deleted: the job was there. False: it is done, dead or deleted already, or the job with this number has another id.
+    was_running: a worker had the job, and its handler goes on. JetStream does not say.
+    """
+
+    deleted: bool
+    was_running: bool = False
 
 
 class BackupRequest(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -768,6 +715,17 @@ PURGE = Operation(
     role=roles.STORES + "{name}",
 )
 
+DELETE = Operation(
+    name="stores.delete",
+    summary="Delete one job of a queue, or one dead letter.",
+    request=DeleteRequest,
+    example='{"name": "demo", "sequence": 1}',
+    answer=DeleteAnswer,
+    cli="store delete",
+    errors=(NotFound, DiskFull, Unavailable),
+    role=roles.STORES + "{name}",
+)
+
 BACKUP = Operation(
     name="stores.backup",
     summary="Read a copy of the SQLite file of a store in parts, as it was at one moment.",
@@ -794,4 +752,4 @@ REMOVE = Operation(
     also_resources=lambda request: [("store", request.name + DEAD)],
 )
 
-OPERATIONS = (APPEND, FETCH, SETTLE, PEEK, FOLLOW, UNFOLLOW, HISTORY, LIST, ACCEPT_LOSS, RETRY, PURGE, BACKUP, REMOVE)
+OPERATIONS = (APPEND, FETCH, SETTLE, PEEK, FOLLOW, UNFOLLOW, HISTORY, LIST, ACCEPT_LOSS, RETRY, PURGE, DELETE, BACKUP, REMOVE)

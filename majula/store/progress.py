@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from math import inf
+from typing import Final
 
 import msgspec
 
 from majula.store.attempts import OUT, WAITING, Attempts
 from majula.store.operations import MOST_UNSETTLED
+
+IN_PLACE: Final = 0.0
+"""The `due_at` of a message that was handed back, and keeps its place before all others. Every version delivers it first."""
 
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -28,6 +32,11 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def attempts(self) -> Attempts:
         return Attempts(self.history, OUT) if isinstance(self.history, int) else self.history
 
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether a message that is due was cut off by its worker's silence or stop. Any other one is a retry."""
+        return self.due_at == IN_PLACE or self.attempts.stage != WAITING
+
 
 class Progress(msgspec.Struct, array_like=True):
     """How far one consumer has come.
@@ -47,9 +56,9 @@ class Progress(msgspec.Struct, array_like=True):
         """How many further messages may be delivered."""
         return MOST_UNSETTLED - len(self.leases)
 
-    def lapsed(self, now: float) -> list[int]:
-        """The sequences whose workers are silent."""
-        return [sequence for sequence, lease in self.leases.items() if lease.due_at <= now]
+    def lapsed(self, now: float) -> list[tuple[int, Lease]]:
+        """The sequences and leases whose workers are silent. On a full disk, the due retries are among them."""
+        return [(sequence, lease) for sequence, lease in self.leases.items() if lease.due_at <= now]
 
     def extend_leases(self, held_at: float, by_s: float, least_due_at: float) -> None:
         """Extend the leases of the messages that workers had at `held_at`."""

@@ -123,6 +123,12 @@ def as_seen_by(consumer: str, record: Record) -> Record | None:
     return msgspec.structs.replace(record, headers=headers or None)
 
 
+def has_id(record: Record, id: str | None) -> bool:
+    """Whether a message has this id; None: any. A dead letter also has the id of its job."""
+    headers = record.headers or {}
+    return id is None or id == record.id or (CONSUMER in headers and id == headers.get(ID, ""))
+
+
 def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
     """A delivery, as `fetch` returns it. attempts: the store's limit."""
     record = delivery.record
@@ -141,11 +147,12 @@ def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
         record.id,
         delivery.stored_at,
         delivery.is_suspect,
-        due_at,
+        delivery.retry_at or due_at,
         failures,
         is_last,
         record.source_node,
         record.source_stored_at,
+        delivery.state,
     )
 
 

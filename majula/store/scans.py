@@ -14,7 +14,8 @@ import msgspec
 from majula.store.cursors import Cursor, is_place, read_cursor
 from majula.store.engine import Record
 from majula.store.file import MESSAGES, Totals, checked_row
-from majula.store.operations import LogEntry, Scan, ScanAnswer
+from majula.store.log_pages import LogEntry, ScanAnswer
+from majula.store.operations import Scan
 from majula.store.records import FOR, as_followed
 from majula.store.topic_index import TopicIndex
 from majula.topics.names import has_wildcard, levels_match

@@ -1,14 +1,15 @@
 """Queues and logs in the tables of a `StoreFile`: the requests within one transaction of a `Database`. All functions block.
 
 No request reads more rows than it returns or deletes, so its cost does not depend on the backlog. The exceptions are
-scans, which have bounds of their own, and the first append with a delay, which makes an index.
+scans and searches, which have bounds of their own, and the first append with a delay, which makes an index.
 """
 
 from __future__ import annotations
 
 import secrets
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from math import inf
 from typing import Any, Final
@@ -33,12 +34,25 @@ from majula.store.engine import (
     Work,
 )
 from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
-from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine, Scan, ScanAnswer, Start
-from majula.store.progress import Lease, Progress
+from majula.store.job_states import JobStates
+from majula.store.log_pages import ScanAnswer
+from majula.store.operations import (
+    DUPLICATES_S,
+    MOST_CONSUMERS,
+    MOST_UNSETTLED,
+    ConsumerLine,
+    DeleteAnswer,
+    Scan,
+    Selection,
+    Start,
+)
+from majula.store.progress import IN_PLACE, Lease, Progress
 from majula.store.receipts import Claim, read_receipts, receipt_head, receipt_tail
+from majula.store.records import has_id
 from majula.store.scans import MAX_SCAN_BYTES, MAX_SCAN_ROWS, LogScanner
 from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
+from majula.store.shares import Batch, Shares, Source
 from majula.store.topic_index import BLOCK_BYTES, TopicIndex
 from majula.store.waiting import DELAYED, Waiting
 
@@ -47,6 +61,8 @@ _EXPIRED: Final = 20_000
 _PURGED, _PURGED_BYTES = 1_000, 32 << 20
 # Dead letters that are refused come again so seldom that a fetch finds other messages too.
 _BURIALS_PER_S, _LONGEST_BURIAL_S = 10, 3_600.0
+# A stopping worker and `RetryLater(0)` send the same verdict. So it keeps a message's place only after so many first deliveries.
+_DELIVERIES_IN_PLACE: Final = {"queue": 1, "log": 8}
 _INDEX_BYTES: Final = 16  # of a message in `UNDELAYED_INDEX`
 _UNINDEXED: Final = 256  # so many messages are cheaper to scan than to index, which takes a commit
 _STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
@@ -87,6 +103,7 @@ class Tables:
         self._run = connection.execute
         self._waiting = Waiting(connection)
         self._topics = TopicIndex(connection)
+        self._shares: defaultdict[str, Shares] = defaultdict(Shares)
         self._changed: set[str] = set()
         self._extended: set[str] = set()  # saved with the next change, so that a disk that refuses writes can be read
         self._served_at: float | None = None
@@ -209,33 +226,65 @@ class Tables:
     ) -> tuple[list[Delivery], float]:
         """The next messages of a consumer, and the seconds until a further one is due.
 
-        Messages of silent workers come first, then those whose time has come, then new ones.
+        Messages that a silent or stopping worker has left come first. The others get their `Shares`.
 
         announces: the worker will say when it runs a suspect alone.
         """
         progress = self._consumers.get(consumer) or self._add_consumer(consumer, start)
         progress.drop_before(self._first())
-        turn = _random()
-        deliveries: list[Delivery] = []
-        lapsed = [(sequence, progress.leases[sequence]) for sequence in progress.lapsed(self._now)[:limit]]
-        lapsed.sort(key=lambda entry: not entry[1].attempts.is_suspect)
-        for sequence, former in lapsed + self._due(consumer, progress, min(limit - len(lapsed), progress.free_leases)):
-            row = self._row(sequence)
-            limit_bytes -= len(checked_row(*row))
-            if limit_bytes < 0 and deliveries:
-                return deliveries, 0.0
-            deliveries.append(self._lease_due(consumer, row, former, turn, announces))
-            if deliveries[-1].is_suspect:  # they come first, so no living message is before it
-                return deliveries, 0.0
-        count = min(limit - len(deliveries), progress.free_leases)
-        if count > 0 and progress.cursor < self.totals.last:
-            self._lease_new(consumer, deliveries, count, limit_bytes, turn)
-        if deliveries:
-            return deliveries, 0.0
+        batch = Batch(limit, limit_bytes, turn=_random(), announces=announces)
+        lapsed = progress.lapsed(self._now)
+        if lapsed or progress.retries:
+            self._lease_due(consumer, self._interrupted(consumer, lapsed, limit), batch)
+        held_retries = {sequence: lease for sequence, lease in lapsed if not lease.is_interrupted}
+
+        def add(source: Source, count: int) -> None:
+            new_leases = min(count, progress.free_leases)
+            if source == "new":
+                self._lease_new(consumer, batch, new_leases)
+            elif source == "delayed":
+                self._lease_due(consumer, self._waiting.due(DELAYED, self._now, new_leases), batch)
+            else:
+                due = [*held_retries.items(), *self._waiting.due(consumer, self._now, new_leases)]
+                due = sorted(due, key=lambda entry: entry[1].due_at)[:count]
+                self._lease_due(consumer, due, batch)
+                for sequence, _ in due:
+                    held_retries.pop(sequence, None)
+
+        sources: set[Source] = set()
+        if progress.retries or held_retries:
+            sources.add("retries")
+        if self.totals.delayed:
+            sources.add("delayed")
+        if progress.cursor < self.totals.last:
+            sources.add("new")
+        self._shares[consumer].fill(batch, sources, add)
+        if batch.deliveries:
+            return batch.deliveries, 0.0
         return [], self._next_due_at(consumer, progress) - self._now
 
-    def _lease_due(self, consumer: str, row: Any, former: Lease, turn: int, announces: bool) -> Delivery:
-        """Lease the message of a checked row whose former lease, or whose delay, has ended."""
+    def _interrupted(self, consumer: str, lapsed: list[tuple[int, Lease]], limit: int) -> list[tuple[int, Lease]]:
+        """The messages that go first: those of silent workers, with the suspects ahead, and then those handed back."""
+        progress = self._consumers[consumer]
+        found = [(sequence, lease) for sequence, lease in lapsed if lease.is_interrupted][:limit]
+        found.sort(key=lambda entry: not entry[1].attempts.is_suspect)
+        if progress.retries:
+            found += self._waiting.due(consumer, IN_PLACE, min(limit - len(found), progress.free_leases))
+        return found
+
+    def _lease_due(self, consumer: str, due: list[tuple[int, Lease]], batch: Batch) -> None:
+        """Lease messages whose former leases, or whose delays, have ended, for as long as the batch takes them."""
+        for sequence, former in due:
+            row = self._row(sequence)
+            if not batch.reserve(len(checked_row(*row))):
+                return
+            delivery = self._lease_again(consumer, row, former, batch)
+            batch.deliveries.append(delivery)
+            if delivery.is_suspect:  # they come first, so no living message is before it
+                batch.close()
+                return
+
+    def _lease_again(self, consumer: str, row: Any, former: Lease, batch: Batch) -> Delivery:
         sequence, stored_at, data, _ = row
         record = _decode_record(data)
         leases = self._consumers[consumer].leases
@@ -243,8 +292,9 @@ class Tables:
             self._stop_waiting(consumer, sequence, sequence)
         is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
         cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
-        history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=announces)
+        history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=batch.announces)
         is_suspect = is_worker and former.attempts.is_suspect and not cause
+        turn = batch.turn
         life = ""
         if cause:
             turn = former.turn  # so a repeated burial has the same `life`
@@ -255,33 +305,24 @@ class Tables:
         shown_at = stored_at + self._offset_s
         return Delivery(sequence, history.count, receipt, record, shown_at, is_suspect, cause, life, history.failures)
 
-    def _lease_new(self, consumer: str, deliveries: list[Delivery], count: int, limit_bytes: int, turn: int) -> None:
-        """Lease up to `count` messages after the consumer's cursor, and add them to `deliveries`."""
+    def _lease_new(self, consumer: str, batch: Batch, count: int) -> None:
+        """Lease up to `count` messages after the consumer's cursor, for as long as the batch takes them."""
         progress = self._consumers[consumer]
         head = receipt_head(self.totals.file_id, consumer)
         mark = None
         with closing(self._run(self._undelayed_onwards, (progress.cursor + 1, count))) as rows:
             for sequence, stored_at, data, crc in rows:
-                limit_bytes -= len(checked_row(sequence, stored_at, data, crc))
-                if limit_bytes < 0 and deliveries:
+                if not batch.reserve(len(checked_row(sequence, stored_at, data, crc))):
                     break
                 record = _decode_record(data)
                 if record.mark != mark:  # the messages of one commit have the same
                     mark = record.mark
-                    lease = Lease(1, self._now + self._settings.ack_s, mark, turn)
-                    tail = receipt_tail(1, mark, turn)
+                    lease = Lease(1, self._now + self._settings.ack_s, mark, batch.turn)
+                    tail = receipt_tail(1, mark, batch.turn)
                     self._changed.add(consumer)
                 progress.cursor = sequence
                 progress.leases[sequence] = lease
-                deliveries.append(Delivery(sequence, 1, f"{head}{sequence}{tail}", record, stored_at + self._offset_s))
-
-    def _due(self, consumer: str, progress: Progress, count: int) -> list[tuple[int, Lease]]:
-        """The retries and delayed messages whose time has come, the earliest first."""
-        due: list[tuple[int, Lease]] = []
-        for name in self._waiting_names(consumer, progress):
-            due += self._waiting.due(name, self._now, count)
-        due.sort(key=lambda entry: entry[1].due_at)
-        return due[:count]
+                batch.deliveries.append(Delivery(sequence, 1, f"{head}{sequence}{tail}", record, stored_at + self._offset_s))
 
     def _waiting_names(self, consumer: str, progress: Progress) -> list[str]:
         """The names under which the consumer has rows in `Waiting`."""
@@ -356,16 +397,17 @@ class Tables:
                 continue  # a worker whose message has gone to another one has no say in it
             if how in ("retry", "postpone", "give_up"):
                 attempts = lease.attempts.returned(attempt, how, error, self._settings.attempts)
-                pause_s = delay_s
+                keeps_place = how == "postpone" and not delay_s and attempt <= _DELIVERIES_IN_PLACE[self._settings.kind]
+                due_at = IN_PLACE if keeps_place else self._now + delay_s
                 if cause := attempts.cause_of_death(self._settings.attempts):
-                    pause_s = 0.0
+                    due_at = self._now
                     if dead_bytes < DEAD_BYTES:
                         shown = self._shown(self._row(sequence))
                         dead.append(replace(shown, attempt=attempt, receipt=receipt, cause_of_death=cause, life=f"{turn:x}"))
                         dead_bytes += len(dead[-1].record.data)
-                        pause_s = max(BURY_AGAIN_S, min(progress.retries / _BURIALS_PER_S, _LONGEST_BURIAL_S))
+                        due_at += max(BURY_AGAIN_S, min(progress.retries / _BURIALS_PER_S, _LONGEST_BURIAL_S))
                 if cause or lease.attempts.stage != WAITING:  # else the delay of the first verdict stands
-                    self._postpone(consumer, sequence, replace(lease, history=attempts, due_at=self._now + pause_s))
+                    self._postpone(consumer, sequence, replace(lease, history=attempts, due_at=due_at))
             elif sequence in progress.leases and lease.attempts.stage != WAITING:
                 history = lease.history if how == "working" else lease.attempts.announced(is_alone=how == "alone")
                 progress.leases[sequence] = replace(lease, history=history, due_at=self._now + self._settings.ack_s)
@@ -436,19 +478,36 @@ class Tables:
                     self.totals.delayed += 1
         self._waiting.remove(consumer, 0, self.totals.last)
         del self._consumers[consumer]
+        self._shares.pop(consumer, None)
         self._changed.add(consumer)
 
     # --- looking
 
     def peek(self, start: int, limit: int, limit_bytes: int) -> list[Delivery]:
-        deliveries: list[Delivery] = []
         with closing(self._run(_ONWARDS, (start, limit))) as rows:
-            for row in rows:
-                limit_bytes -= len(checked_row(*row))
-                if limit_bytes < 0 and deliveries:
-                    break
-                deliveries.append(self._shown(row))
-        return deliveries
+            return self._described(rows, limit_bytes)
+
+    def find(self, only: Selection, start: int, limit: int, limit_bytes: int) -> tuple[list[Delivery], int]:
+        """A `peek` of some jobs of a queue. If it finds none, it may also return a sequence at which to go on."""
+        sequences, following = self._job_states().find(only, start, limit)
+        return self._described(map(self._row, sequences), limit_bytes), following
+
+    def _described(self, rows: Iterable[Any], limit_bytes: int) -> list[Delivery]:
+        shown: list[Delivery] = []
+        for row in rows:
+            limit_bytes -= len(checked_row(*row))
+            if limit_bytes < 0 and shown:
+                break
+            shown.append(self._shown(row))
+        if self._settings.kind == "log":  # each of its consumers would have states of its own
+            return shown
+        return list(map(self._job_states().describe, shown))
+
+    def _job_states(self) -> JobStates:
+        consumer, progress = next(iter(self._consumers.items()), ("", Progress()))
+        progress.drop_before(self._first())
+        is_forwarder = self._is_forwarder(consumer)
+        return JobStates(self._waiting, consumer, progress, now=self._now, offset_s=self._offset_s, is_forwarder=is_forwarder)
 
     def _shown(self, row: Any) -> Delivery:
         record = _decode_record(checked_row(*row))
@@ -526,6 +585,15 @@ class Tables:
             for name, progress in self._consumers.items():
                 if progress.leases.pop(sequence, None):
                     self._changed.add(name)
+
+    def delete_job(self, sequence: int, id: str | None) -> DeleteAnswer:
+        found = self.peek(sequence, 1, 0)
+        if not found or found[0].sequence != sequence or not has_id(found[0].record, id):
+            return DeleteAnswer(deleted=False)
+        self.delete([sequence])
+        # A program that moves a job deletes it, and appends it again under the same id. That is no repetition.
+        self._run("DELETE FROM ids WHERE sequence = ?", (sequence,))
+        return DeleteAnswer(deleted=True, was_running=found[0].state == "running")
 
     def _delete(self, sequences: Sequence[int]) -> None:
         for span in _spans(sequences):

@@ -52,6 +52,11 @@ class Waiting:
         query = "SELECT sequence FROM waiting WHERE consumer = ? AND sequence <= ? ORDER BY sequence LIMIT ?"
         return [sequence for (sequence,) in self._run(query, (consumer, last, limit))]
 
+    def onwards(self, consumer: str, start: int, limit: int) -> list[tuple[int, Lease]]:
+        """The sequences and leases of a consumer, from this sequence on."""
+        query = "SELECT * FROM waiting WHERE consumer = ? AND sequence >= ? ORDER BY sequence LIMIT ?"
+        return [(row[1], lease_of(*row)) for row in self._run(query, (consumer, start, limit))]
+
     def due(self, consumer: str, now: float, limit: int) -> list[tuple[int, Lease]]:
         """The sequences and leases that have been due for the longest time."""
         query = "SELECT * FROM waiting INDEXED BY due WHERE consumer = ? AND due_at <= ? ORDER BY due_at, sequence LIMIT ?"

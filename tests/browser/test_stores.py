@@ -69,6 +69,28 @@ async def test_dead_letters_are_shown_as_text_and_retried_and_a_store_is_purged_
     assert not await mail.peek()
 
 
+async def test_jobs_show_their_states_as_they_change_and_one_is_selected_and_deleted(console, node):
+    client = await node.connect()
+    mail = client.store("mail")
+    first, second = await mail.append_many([NewMessage("welcome", 1), NewMessage("welcome", 2)])
+    (job,) = await mail.fetch("senders")
+    await enter(console, client, "*:*")
+    await console.press(console.row("Stores", "mail"), "Messages")
+    await console.sees("waiting", console.row("Messages", str(second)))
+    await console.sees("running", console.row("Messages", str(first)))
+    await mail.settle("senders", [job], "postpone", delay_s=600)
+    await console.sees("delayed", console.row("Messages", str(first)))
+
+    await mail.fetch("senders")
+    await console.page.get_by_label("Jobs to show").select_option("running")
+    await console.row("Messages", str(first)).wait_for(state="detached")
+    await console.begin(console.row("Messages", str(second)), "Delete")
+    assert "A worker has it, and goes on." in await console.finish("Delete")
+    await console.row("Messages", str(second)).wait_for(state="detached")
+    assert [one.sequence for one in await mail.peek()] == [first]
+    await client.purge_store("mail")
+
+
 async def test_observer_is_told_which_right_is_missing(console, node):
     client = await node.connect()
     await client.store("mail").append("welcome", 1)

@@ -286,3 +286,19 @@ async def test_a_worker_and_appends_outlive_a_killed_gateway_and_store(js, nodes
     await nodes.near.wait_ready()
     await until_linked(nodes.near, nodes.far)  # the link ran in the gateway's process
     assert seen == [start + 1, "after"]
+
+
+async def test_one_job_is_deleted_and_a_queue_that_does_not_exist_is_named(js, jobs):
+    await js.connect()
+    found = await js.run("""
+        const jobs = client.store("jobs");
+        await jobs.append("remind", "kept");
+        const sequence = await jobs.append("remind", "cancelled", { id: name, delayMs: 60_000 });
+        const refusals = await Promise.all([client.store("nowhere").delete(1), jobs.delete(`${sequence}`)].map(
+            (deleting) => deleting.catch((error) => error.code),
+        ));
+        const other = await jobs.delete(sequence, { id: "other" });
+        return [...refusals, other, await jobs.delete(sequence, { id: name }), await jobs.delete(sequence)];
+    """)
+    assert found == ["not_found", "invalid_request", False, True, False]
+    assert [one.payload for one in await jobs.peek()] == ["kept"]

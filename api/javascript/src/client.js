@@ -204,7 +204,7 @@ class Client extends Unproxied {
 
   /** @param {string} name */
   store(name) {
-    return new Store(name, this.#session, this.#calls, this.#consumers, this.#logs);
+    return new Store(name, this.#session, this.#calls, this.#consumers, this.#logs, this);
   }
 
   /** @type {api.Client["createStore"]} */

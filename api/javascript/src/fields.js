@@ -101,6 +101,7 @@ export const REQUEST_FIELDS = {
   "stores.accept_loss": ["name", "wait_s"],
   "stores.retry": ["name", "sequences", "start", "last"],
   "stores.purge": ["name", "dry_run"],
+  "stores.delete": ["name", "sequence", "id"],
   "stores.backup": ["name", "copy", "position", "damaged"],
   "stores.remove": ["name", "delete", "force"],
   "nats.show": [],

@@ -2,8 +2,8 @@
 import { randomNumber } from "./calls.js";
 import { DAY_MS, IS, WAIT_OPTIONS, checkOptions, checkValue, rangeOf } from "./checks.js";
 import {
-  Cancelled, ConnectionLost, DeadlineExceeded, DiskFull, MajulaError, NoProvider, NotNow, ProviderLost, Unavailable,
-  throwFromHere,
+  Cancelled, ConnectionLost, DeadlineExceeded, DiskFull, InvalidRequest, MajulaError, NoProvider, NotFound, NotNow,
+  PermissionDenied, ProviderLost, Unavailable, throwFromHere,
 } from "./errors.js";
 import { Unproxied } from "./frameworks.js";
 import { Packed, bytesOf, kindOf, pack } from "./msgpack.js";
@@ -56,12 +56,15 @@ const CONSUME_OPTIONS = {
   ...WAIT_OPTIONS,
 };
 
+const DELETE_JOB_OPTIONS = { id: IS.text, node: IS.name, ...WAIT_OPTIONS };
+
 /** @implements {api.Store} */
 export class Store extends Unproxied {
   #session;
   #calls;
   #consumers;
   #logs;
+  #client;
 
   /**
    * @param {string} name
@@ -69,8 +72,9 @@ export class Store extends Unproxied {
    * @param {Calls} calls
    * @param {Consumers} consumers
    * @param {Logs} logs
+   * @param {Pick<api.Client, "ask">} client
    */
-  constructor(name, session, calls, consumers, logs) {
+  constructor(name, session, calls, consumers, logs, client) {
     super();
     checkValue(name, "the name of a store", STORE_NAME);
     this.name = name;
@@ -78,6 +82,7 @@ export class Store extends Unproxied {
     this.#calls = calls;
     this.#consumers = consumers;
     this.#logs = logs;
+    this.#client = client;
   }
 
   /** @type {api.Store["append"]} */
@@ -114,6 +119,48 @@ export class Store extends Unproxied {
     const call = (verb, request, limits) => this.#call(verb, request, limits, verb === "fetch" ? numbering : undefined);
     const source = { consumer, worker: randomId(), call };
     return await this.#consumers.start(source, handler, checkOptions(options, CONSUME_OPTIONS));
+  }
+
+  /** @type {api.Store["delete"]} */
+  async delete(sequence, options) {
+    const { id, node = "", ...limits } = checkOptions(options, DELETE_JOB_OPTIONS);
+    checkValue(sequence, "the sequence", IS.count);
+    const request = { name: this.name, sequence, id };
+    try {
+      return await this.#deleteAt(node, request, limits);
+    } catch (error) {
+      const provider = error instanceof NotFound && !node && await this.#findNode(limits);
+      if (!provider) throw error;
+      return await this.#deleteAt(provider, request, limits);
+    }
+  }
+
+  /**
+   * @param {string} node
+   * @param {{ name: string, sequence: number, id: string | undefined }} request
+   * @param {api.WaitOptions} limits
+   */
+  async #deleteAt(node, request, limits) {
+    try {
+      return (await this.#client.ask("stores.delete", request, { node, ...limits })).deleted;
+    } catch (error) {
+      if (!(error instanceof NotFound && "operation" in error.detail)) throw error;
+      throw new InvalidRequest(`the node ${node || "of this client"} is too old to delete one job; upgrade it`);
+    }
+  }
+
+  /**
+   * A node that offers the store, unless there is none or this client may not see it.
+   *
+   * @param {api.WaitOptions} limits
+   */
+  async #findNode(limits) {
+    try {
+      return (await this.#client.ask("rpc.services", { function: `@store.${this.name}.append` }, limits)).services[0]?.node;
+    } catch (error) {
+      if (error instanceof PermissionDenied) return undefined;
+      throw error;
+    }
   }
 
   /** @type {api.Store["follow"]} */

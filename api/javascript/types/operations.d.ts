@@ -1249,6 +1249,18 @@ interface Operations {
     };
     readonly answer: PurgeAnswer;
   };
+  /** Delete one job of a queue, or one dead letter. Needs the scope `admin:stores`. */
+  readonly "stores.delete": {
+    readonly request: {
+      /** The name of a queue; its dead letters are the queue NAME-dead. */
+      readonly name: string;
+      /** The job's number, from `append` or `peek`. */
+      readonly sequence: number;
+      /** Delete the job only if it has this id. After a restore, another job may have its number. */
+      readonly id?: string | null;
+    };
+    readonly answer: DeleteAnswer;
+  };
   /** Read a copy of the SQLite file of a store in parts, as it was at one moment. Needs the scope `admin:stores`. */
   readonly "stores.backup": {
     readonly request: {
@@ -1615,6 +1627,13 @@ interface ConsumerLine {
   readonly oldest_s: number;
   /** At this number, it gets no new messages. */
   readonly most_unsettled: number;
+}
+/** The result of a deletion. */
+interface DeleteAnswer {
+  /** The job was there. False: it is done, dead or deleted already, or the job with this number has another id. */
+  readonly deleted: boolean;
+  /** A worker had the job, and its handler goes on. JetStream does not say. */
+  readonly was_running: boolean;
 }
 /** What a node had of a group before the request, and where that is now. */
 interface DestroyAnswer {

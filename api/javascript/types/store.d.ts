@@ -36,6 +36,18 @@ export interface Store<T = any> {
   consume(consumer: string, handler: MessageHandler<T>, options?: ConsumeOptions<T>): Promise<Consumer>;
 
   /**
+   * Deletes one job of a queue, and resolves to whether it was there. It needs the scope `admin:stores`. A handler that has begun
+   * the job goes on, but the job is not retried. A dead letter is a job of the queue `NAME-dead`.
+   *
+   * This request is not repeated for you. If you repeat it after an error, false may mean that the first one has succeeded.
+   *
+   * @throws InvalidRequest: the store is a log, or a node is too old.
+   * @throws NotFound: the queue does not exist, or is at another node that this client cannot see.
+   * @throws PermissionDenied: the token lacks the scope, or the queue's node does not allow it to this client's node.
+   */
+  delete(sequence: number, options?: DeleteJobOptions): Promise<boolean>;
+
+  /**
    * The stored messages of a topic or pattern in a log, and then the new ones, each once and in order. Loop over the result, or
    * await it: it resolves when the store has found the beginning. From then on, the follower outlasts any outage.
    *
@@ -184,6 +196,15 @@ export interface AppendOptions extends WaitOptions {
   /** No worker gets the message before this time has passed, at most 366 days. Only for a queue on SQLite. */
   delayMs?: number | undefined;
   /** At most 120,000, because a later attempt could store the message twice. */
+  timeoutMs?: number | undefined;
+}
+
+export interface DeleteJobOptions extends WaitOptions {
+  /** Delete the job only if it has this id. After a restore, another job may have its sequence. */
+  id?: string | undefined;
+  /** The node that has the queue. Default: this client's, or else the one that `services` shows. */
+  node?: string | undefined;
+  /** Limit for each answer. Default: 10,000. */
   timeoutMs?: number | undefined;
 }
 

@@ -34,7 +34,8 @@ from majula.gateway.logs.readers import Page, Reader, WaitingReads, followed_fra
 from majula.gateway.logs.store_calls import StoreCalls
 from majula.gateway.session import Session
 from majula.store.cursors import as_place, read_cursor
-from majula.store.operations import FollowAnswer, FollowedBatch, HistoryAnswer, Scan, ScanAnswer
+from majula.store.log_pages import FollowedBatch, HistoryAnswer, ScanAnswer
+from majula.store.operations import FollowAnswer, Scan
 from majula.topics.matcher import Matcher
 from majula.wire.headers import JSON, Followed
 

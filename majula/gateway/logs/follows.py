@@ -17,15 +17,8 @@ from majula.gateway.logs.readers import Reader, followed_frame
 from majula.gateway.permissions import check_follow
 from majula.gateway.session import Session
 from majula.store.cursors import read_cursor
-from majula.store.operations import (
-    MAX_FOLLOWS,
-    FollowedBatch,
-    FollowError,
-    FollowRequest,
-    HistoryRequest,
-    Scan,
-    UnfollowRequest,
-)
+from majula.store.log_pages import FollowedBatch, FollowError
+from majula.store.operations import MAX_FOLLOWS, FollowRequest, HistoryRequest, Scan, UnfollowRequest
 from majula.topics.names import check_pattern
 from majula.wire.headers import JSON, MSGPACK, Followed, Request
 

@@ -11,7 +11,8 @@ import msgspec
 from majula.gateway.fanout import SharedFrame
 from majula.gateway.session import Session
 from majula.store.cursors import as_place
-from majula.store.operations import MAX_PAGE_MESSAGES, FollowedBatch, LogEntry, Scan, ScanAnswer
+from majula.store.log_pages import FollowedBatch, LogEntry, ScanAnswer
+from majula.store.operations import MAX_PAGE_MESSAGES, Scan
 from majula.topics.names import has_wildcard, matches
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Followed, Request

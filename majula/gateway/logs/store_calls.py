@@ -13,7 +13,8 @@ from majula.gateway.accounts import Identity
 from majula.gateway.exchange import Exchange
 from majula.gateway.session import ConnectRequest, Session
 from majula.messages.base import DECODE_ERRORS
-from majula.store.operations import SCAN_S, FetchRequest, Scan, ScanAnswer, function_of
+from majula.store.log_pages import ScanAnswer
+from majula.store.operations import SCAN_S, FetchRequest, Scan, function_of
 from majula.wire.headers import MSGPACK, AnyHeader, Call, Error, Result
 
 if TYPE_CHECKING:

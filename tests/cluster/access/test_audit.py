@@ -158,6 +158,8 @@ async def test_each_declared_change_gets_one_entry_that_names_it(nodes: dict[str
     await change("stores.accept_loss", "jobs", name="jobs")
     for verb in ("retry", "purge", "backup"):
         await change(f"stores.{verb}", "jobs", name="jobs")
+    job = await (await node.connect()).store("jobs").append("t", 1)
+    await change("stores.delete", "jobs", name="jobs", sequence=job)
     await change("stores.remove", "jobs", name="jobs")
     await change("log.level", "router", role="router", level="info")
     await change("debug.tap", "router", role="router", for_s=0.01)

@@ -5,7 +5,7 @@ import pytest
 from majula import NewMessage
 from majula.errors import InvalidRequest
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
-from tests.cluster.rigs.store_rig import post
+from tests.cluster.rigs.store_rig import command, post
 from tests.releases import release_tree
 
 pytestmark = pytest.mark.compact
@@ -44,3 +44,29 @@ async def test_a_log_of_0_4_0_is_followed_after_the_upgrade_and_after_a_way_back
                 wanted = [at for at, topic in enumerate(topics) if pattern in (">", topic)]
                 async with log.follow(pattern, last=9_999) as follower:
                     assert [(await anext(follower)).payload for _ in wanted] == wanted
+
+
+async def test_a_queue_of_0_4_0_refuses_a_deletion_and_keeps_its_jobs_through_the_upgrade_and_a_way_back(tmp_path):
+    old = {"b": (("env", f"PYTHONPATH={release_tree('0.4.0')}"), "127.0.0.1")}
+    more = {"*": PATIENT, "b": "stores: [{name: jobs}]"}
+    async with MeshRig(tmp_path, more=more, places=old) as mesh:
+        queue = (await mesh.client("a")).store("jobs")
+        await queue.forget("nobody", timeout_s=60)
+        await queue.append_many(NewMessage("t", at) for at in range(4))
+        await queue.settle("c", await queue.fetch("c"), "retry", delay_s=600)
+        assert (await command(mesh.nodes["b"], "allow", "a", "admin:stores")).exit_code == 0
+        with pytest.raises(InvalidRequest, match="the node b is too old to delete one job"):
+            await queue.delete(1)
+        with pytest.raises(InvalidRequest, match="too old for `only`"):
+            await queue.peek(only="failing")
+        assert [job.state for job in await queue.peek()] == [""] * 4
+    async with MeshRig(tmp_path, more=more) as mesh:
+        queue = (await mesh.client("a")).store("jobs")
+        await queue.forget("nobody", timeout_s=60)
+        assert [(job.sequence, job.state, job.failures) for job in await queue.peek(only="failing")] == [(1, "delayed", 1)]
+        await queue.settle("c", await queue.fetch("c"), "postpone")
+        assert await (await mesh.client("b")).store("jobs").delete(3)
+    async with MeshRig(tmp_path, more=more, places=old) as mesh:
+        queue = (await mesh.client("a")).store("jobs")
+        await queue.forget("nobody", timeout_s=60)
+        assert [(job.sequence, job.attempt) for job in await queue.fetch("c", limit=9)] == [(2, 2), (4, 1)]

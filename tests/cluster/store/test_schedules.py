@@ -175,3 +175,13 @@ async def test_three_replicas_add_one_job_of_a_shared_schedule_and_warn_of_one_w
             (warning,) = [said["reason"] for said in nodes[0].said("config.warning") if "shared" in said["reason"]]
             assert "for the schedule 'unsaid': set 'shared: true'" in warning
             assert (await command(nodes[0], "status")).exit_code == 0
+
+
+async def test_shared_schedules_of_one_name_in_another_site_or_queue_add_their_own_jobs(tmp_path, clock):
+    with NatsServers(tmp_path, jetstream=True) as servers:
+        async with AsyncExitStack() as stack:
+            places = {"a": {}, "b": {"site": "depot"}, "c": {"queue": "other"}}
+            nodes = [await stack.enter_async_context(replica(servers, clock, name, **place)) for name, place in places.items()]
+            assert await forwarded_by(nodes) == []
+            clock.show("2031-01-02T04:00:01")
+            assert [job.headers["Majula-Schedule"] for job in await forwarded_by(nodes)].count("once") == 3

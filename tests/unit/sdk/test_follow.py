@@ -12,7 +12,8 @@ import majula
 from majula import errors
 from majula.api.cli.main import main
 from majula.api.sdk import feeds
-from majula.store.operations import MAX_FOLLOWS, FollowedBatch, FollowError, HistoryAnswer, LogEntry
+from majula.store.log_pages import FollowedBatch, FollowError, HistoryAnswer, LogEntry
+from majula.store.operations import MAX_FOLLOWS
 from majula.wire.frames import encode_frame
 from majula.wire.headers import MSGPACK, Ack, Error, Followed, Reply
 from tests.patience import until

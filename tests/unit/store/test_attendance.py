@@ -129,3 +129,42 @@ def test_delivery_that_was_settled_at_another_node_is_not_counted():
     queue = Queue(engine="nats")
     queue.fetch(1, 2, 3)
     assert queue.after(340, unsettled=1).startswith("1 job is due")
+
+
+# --- new jobs behind retries
+
+
+def starved(queue, seconds, *, retries_per_s=0, new_per_s=0, appended_per_s=0):
+    """The codes of the findings, when a queue with a backlog and a worker has had these rates for so long."""
+    last, due, deliveries = getattr(queue, "figures", (9_000, 5_000, 0))
+    for _ in range(seconds):
+        queue.now += 1
+        last += appended_per_s
+        due += appended_per_s - new_per_s
+        deliveries += retries_per_s + new_per_s
+        work = Work(due, has_worker=True, deliveries=int(deliveries))
+        queue.attendance.measured(Contents(last_sequence=last, work=work), queue.now)
+    queue.figures = last, due, deliveries
+    return [one.code for one in queue.attendance.findings()]
+
+
+def test_jetstream_that_delivers_only_retries_for_five_minutes_is_reported_until_a_new_job_passes():
+    queue = Queue(engine="nats")
+    assert not starved(queue, 1_000)
+    assert not starved(queue, 299, retries_per_s=4, appended_per_s=1)
+    assert starved(queue, 3, retries_per_s=4, appended_per_s=1) == ["new_jobs_starved"]
+    assert not starved(queue, 1, retries_per_s=4, new_per_s=1)
+    assert not starved(queue, 299, retries_per_s=4)
+
+
+def test_starvation_ends_when_the_retries_have_ended():
+    queue = Queue(engine="nats")
+    assert starved(queue, 400, retries_per_s=4)
+    assert not starved(queue, 300)
+
+
+def test_few_retries_or_an_empty_backlog_are_no_starvation():
+    queue = Queue(engine="nats")
+    assert not starved(queue, 900, retries_per_s=0.01)
+    starved(queue, 1, new_per_s=5_000)
+    assert not starved(queue, 900, retries_per_s=4)

@@ -345,6 +345,19 @@ async def test_batch_that_is_purged_during_an_outage_is_not_sent(world):
     assert await world.payloads() == ["later"]
 
 
+async def test_job_that_is_deleted_during_an_outage_is_not_sent_and_the_rest_of_its_batch_is(world):
+    pi = world.device()
+    pi.is_linked = False
+    for payload in ("first", "deleted", "last"):
+        await pi.append(payload)
+    world.start(pi)
+    await until(lambda: pi.pauses)
+    await pi.engine.delete_job(2, None)
+    pi.is_linked = True
+    await pi.drained()
+    assert await world.payloads() == ["first", "last"]
+
+
 async def test_target_whose_node_is_cut_off_is_an_outage_and_may_return_with_a_higher_limit(world):
     pi = world.device()
     batch = [Delivery(sequence, 1, "", record_of(NewMessage("t", "x" * 100), 1_000)) for sequence in range(1, 11)]

@@ -2,7 +2,8 @@
 
 import msgspec
 
-from majula.store.operations import FetchRequest, FollowedBatch
+from majula.store.log_pages import FollowedBatch
+from majula.store.operations import FetchRequest
 from majula.wire.frames import encode_frame
 from majula.wire.headers import MSGPACK, Call, Cancel, Error, Fault, Followed, Register, Reply, Request, Result
 from tests.unit.gateway.shop import Shop
