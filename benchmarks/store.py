@@ -4,7 +4,7 @@ Each round appends messages of 128 bytes with ids, 64 at a time. The cost is the
 The server syncs each message, as the store does; that needs nats-server 2.10 or newer in PATH. Then a queue is filled to 100,000
 and to 1,000,000 messages. At both sizes a consumer fetches and settles 100 at a time. Last, single messages are appended and
 fetched in turns at an empty queue, and at one with 1,000,000 delayed messages.
-`benchmarks.history`, `benchmarks.prefork` and `benchmarks.jobs` follow.
+`benchmarks.history`, `benchmarks.shares`, `benchmarks.prefork` and `benchmarks.jobs` follow.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from shutil import which
 import msgspec
 
 import majula
-from benchmarks import history, jobs, machine, node, prefork, report, targets
+from benchmarks import history, jobs, machine, node, prefork, report, shares, targets
 from benchmarks.jetstream import MAJULA, PLAIN, append_all
 from benchmarks.jobs_ledger import Figures
 from benchmarks.scope import Scope
@@ -60,6 +60,8 @@ class StoreRun(msgspec.Struct, kw_only=True):
     beside_delayed_ms: dict[str, list[float]] = {}
     """Medians without delayed messages and with them, by request."""
     logs: list[history.LogFigures] = []
+    new_shares: dict[str, list[float]] = {}
+    """The figures of `benchmarks.shares`, by engine."""
     events: dict[str, dict[str, Figures]] = {}
     """The figures of `benchmarks.jobs`, by variant and event."""
     jobs_per_s: dict[str, list[float]] = {}
@@ -69,7 +71,7 @@ class StoreRun(msgspec.Struct, kw_only=True):
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=3, help="default 3")
     parser.add_argument("--messages", type=int, default=3_200, help="of a round (default 3,200)")
-    parser.add_argument("--only", choices=("costs", "history", "prefork", "jobs"), help="one of the four parts (default: all)")
+    parser.add_argument("--only", choices=("costs", "history", "shares", "prefork", "jobs"), help="one part (default: all)")
 
 
 def run(arguments: argparse.Namespace) -> None:
@@ -78,6 +80,8 @@ def run(arguments: argparse.Namespace) -> None:
         _measure_costs(record, arguments)
     if arguments.only in (None, "history"):
         record.logs = history.measure(arguments.pin)
+    if arguments.only in (None, "shares"):
+        record.new_shares = shares.measure(arguments.pin)
     if arguments.only in (None, "prefork"):
         record.jobs_per_s = prefork.measure(arguments.pin, arguments.rounds)
     if arguments.only in (None, "jobs"):
@@ -119,6 +123,8 @@ def render(record: StoreRun) -> str:
     parts = [_render_costs(record)] if record.cpu_us else []
     if record.logs:
         parts.append(history.render(record.logs))
+    if record.new_shares:
+        parts.append(shares.render(record.new_shares))
     if record.jobs_per_s:
         parts.append(prefork.render(record.jobs_per_s))
     if record.events:
