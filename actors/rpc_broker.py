@@ -45,7 +45,7 @@ class RpcBrokerActor(MajulaActor):
         # The config actor makes one change at a time, so only its last request of each kind can be open.
         self._open_search: tuple[FindClaims, Address] | None = None
         self._open_announcement: tuple[AnnounceClaims, Address] | None = None
-        self._last_token = 0
+        self._last_confirmation = 0
 
         self._groups = GroupMerge()
         self._groups_table = self._tables.gather_with_nodes(
@@ -107,12 +107,12 @@ class RpcBrokerActor(MajulaActor):
             table_effects += self._tables.change_gathered(REGISTRATIONS, changes, now)
         if request.wait_s:
             self._open_announcement = (request, sender)
-            self._last_token += 1
-            table_effects += self._tables.confirm(NODE_SERVICES, self._last_token, now, timeout_s=request.wait_s)
+            self._last_confirmation += 1
+            table_effects += self._tables.confirm(NODE_SERVICES, self._last_confirmation, now, timeout_s=request.wait_s)
         self._step(table_effects)
 
-    def _answer_announcement(self, token: int) -> None:
-        if self._open_announcement is not None and token == self._last_token:
+    def _answer_announcement(self, confirmation: int) -> None:
+        if self._open_announcement is not None and confirmation == self._last_confirmation:
             request, sender = self._open_announcement
             self.send(sender, ClaimsAcknowledged(request.number))
 

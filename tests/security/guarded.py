@@ -31,6 +31,7 @@ SHORTEST: dict[str, Any] = {
     "change": {},
     "changes": [{"key": "a"}],
     "after": 0,
+    "sequence": 1,
     "messages": [{"topic": "a"}],
     "receipts": [],
     "hosts": ["a"],
