@@ -108,6 +108,13 @@ def test_node_warns_only_where_its_replicas_would_multiply_a_job_unasked(tmp_pat
     assert [step in line for line in warnings] == ([True] if step else [])
 
 
+def test_queue_that_forwards_gets_no_warning_without_an_undecided_schedule(tmp_path):
+    path = tmp_path / "node.yaml"
+    for stores in (f"stores:\n  - {OUTBOX}", with_schedule(OUTBOX, shared="true")):
+        path.write_text(f"node_id: n1\n{NATS}{stores}\n")
+        assert [line for line in load_node_config(path).warnings if "schedule" in line.removeprefix(str(path))] == []
+
+
 def test_largest_job_of_a_schedule_fits_the_lowest_limit_of_messages():
     name, due = "n" * 64, "2027-01-31T03:00:00+01:00"
     message = NewMessage("t" * 256, "x" * PAYLOAD_BYTES, headers={SCHEDULE: name, DUE: due}, id=f"{name}@{due}")

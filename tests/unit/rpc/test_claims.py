@@ -23,6 +23,12 @@ def test_claim_reaches_the_other_broker_and_no_gateway(state):
     assert there.claims.of_other_nodes([FUNCTION]) == []
 
 
+def test_entry_with_the_key_of_a_service_is_no_claim():
+    merge = ServiceMerge()
+    merge.apply_mesh({f"a\n{FUNCTION}": msgspec.msgpack.encode(["queue in sqlite", True])}, ())
+    assert (merge.claims.of_other_nodes([FUNCTION]), merge.unreadable) == ([], 1)
+
+
 def test_only_changed_claims_are_announced():
     merge = ServiceMerge()
     claims = [StoreClaim(FUNCTION, "a", "queue in sqlite", "configured")]

@@ -64,6 +64,15 @@ def test_update_replaces_a_payload_by_any_other_and_keeps_further_schedules(form
         assert not ScheduleChanges(found, given).change()
 
 
+def test_list_in_a_payload_differs_from_a_longer_one():
+    present, given = ([A | {"payload": {"days": days}}] for days in ([1], [1, 2]))
+    assert ScheduleChanges(shown(present), given).differences() == ["a (payload)"]
+
+
+def test_schedule_that_the_node_lacks_is_a_difference():
+    assert ScheduleChanges(shown([A]), [A, B]).differences() == ["b (missing)"]
+
+
 def test_first_schedules_of_a_store_are_added():
     assert updated([], [A, B]) == [A, B]
 

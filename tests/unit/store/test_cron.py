@@ -139,6 +139,7 @@ def test_names_that_are_no_zones_are_refused(zone):
         ("New York", "America/New_York"),
         ("America/New York", "America/New_York"),
         ("Europe / Oslo", "Europe/Oslo"),
+        ("US / Eastern", "US/Eastern"),
         ("America/La Rioja", "America/Argentina/La_Rioja"),
     ],
 )

@@ -76,6 +76,16 @@ def test_messages_that_fill_a_fetch_by_their_size_share_it_too(open_store, size)
     assert counts["p"] == counts["n"]
 
 
+def test_all_kinds_together_keep_to_the_bytes_of_a_fetch(open_store):
+    store = open_store()
+    store.append(b"p" * 400_000)
+    postpone_all(store)
+    store.append(b"d" * 400_000, delay_s=1)
+    store.append(b"n" * 400_000)
+    store.now += 1
+    assert [len(store.fetch()), len(store.fetch())] == [2, 1]
+
+
 def test_retry_does_not_wait_for_the_backlog(open_store):
     store = open_store()
     store.append(*[b"n"] * 1_000)
