@@ -318,7 +318,7 @@ class StoreActor(MajulaActor):
             raise InvalidRequest(f"the store {request.name} is a log, which has no holes: only a queue deletes one message")
         # A retry that has read a letter would move it back after its deletion.
         async with self._retrying if request.name.endswith(declared.DEAD) else nullcontext():
-            answer = await self._engine.delete_job(request.sequence, request.id)
+            answer = await self._functions.delete_job(request.sequence, request.id)
         if answer.deleted:
             self._audit(declared.DELETE, caller, name=request.name, sequence=request.sequence)
         return answer

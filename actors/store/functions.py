@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AsyncExitStack, contextmanager, suppress
 from typing import Final
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -19,6 +20,7 @@ from majula.store.operations import (
     ERROR_CHARACTERS,
     AppendAnswer,
     AppendRequest,
+    DeleteAnswer,
     FetchAnswer,
     FetchedMessage,
     FetchRequest,
@@ -52,6 +54,9 @@ class StoreFunctions:
         """Why the last dead letter was not stored; empty: it was."""
         self._fetching: dict[str, asyncio.Event] = {}  # by worker
         self._called_early: dict[str, None] = {}  # workers whose call may have overtaken their fetch
+        self._endings: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
+        """By sequence: a job is either deleted or buried, so the two exclude each other."""
+        self._has_deleted = False
         self.appended = self.delivered = self.redelivered = self.dead_letters = 0
 
     async def append(self, request: AppendRequest, source_node: str | None = "") -> AppendAnswer:
@@ -197,15 +202,30 @@ class StoreFunctions:
         if dead:
             await self._give_up(request.consumer, dead)
 
-    async def _give_up(self, consumer: str, deliveries: list[Delivery]) -> None:
-        """Move messages to the dead letters.
+    async def delete_job(self, sequence: int, id: str | None) -> DeleteAnswer:
+        """Delete a job by `Engine.delete_job`. If its dead letter is on its way, that comes first."""
+        self._has_deleted = True
+        async with self._endings.setdefault(sequence, asyncio.Lock()):
+            return await self._engine.delete_job(sequence, id)
 
-        A message is done only when its dead letter is confirmed. Until then it stays here, and no worker gets it.
-        """
+    async def _is_deleted(self, sequence: int) -> bool:
+        if not self._has_deleted:  # so other stores need not ask their engine
+            return False
+        return sequence not in [job.sequence for job in await self._engine.peek(sequence, limit=1, limit_bytes=0)]
+
+    async def _give_up(self, consumer: str, deliveries: list[Delivery]) -> None:
+        async with AsyncExitStack() as held:
+            for sequence in sorted({delivery.sequence for delivery in deliveries}):  # in one order, against a deadlock
+                await held.enter_async_context(self._endings.setdefault(sequence, asyncio.Lock()))
+            await self._move_to_dead_letters(consumer, deliveries)
+
+    async def _move_to_dead_letters(self, consumer: str, deliveries: list[Delivery]) -> None:
+        """A message is done only when its dead letter is confirmed. Until then it stays here, and no worker gets it."""
 
         async def problem_of(delivery: Delivery) -> str:
             try:
-                await self.bury(consumer, delivery)
+                if not await self._is_deleted(delivery.sequence):
+                    await self.bury(consumer, delivery)
             except MajulaError as error:
                 letters = self._settings.name + DEAD
                 if isinstance(error, NoProvider) and not self._settings.attempts:

@@ -34,7 +34,8 @@ class Fullness:
         has_refused = now < self._refused_at + (_LASTING_REFUSAL_SHOWN_S if would_refuse_again else _REFUSAL_SHOWN_S)
         is_nearly_full = state.size_bytes >= _FULL_SHARE * limit_bytes and free_bytes * len(state) < state.size_bytes
         if has_refused or is_nearly_full:
+            cause = "is full" if is_nearly_full else "had no room for a write"
             yield findings.RAFT_FULL(
-                f"the group {group} is full, with {state.size_bytes:,} of {limit_bytes:,} bytes: delete keys, or run "
+                f"the group {group} {cause}, with {state.size_bytes:,} of {limit_bytes:,} bytes: delete keys, or run "
                 f"`majula raft configure {shell_word(group)} --limit-bytes BYTES` at each member"
             )

@@ -64,7 +64,7 @@ class _Starvation:
 
     def __init__(self) -> None:
         self._reached = -1  # the last sequence that has had its first delivery
-        self._reached_at = self._retried_at = -inf
+        self._first_retry_at = self._last_retry_at = -inf
         self._deliveries = self._retries = 0
         self.starved = 0
         """The new jobs that have waited behind retries for too long."""
@@ -76,15 +76,14 @@ class _Starvation:
         self._deliveries = work.deliveries
         if reached > self._reached or not work.due or delivered < 0:  # the count begins anew with a new consumer
             self._reached = reached
-            self._reached_at = now
             self._retries = 0
         elif delivered:
             if not self._retries:  # until now there may have been no worker
-                self._reached_at = now
+                self._first_retry_at = now
             self._retries += delivered
-            self._retried_at = now
-        is_busy = self._retries >= _MANY_RETRIES and now < self._retried_at + UNATTENDED_S
-        self.starved = work.due if is_busy and now >= self._reached_at + UNATTENDED_S else 0
+            self._last_retry_at = now
+        is_busy = self._retries >= _MANY_RETRIES and now < self._last_retry_at + UNATTENDED_S
+        self.starved = work.due if is_busy and now >= self._first_retry_at + UNATTENDED_S else 0
 
 
 class Attendance:

@@ -592,7 +592,9 @@ class Tables:
             return DeleteAnswer(deleted=False)
         self.delete([sequence])
         # A program that moves a job deletes it, and appends it again under the same id. That is no repetition.
-        self._run("DELETE FROM ids WHERE sequence = ?", (sequence,))
+        # The id may be noted with an earlier sequence, if the job has come back from the dead letters.
+        query = "DELETE FROM ids WHERE id = ? AND NOT EXISTS (SELECT 1 FROM messages WHERE sequence = ids.sequence)"
+        self._run(query, (found[0].record.id,))
         return DeleteAnswer(deleted=True, was_running=found[0].state == "running")
 
     def _delete(self, sequences: Sequence[int]) -> None:

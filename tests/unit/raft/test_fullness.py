@@ -40,6 +40,8 @@ def test_one_huge_write_makes_a_roomy_group_full_only_for_a_moment():
     group = Group(1, 10)
     assert not group.write(Put("huge", bytes(LIMIT)))
     assert (group.is_full(2), group.is_full(3)) == (True, False)
+    (finding,) = group.fullness.findings(group.state, 0, group="results", limit_bytes=LIMIT)
+    assert finding.text.startswith("the group results had no room for a write, with 12 of 100,000 bytes")
 
 
 @pytest.fixture

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
+from types import SimpleNamespace
 
 import pytest
 
+from majula.actors.store.functions import StoreFunctions
+from majula.actors.store.sqlite import SqliteEngine
 from majula.store import job_states, records
 from majula.store.engine import Record
-from majula.store.operations import DeleteAnswer
-from majula.store.settings import FORWARDER
+from majula.store.operations import DeleteAnswer, FetchRequest, SettleRequest
+from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.tables import Tables
 
 
@@ -167,6 +171,49 @@ def test_verdict_on_a_deleted_job_neither_brings_it_back_nor_buries_it(open_stor
     assert (store.fetch(), store.ask(Tables.contents).bytes) == ([], 0)
 
 
+@pytest.fixture
+async def dying(tmp_path):
+    """The functions of a queue whose one job is about to be given up. Its burial waits for `may_bury`."""
+    settings = StoreSettings(name="jobs")
+    engine = SqliteEngine(tmp_path / "jobs.sqlite3", settings)
+    queue = SimpleNamespace(letters=[], is_burying=asyncio.Event(), may_bury=asyncio.Event(), engine=engine)
+
+    async def bury(letter):
+        queue.is_burying.set()
+        await queue.may_bury.wait()
+        queue.letters.append(letter)
+
+    queue.functions = StoreFunctions(settings, engine, message_bytes=1 << 20, bury=bury)
+    await engine.append([Record("t", 0, b"job")])
+    (job,) = (await queue.functions.fetch(FetchRequest("c"))).messages
+    queue.give_up = lambda: queue.functions.settle(SettleRequest("c", [job.receipt], "give_up"))
+    yield queue
+    await engine.close()
+
+
+async def test_job_that_is_deleted_in_the_commit_of_its_last_verdict_gets_no_dead_letter(dying):
+    dying.may_bury.set()
+    _, answer = await asyncio.gather(dying.give_up(), dying.functions.delete_job(1, None))
+    assert (answer.deleted, dying.letters) == (True, [])
+
+
+async def test_job_whose_dead_letter_is_on_its_way_is_not_there_for_a_deletion(dying):
+    giving_up = asyncio.create_task(dying.give_up())
+    await dying.is_burying.wait()
+    deleting = asyncio.create_task(dying.functions.delete_job(1, None))
+    await dying.engine.contents()  # a deletion that did not wait would be in this commit
+    dying.may_bury.set()
+    await giving_up
+    assert ((await deleting).deleted, len(dying.letters)) == (False, 1)
+
+
+async def test_job_is_buried_although_another_one_was_deleted(dying):
+    dying.may_bury.set()
+    await dying.functions.delete_job(2, None)
+    await dying.give_up()
+    assert len(dying.letters) == 1
+
+
 def test_id_must_match_if_it_is_given(open_store):
     store = open_store()
     store.append(b"job", id="visit-1")
@@ -179,6 +226,28 @@ def test_id_of_a_deleted_job_can_be_appended_again_at_once(open_store):
     store.append(b"at nine", id="visit-2")
     delete(store, 2)
     assert [store.append(b"at ten", id=id) for id in ("visit-1", "visit-2", "visit-2")] == [[1], [3], [3]]
+
+
+def append(store, **fields):
+    return store.ask(lambda tables: tables.append([Record("t", 0, b"", **fields)]))
+
+
+def test_repeat_of_a_forwarder_does_not_bring_a_deleted_job_back(open_store):
+    store = open_store()
+    append(store, id="visit-1", repeat_key="of the forwarder")
+    delete(store, 1)
+    assert (append(store, id="visit-1", repeat_key="of the forwarder"), shown(store)) == ([1], [])
+
+
+@pytest.mark.parametrize(("is_first_gone", "sequence"), [(True, 3), (False, 1)])
+def test_deleted_job_from_the_dead_letters_frees_its_id_unless_another_job_has_that(open_store, is_first_gone, sequence):
+    store = open_store()
+    append(store, id="visit-1")
+    if is_first_gone:
+        store.settle(store.fetch(), "drop")
+    append(store, id="visit-1", repeat_key="of the retry")
+    delete(store, 2)
+    assert append(store, id="visit-1") == [sequence]
 
 
 def test_only_a_dead_letter_has_the_id_of_its_header():
