@@ -385,6 +385,12 @@ RAFT_FULL: Final = _declare(
     "A Raft group has no room for another key of its usual size, or has just refused a write.",
     "Delete keys, or raise `limit_bytes` at each member.",
 )
+RAFT_NEARLY_FULL: Final = _declare(
+    "raft_nearly_full",
+    "warning",
+    "A Raft group has used 90 % of its `limit_bytes`, and still takes writes.",
+    "Delete keys, or raise `limit_bytes` at each member.",
+)
 RAFT_MEMBERS_MISSING: Final = _declare(
     "raft_members_missing",
     "warning",

@@ -27,15 +27,19 @@ class Fullness:
         self._refused_at = now
 
     def findings(self, state: State, now: float, *, group: str, limit_bytes: int) -> Iterator[Finding]:
-        """A finding if the group has just refused a write, or has no room for another key of its usual size."""
+        """A problem if the group has just refused a write, or has no room for a key of its usual size. Before that, a warning."""
         free_bytes = limit_bytes - state.size_bytes
         # A write that is larger than all keys together says nothing about the group.
         would_refuse_again = max(free_bytes, 0) < state.refused_bytes <= state.size_bytes
         has_refused = now < self._refused_at + (_LASTING_REFUSAL_SHOWN_S if would_refuse_again else _REFUSAL_SHOWN_S)
-        is_nearly_full = state.size_bytes >= _FULL_SHARE * limit_bytes and free_bytes * len(state) < state.size_bytes
-        if has_refused or is_nearly_full:
-            cause = "is full" if is_nearly_full else "had no room for a write"
-            yield findings.RAFT_FULL(
-                f"the group {group} {cause}, with {state.size_bytes:,} of {limit_bytes:,} bytes: delete keys, or run "
-                f"`majula raft configure {shell_word(group)} --limit-bytes BYTES` at each member"
-            )
+        is_nearly_full = state.size_bytes >= _FULL_SHARE * limit_bytes
+        advice = (
+            f"with {state.size_bytes:,} of {limit_bytes:,} bytes: delete keys, or run "
+            f"`majula raft configure {shell_word(group)} --limit-bytes BYTES` at each member"
+        )
+        if is_nearly_full and free_bytes * len(state) < state.size_bytes:
+            yield findings.RAFT_FULL(f"the group {group} is full, {advice}")
+        elif has_refused:
+            yield findings.RAFT_FULL(f"the group {group} had no room for a write, {advice}")
+        elif is_nearly_full:
+            yield findings.RAFT_NEARLY_FULL(f"the group {group} is nearly full, {advice}")

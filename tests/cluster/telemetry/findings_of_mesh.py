@@ -339,6 +339,17 @@ async def keys_fill_a_group(stage):
     await orders.delete("0")
 
 
+@scene(Expected(findings.RAFT_NEARLY_FULL, GROUP, "the group orders is nearly full"))
+async def keys_nearly_fill_a_group(stage):
+    node = await stage.start(stage.node(raft=[{"group": "orders", "peers": ["a"], "limit_bytes": "64 KiB"}]))
+    orders = (await node.connect()).raft("orders")
+    yield
+    for key in range(20):
+        await until_passes(orders.put, str(key), bytes(3_000))
+    yield
+    await orders.delete("0")
+
+
 @scene(Expected(findings.ELECTION_NO_HOLDER, "election_group", "group 'reports': it is backed_by 'orders', and "))
 async def election_is_backed_by_a_group_that_does_not_exist(stage):
     client = await (await stage.start(stage.node())).connect()

@@ -8,9 +8,10 @@ from functools import partial
 
 import nats
 
-from majula import NewMessage, findings
+from majula import NewMessage, RetryLater, findings
 from majula.store.operations import MOST_UNSETTLED
 from tests.cluster.rigs.findings_rig import Expected, cancel, run_named_command, scene, until_passes
+from tests.cluster.rigs.store_rig import take
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
 
@@ -228,3 +229,24 @@ async def account_allows_no_further_consumer(stage):
     yield
     await events.forget("first")
     await events.fetch("second", timeout_s=PATIENCE_S)
+
+
+@scene(Expected(findings.NEW_JOBS_STARVED, "store:events", "JetStream has delivered only retries of the queue events"))
+async def retries_on_jetstream_keep_a_new_job_waiting(stage):
+    servers = stage.enter_context(NatsServers(stage.folder, jetstream=True))
+    client = await start(stage, STREAM, nats={"servers": servers.urls, "site": "a"}, environment=MISSES_WORKERS)
+    events = client.store("events")
+    is_hook_back = False
+
+    def work(job):
+        if job.topic == "hook" and not is_hook_back:
+            raise RetryLater(0)
+
+    await events.append_many([NewMessage("hook")] * 20, timeout_s=PATIENCE_S)
+    held = await take(events, 20, "workers")
+    yield
+    await events.settle("workers", held, "postpone")
+    await events.append("mail", 1)
+    await events.consume("workers", work)
+    yield
+    is_hook_back = True

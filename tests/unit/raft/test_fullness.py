@@ -26,7 +26,10 @@ class Group:
         return outcome.result != FULL
 
     def is_full(self, now, limit_bytes=LIMIT):
-        return bool(list(self.fullness.findings(self.state, now, group="results", limit_bytes=limit_bytes)))
+        return "raft_full" in self.codes(now, limit_bytes)
+
+    def codes(self, now, limit_bytes=LIMIT):
+        return [one.code for one in self.fullness.findings(self.state, now, group="results", limit_bytes=limit_bytes)]
 
 
 @pytest.mark.parametrize(
@@ -34,6 +37,11 @@ class Group:
 )
 def test_group_without_room_for_a_usual_key_is_full_before_it_refuses_one(keys, value_bytes, is_full):
     assert Group(keys, value_bytes).is_full(0) == is_full
+
+
+@pytest.mark.parametrize(("keys", "codes"), [(89, []), (90, ["raft_nearly_full"]), (99, ["raft_full"])])
+def test_warning_at_nine_tenths_comes_before_the_problem(keys, codes):
+    assert Group(keys, 1_000).codes(0) == codes
 
 
 def test_one_huge_write_makes_a_roomy_group_full_only_for_a_moment():
