@@ -671,8 +671,12 @@ def delete_one(options: NodeOptions, name: str, sequence: int, id: str | None) -
 
     answer = asyncio.run(run())
     if not answer.deleted:
-        with_id = "" if id is None else f" with the id {id!r:.140}"
-        raise NotFound(f"{name} has no job {sequence}{with_id}; nothing was deleted")
+        if id is None:
+            raise NotFound(f"{name} has no job {sequence}; nothing was deleted")
+        raise NotFound(
+            f"{name} has no job {sequence} with the id {id!r:.140}; nothing was deleted. "
+            f"`majula store peek {name} --start {sequence}` shows whether that job has another id"
+        )
     running = "; a worker has it, and goes on" if answer.was_running else ""
     print_answer(options, answer, lambda _: click.echo(f"deleted job {sequence} of {name}{running}"))
 

@@ -34,8 +34,10 @@ async def _delete_at(ask: Ask, request: DeleteRequest, node: str, *, timeout_s: 
 
 
 async def _node_of(ask: Ask, store: str, timeout_s: float) -> str:
-    """A node that offers the store; empty: there is none, or this client may not see it."""
+    """A node that offers the store; empty: this client may not see which. Raises NotFound if there is none."""
     with suppress(PermissionDenied):
         found: ServicesAnswer = await ask(SERVICES, ServicesRequest(function=function_of(store, "append")), timeout_s=timeout_s)
-        return next((offer.node for offer in found.services), "")
+        if not found.services:
+            raise NotFound(f"no reachable node offers the store {store}", store=store) from None
+        return found.services[0].node
     return ""

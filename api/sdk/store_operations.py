@@ -60,6 +60,8 @@ async def create(
     update_schedules: bool,
 ) -> None:
     """Create a store, as `Client.create_store` describes. node, own_node: the ids of its node and of the client's."""
+    if update_schedules not in (False, True):  # a text from the environment, such as "false", would apply them
+        raise InvalidRequest(f"update_schedules is True or False, not {update_schedules!r:.80}")
     wanted = _with_defaults(_entry(store.name, settings))
 
     def take_present(document: dict[str, Any]) -> dict[str, Any]:

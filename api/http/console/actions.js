@@ -257,13 +257,15 @@ export const retryLetter = action("Retry", "stores.retry", {
   given: ({ store, node, sequence }) => ({ ...storeOf(store, node), sequences: [sequence] }),
 });
 
-export const deleteJob = action("Delete", "stores.delete", {
+export const deleteJob = action("Delete job", "stores.delete", {
   // With the id, a page from before a restore deletes no other job.
   given: ({ store, node, sequence, ownId }) => ({ ...storeOf(store, node), sequence, ...(ownId && { id: ownId }) }),
   confirm: ({ store, sequence }) => `Delete job ${sequence} of ${store} for good?`,
-  result: ({ deleted, was_running }) => html`<p>
-    ${deleted ? "Deleted." : "The job is not there any more."}${was_running && " A worker has it, and goes on."}
-  </p>`,
+  notices: ({ deleted, was_running }) => [
+    !deleted && "The job was not there any more, so nothing was deleted.",
+    was_running && "A worker has it, and goes on.",
+  ],
+  result: ({ deleted }) => html`<p>Deleted: ${count(Number(deleted))}</p>`,
 });
 
 export const purgeStore = action("Purge", "stores.purge", {

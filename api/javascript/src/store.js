@@ -150,13 +150,15 @@ export class Store extends Unproxied {
   }
 
   /**
-   * A node that offers the store, unless there is none or this client may not see it.
+   * A node that offers the store, unless this client may not see which.
    *
    * @param {api.WaitOptions} limits
    */
   async #findNode(limits) {
     try {
-      return (await this.#client.ask("rpc.services", { function: `@store.${this.name}.append` }, limits)).services[0]?.node;
+      const { services: [offer] } = await this.#client.ask("rpc.services", { function: `@store.${this.name}.append` }, limits);
+      if (!offer) throw new NotFound(`no reachable node offers the store ${this.name}`);
+      return offer.node;
     } catch (error) {
       if (error instanceof PermissionDenied) return undefined;
       throw error;

@@ -134,6 +134,7 @@ async def test_local_store_is_found_without_its_settings_although_another_node_o
         ({"kind": "stack"}, InvalidRequest),
         ({"max_bytes": "1 MiB"}, InvalidRequest),
         ({"capture": "meters"}, InvalidRequest),
+        ({"update_schedules": "false"}, InvalidRequest),
         ({"ack_s": -1}, ConfigError),
     ],
 )

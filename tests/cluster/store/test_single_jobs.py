@@ -135,7 +135,7 @@ async def test_deletion_is_refused_in_a_log_and_for_an_unknown_store_or_a_malfor
     sequence = await client.store("log").append("t", 1)
     with pytest.raises(InvalidRequest, match="is a log"):
         await client.store("log").delete(sequence)
-    with pytest.raises(NotFound, match="no store nowhere"):
+    with pytest.raises(NotFound, match="no reachable node offers the store nowhere"):
         await client.store("nowhere").delete(1)
     for malformed in (0, "1", [1], True, None):
         with pytest.raises(InvalidRequest, match="sequence"):
