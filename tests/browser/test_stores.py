@@ -85,7 +85,7 @@ async def test_jobs_show_their_states_as_they_change_and_one_is_selected_and_del
     await console.page.get_by_label("Jobs to show").select_option("running")
     await console.row("Messages", str(first)).wait_for(state="detached")
     await console.begin(console.row("Messages", str(second)), "Delete job")
-    assert "A worker has it, and goes on." in await console.finish("Delete job")
+    assert "A worker has it, and goes on." in await console.finish("Delete job", state="Done, but note:")
     await console.row("Messages", str(second)).wait_for(state="detached")
     assert [one.sequence for one in await mail.peek()] == [first]
     await client.purge_store("mail")
