@@ -284,7 +284,7 @@ class Children:
         *,
         count: int,
         timeout_s: float | None,
-        jobs_per_child: int | None,
+        jobs_per_child: int | None = None,
     ) -> None:
         if initializer is not None and not callable(initializer):
             raise InvalidRequest("the initializer is not callable")
