@@ -63,7 +63,17 @@ class Numbers:
     async def until_last_arrived(self):
         await until(lambda: self._lacking(self.sent - 1), lambda pairs: not pairs)
 
+    async def until_complete(self, senders, receivers):
+        def incomplete():
+            return {pair: self.received[pair] for pair in product(senders, receivers) if len(self.received[pair]) < self.sent}
+
+        await until(incomplete, lambda pairs: not pairs)
+
     async def until_flowing(self):
+        await self.publish_until_heard()
+        await self.until_last_arrived()
+
+    async def publish_until_heard(self):
         """Publish until new numbers arrive everywhere. The first ones after an outage may be lost too."""
         first = self.sent
 
@@ -72,7 +82,6 @@ class Numbers:
             return self._lacking(first)
 
         await until(probe, lambda pairs: not pairs)
-        await self.until_last_arrived()
 
     def lost(self, receiver):
         return sum(self.sent - len(self.received[sender, receiver]) for sender in self.clients)
@@ -246,14 +255,18 @@ async def test_each_loss_beside_a_node_of_0_4_0_is_repaired_or_told(tmp_path, ol
     places = {older: (("env", "-C", "/", f"PYTHONPATH={release_tree('0.4.0')}"), "127.0.0.1")}
     async with MeshRig(tmp_path, LINE, relays=[AB], more={"*": PATIENT}, places=places) as mesh, Numbers(mesh) as numbers:
         assert [line.version for line in await numbers.clients[older].nodes() if line.is_self] == ["0.4.0"]
+        newer = [name for name in "abc" if name != older]
         for outage in (reset, cut):
             await outage(mesh, mesh.relays.values(), numbers)
-            await numbers.until_flowing()
+            await numbers.until_complete(senders=newer, receivers="abc")
+
+        # Now new publications overtake the missed ones. A gateway of 0.4.0 may stop waiting for those.
+        for outage in (reset, cut):
+            await outage(mesh, mesh.relays.values(), numbers)
+            await numbers.publish_until_heard()
+            await numbers.until_complete(senders=newer, receivers=newer)
             await until(
                 lambda: {name: numbers.lost(name) - numbers.told[name] for name in "abc"},
                 lambda untold: max(untold.values()) <= 0,
             )
     numbers.assert_once_and_in_order()
-    for pair, received in numbers.received.items():
-        if pair[0] != older:  # the node of the publisher repairs a loss
-            assert received == list(range(numbers.sent)), pair
