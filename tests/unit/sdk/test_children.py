@@ -345,6 +345,25 @@ async def test_a_job_that_does_not_heed_the_interrupt_is_killed_and_its_line_is_
     await until(lambda: not psutil.pid_exists(pid))
 
 
+async def test_a_child_that_dies_in_its_cleanup_leaves_the_verdict_of_an_overdue_job(client, patient_cleanup):
+    await start(client, handler_timeout_s=1)
+    async with meeting() as (port, meet):
+        await client.answer("fetch", jobs(("clean_up", [port, "return"])))
+        await meet()
+        pid, *_ = await meet()
+        os.kill(pid, signal.SIGKILL)
+        assert re.fullmatch(r"TimeoutError: .* in wait_for_test", (await client.verdict()).error)
+
+
+async def test_a_frozen_child_that_writes_no_stack_is_killed_and_does_not_block_its_worker(client, monkeypatch):
+    monkeypatch.setattr(children, "CLEANUP_S", 0.01)
+    await start(client, handler_timeout_s=1)
+    pid = await pid_of_child(client)
+    os.kill(pid, signal.SIGSTOP)
+    assert (await verdict_on(client, "hang")).error.startswith(f"TimeoutError: {overdue(1)}")
+    await until(lambda: not psutil.pid_exists(pid))
+
+
 async def test_a_handler_with_its_own_signals_and_event_loop_is_interrupted(client, patient_cleanup, tmp_path):
     await start(client, handler_timeout_s=1)
     assert (await verdict_on(client, "hang_with_own_signals", str(tmp_path / "notes"))).error.endswith("hang_with_own_signals")
@@ -413,6 +432,20 @@ async def test_a_stop_shortens_the_cleanup_of_an_overdue_job_and_hands_it_back(c
 # --- jobs_per_child
 
 
+@pytest.fixture
+def started(monkeypatch):
+    """The children that are started, also those that are killed before their initializer runs."""
+    noted = []
+
+    class NotedChild(children._Child):
+        def __init__(self, setup):
+            super().__init__(setup)
+            noted.append(self)
+
+    monkeypatch.setattr(children, "_Child", NotedChild)
+    return noted
+
+
 async def test_a_child_exits_in_good_order_after_its_last_job_whether_its_jobs_succeed_or_fail(client, tmp_path, caplog):
     exits = tmp_path / "exits"
     await start(client, jobs_per_child=3)
@@ -459,10 +492,35 @@ async def test_a_job_that_waits_for_a_new_child_takes_one_that_is_free_sooner(cl
     assert f"<{busy}>" in "".join(errors)
 
 
-async def test_a_job_that_ends_in_a_drain_starts_no_child_and_its_own_exits_in_good_order(client, monkeypatch, tmp_path):
+async def test_after_an_exchange_both_children_run_jobs_and_no_further_one_starts(client, started, tmp_path):
+    async def give(number, *job):
+        await client.answer("fetch", FetchAnswer([FetchedMessage(number, 1, f"r{number}", *job)], fetched().ack_s))
+
+    gate = tmp_path / "gate"
+    await start(client, concurrency=2, jobs_per_child=3, initializer=partial(child_jobs.wait_while, gate))
+    gate.touch()
+    async with meeting() as (port, meet):
+        await give(1, "wait_for_test", port)
+        *_, first = await meet()
+        for number in (2, 3, 4):
+            await give(number, "nothing")
+            await client.verdict()
+        await give(5, "wait_for_test", port)
+        await idle()
+        first.close()
+        await client.verdict()
+        *_, exchanged = await meet()
+        gate.unlink()
+        await give(6, "wait_for_test", port)
+        await meet()
+        exchanged.close()
+        assert ((await client.verdict()).how, len(started)) == ("done", 3)
+
+
+async def test_a_job_that_ends_in_a_drain_starts_no_child_and_its_own_exits_in_good_order(client, monkeypatch, started, tmp_path):
     monkeypatch.setattr(children, "_EXIT_S", PATIENCE_S)
-    exits, starts = tmp_path / "exits", tmp_path / "starts"
-    worker = await start(client, jobs_per_child=2, initializer=partial(child_jobs.note, starts))
+    exits = tmp_path / "exits"
+    worker = await start(client, jobs_per_child=2)
     await verdict_on(client, "note_at_exit", str(exits))
     async with meeting() as (port, meet):
         await client.answer("fetch", jobs(("wait_for_test", port)))
@@ -472,7 +530,7 @@ async def test_a_job_that_ends_in_a_drain_starts_no_child_and_its_own_exits_in_g
         writer.close()
         assert (await client.verdict()).how == "done"
     await draining
-    assert (spawned(), starts.read_text(), exits.read_text()) == ([], f"{pid}\n", f"{pid}\n")
+    assert (spawned(), len(started), exits.read_text()) == ([], 1, f"{pid}\n")
 
 
 # --- the end
