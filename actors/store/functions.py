@@ -224,8 +224,7 @@ class StoreFunctions:
 
         async def problem_of(delivery: Delivery) -> str:
             try:
-                if not await self._is_deleted(delivery.sequence):
-                    await self.bury(consumer, delivery)
+                await self.bury(consumer, delivery)
             except MajulaError as error:
                 letters = self._settings.name + DEAD
                 if isinstance(error, NoProvider) and not self._settings.attempts:
@@ -243,7 +242,12 @@ class StoreFunctions:
             await self._engine.settle(consumer, kept, "retry", BURY_AGAIN_S)
 
     async def bury(self, consumer: str, delivery: Delivery) -> None:
-        """Store its dead letter. One that is refused for its size or form goes with a shorter error, or else in parts."""
+        """Store the dead letter of a message, unless the message has been deleted.
+
+        A letter that is refused for its size or form goes with a shorter error, or else in parts.
+        """
+        if await self._is_deleted(delivery.sequence):
+            return
         for is_short in (False, True):
             with suppress(TooLarge, InvalidRequest):
                 await self._bury(records.dead_letter(consumer, delivery, is_short=is_short))

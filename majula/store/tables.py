@@ -37,6 +37,7 @@ from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreF
 from majula.store.job_states import JobStates
 from majula.store.log_pages import ScanAnswer
 from majula.store.operations import (
+    DEAD,
     DUPLICATES_S,
     MOST_CONSUMERS,
     MOST_UNSETTLED,
@@ -592,9 +593,11 @@ class Tables:
             return DeleteAnswer(deleted=False)
         self.delete([sequence])
         # A program that moves a job deletes it, and appends it again under the same id. That is no repetition.
-        # The id may be noted with an earlier sequence, if the job has come back from the dead letters.
-        query = "DELETE FROM ids WHERE id = ? AND NOT EXISTS (SELECT 1 FROM messages WHERE sequence = ids.sequence)"
-        self._run(query, (found[0].record.id,))
+        # A dead letter keeps its id, because its queue repeats the append if the confirmation was lost.
+        if not self._settings.name.endswith(DEAD):
+            # The id may be noted with an earlier sequence, if the job has come back from the dead letters.
+            query = "DELETE FROM ids WHERE id = ? AND NOT EXISTS (SELECT 1 FROM messages WHERE sequence = ids.sequence)"
+            self._run(query, (found[0].record.id,))
         return DeleteAnswer(deleted=True, was_running=found[0].state == "running")
 
     def _delete(self, sequences: Sequence[int]) -> None:

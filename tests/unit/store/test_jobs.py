@@ -214,6 +214,14 @@ async def test_job_is_buried_although_another_one_was_deleted(dying):
     assert len(dying.letters) == 1
 
 
+async def test_job_that_is_deleted_while_its_forwarder_sends_it_gets_no_dead_letter(dying):
+    dying.may_bury.set()
+    (job,) = await dying.engine.peek(1, limit=1, limit_bytes=0)
+    await dying.functions.delete_job(1, None)
+    await dying.functions.bury(FORWARDER, job)
+    assert (dying.letters, dying.functions.dead_letters) == ([], 0)
+
+
 def test_id_must_match_if_it_is_given(open_store):
     store = open_store()
     store.append(b"job", id="visit-1")
@@ -237,6 +245,13 @@ def test_repeat_of_a_forwarder_does_not_bring_a_deleted_job_back(open_store):
     append(store, id="visit-1", repeat_key="of the forwarder")
     delete(store, 1)
     assert (append(store, id="visit-1", repeat_key="of the forwarder"), shown(store)) == ([1], [])
+
+
+def test_repeat_of_a_burial_does_not_bring_a_deleted_letter_back(open_store):
+    letters = open_store(name="jobs-dead")
+    append(letters, id="key of the burial")
+    delete(letters, 1)
+    assert (append(letters, id="key of the burial"), shown(letters)) == ([1], [])
 
 
 @pytest.mark.parametrize(("is_first_gone", "sequence"), [(True, 3), (False, 1)])
