@@ -163,7 +163,7 @@ class Store:
         self._middleware = middleware
         self._on_broken_worker = on_broken_worker
         self._is_old_until = -inf
-        self._numberings: dict[str, _Numbering] = {}  # by the name of each worker of `consume`
+        self._numberings: dict[str, _Numbering] = {}  # by the name of each worker that numbers its fetches
 
     @property
     def name(self) -> str:
@@ -333,6 +333,7 @@ class Store:
         wait_s: float = 0.0,
         start: Start = "first",
         worker: str = "",
+        numbered: bool = False,
         timeout_s: float = PATIENCE_S,
     ) -> Fetched:
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
@@ -343,6 +344,8 @@ class Store:
             wait_s: seconds to wait for the first one, at most 60.
             worker: a random name. With it, the program promises to settle a message that has `alone` as `alone` before it runs
                 it. Without it, the store assumes that such a message runs alone at once.
+            numbered: if the answer is lost, its messages come again with the worker's next fetch, and not after `ack_s`. The
+                worker must make all its fetches through this `Store` object, one after another.
             timeout_s: further seconds to keep trying.
         Returns:
             A list of `StoredMessage`. Its attribute `ack_s` has the seconds in which to settle them.
@@ -350,6 +353,10 @@ class Store:
         check_store_name(consumer, what="consumer")
         request = declared.FetchRequest(consumer, limit, wait_s, start, worker)
         _checked(request)
+        if numbered:
+            if not worker:
+                raise InvalidRequest("the store tells numbered fetches apart by their worker: add `worker`, a random name")
+            self._numberings.setdefault(worker, _Numbering())
         return await self._fetch(request, wait_s + check_timeout(timeout_s))
 
     async def peek(

@@ -140,6 +140,7 @@ class Store(Wrapper[asynchronous.Store]):
         wait_s: float = 0.0,
         start: Start = "first",
         worker: str = "",
+        numbered: bool = False,
         timeout_s: float = PATIENCE_S,
     ) -> Fetched:
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
@@ -150,12 +151,16 @@ class Store(Wrapper[asynchronous.Store]):
             wait_s: seconds to wait for the first one, at most 60.
             worker: a random name. With it, the program promises to settle a message that has `alone` as `alone` before it runs
                 it. Without it, the store assumes that such a message runs alone at once.
+            numbered: if the answer is lost, its messages come again with the worker's next fetch, and not after `ack_s`. The
+                worker must make all its fetches through this `Store` object, one after another.
             timeout_s: further seconds to keep trying.
         Returns:
             A list of `StoredMessage`. Its attribute `ack_s` has the seconds in which to settle them.
         """
         return self._thread.wait(
-            self._async.fetch(consumer, limit=limit, wait_s=wait_s, start=start, worker=worker, timeout_s=timeout_s)
+            self._async.fetch(
+                consumer, limit=limit, wait_s=wait_s, start=start, worker=worker, numbered=numbered, timeout_s=timeout_s
+            )
         )
 
     def peek(

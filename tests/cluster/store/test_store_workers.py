@@ -476,6 +476,25 @@ async def test_a_worker_uses_a_store_of_the_last_release_and_goes_on_when_its_no
         await worker.drain()
 
 
+async def test_numbered_fetch_gets_the_job_of_its_lost_answer_and_needs_a_worker(client):
+    store = await client.create_store("numbered", ack_s=3_600)
+    call, losses = client.call, [ProviderLost()]
+
+    async def losing(function, *arguments, **options):
+        answer = await call(function, *arguments, **options)
+        if losses:
+            raise losses.pop()
+        return answer
+
+    await store.append("job", "lost")
+    client.call = losing
+    (job,) = await store.fetch("workers", wait_s=30, worker="one", numbered=True)
+    assert (job.payload, job.attempt, job.failures) == ("lost", 2, 0)
+    assert await store.fetch("workers", worker="one", numbered=True) == []
+    with pytest.raises(InvalidRequest, match="add `worker`"):
+        await store.fetch("workers", numbered=True)
+
+
 @pytest.mark.parametrize("engine", ENGINES)
 async def test_job_whose_delivery_is_lost_comes_again_without_a_failure_and_before_its_lease_ends(client, engine):
     store, got = client.store(f"lost-{engine}"), asyncio.Queue()
