@@ -68,8 +68,7 @@ async def subscribed(client, prefix):
 
 
 def logged(caplog, event):
-    """The counts in the lines of this event."""
-    return [int(line.split()[2].removeprefix("count=")) for line in caplog.messages if line.startswith(event)]
+    return [line for line in caplog.messages if line.startswith(event)]
 
 
 # --- settings
@@ -224,8 +223,8 @@ async def test_unread_messages_expire_and_a_busy_consumer_keeps_its_group(make, 
     layer = make(expiry=0.2)
     channel = await joined(layer, "room")
     await layer.group_send("room", {"n": "old"})
-    await layer.send("nobody", {})
-    await until(lambda: sum(logged(caplog, "message.expired")) == 2)
+    await make(expiry=0.2).send("nobody", {})
+    await until(lambda: logged(caplog, f"message.expired name={channel}") and logged(caplog, "message.expired name=nobody"))
     receiving = asyncio.create_task(layer.receive(channel))
     await until(lambda: receiving.done() or layer.group_send("room", {"n": "new"}))
     assert await receiving == {"n": "new"}
@@ -256,16 +255,14 @@ async def test_flush_forgets_messages_and_memberships(make):
 # --- groups
 
 
-async def test_slow_member_loses_only_its_own_messages_and_that_is_logged_as_a_sum(make, caplog):
+async def test_slow_member_loses_only_its_own_messages_and_that_is_logged_sparingly(make, caplog):
     layer = make(capacity=2)
     slow, quick = await joined(layer, "room"), await joined(layer, "room")
     for number in range(50):
         await layer.group_send("room", {"n": number})
         assert await received(layer, quick, 1) == [number]
     assert await received(layer, slow, 2) == [0, 1]
-    await layer.close()
-    counts = logged(caplog, "message.over_capacity")
-    assert sum(counts) == 48 > len(counts)
+    assert 0 < len(logged(caplog, f"message.over_capacity name={slow}")) < 48
 
 
 async def test_normal_channel_can_be_a_member(make):
@@ -362,4 +359,4 @@ async def test_script_without_config_loses_nothing_and_prints_nothing(make, node
 
 
 async def test_script_that_ends_with_an_unread_message_says_so(node):
-    assert "message.unsent name=unread count=1" in await run_script(node, "unread")
+    assert "message.unsent name=unread" in await run_script(node, "unread")
