@@ -32,7 +32,10 @@ pytestmark = pytest.mark.slow
 CODE = (*FOLDERS.values(), ROOT / "tests", ROOT / "benchmarks")
 
 # Packages that may touch the world: the system base, the main process, parts of the client, and what tests run nodes with.
-EXEMPT = {f"majula.{package}" for package in ("actorsystem", "admin", "inbound", "otel", "runner", "sync", "system", "testing")}
+EXEMPT = {
+    f"majula.{package}"
+    for package in ("actorsystem", "admin", "celery", "channels", "inbound", "otel", "runner", "sync", "system", "testing")
+}
 LINES = 800
 
 
@@ -157,6 +160,8 @@ def test_every_package_that_the_source_imports_is_declared() -> None:
         "majula.actors.io.nats": "nats",
         "majula.actors.nats": "nats",
         "majula.actors.store": "nats",
+        "majula.celery": "celery",
+        "majula.channels": "channels",
         "majula.otel": "otel",
         "majula.testing.plugin": "test",
     }
