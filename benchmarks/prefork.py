@@ -1,7 +1,7 @@
 """How many short jobs a second does a worker with `processes=True` finish? A part of `python -m benchmarks store`.
 
-Beside it runs Celery's prefork pool with as many children, on redis-server. Each queue is filled first. Then its worker starts,
-and the rate counts from the end of the first tenth of the jobs. The systems take turns.
+Beside it runs Celery's prefork pool with as many children, on Majula and on redis-server. Each queue is filled first. Then its
+worker starts, and the rate counts from the end of the first tenth of the jobs. The systems take turns.
 """
 
 from __future__ import annotations
@@ -19,12 +19,14 @@ from benchmarks.prefork_worker import LEDGER, LINE_BYTES, STORE, TASK, celery_ap
 from benchmarks.scope import Scope, python, wait_until
 
 MAJULA, CELERY, CELERY_SYNCED = "Majula", "Celery", "Celery, Redis syncs"
+CELERY_ON_MAJULA = "Celery on Majula"
 CHILDREN = 4
 JOBS = 4_000
 
 _REDIS = {CELERY: [], CELERY_SYNCED: ["--appendonly", "yes", "--appendfsync", "always"]}
 _SYNCS = {
     MAJULA: "each append, delivery and verdict",
+    CELERY_ON_MAJULA: "each append, delivery and verdict",
     CELERY: "nothing; a snapshot after a minute or more",
     CELERY_SYNCED: "each change",
 }
@@ -34,10 +36,12 @@ _PATIENCE_S = 300.0
 
 
 def measure(pinned_cores: frozenset[int] | None, rounds: int, jobs: int = JOBS) -> dict[str, list[float]]:
-    """Jobs a second in each round, by system. Celery is left out where it or redis-server is missing."""
+    """Jobs a second in each round, by system. Those that are not installed are left out."""
     systems: dict[str, Callable[[Scope, int], float]] = {MAJULA: _majula_rate}
-    if find_spec("celery") and which("redis-server"):
-        systems |= {name: partial(_celery_rate, options) for name, options in _REDIS.items()}
+    if find_spec("celery"):
+        systems[CELERY_ON_MAJULA] = _celery_on_majula_rate
+        if find_spec("redis") and which("redis-server"):
+            systems |= {name: partial(_celery_on_redis_rate, options) for name, options in _REDIS.items()}
     rates: dict[str, list[float]] = {name: [] for name in systems}
     for _ in range(rounds):
         for name, rate in systems.items():
@@ -54,12 +58,19 @@ def _majula_rate(scope: Scope, jobs: int) -> float:
     return _work_off(scope, "majula", address, jobs)
 
 
-def _celery_rate(options: list[str], scope: Scope, jobs: int) -> float:
+def _celery_on_majula_rate(scope: Scope, jobs: int) -> float:
+    return _celery_rate(scope, f"majula://?address={node.start(scope).unix}", jobs)
+
+
+def _celery_on_redis_rate(options: list[str], scope: Scope, jobs: int) -> float:
     socket = scope.directory / "redis.sock"
     command = ["redis-server", "--port", "0", "--unixsocket", str(socket), "--dir", str(scope.directory), *options]
     server = scope.spawn(command, name="redis")
     wait_until(socket.exists, server, scope.log("redis"), timeout_s=_PATIENCE_S)
-    address = f"redis+socket://{socket}"
+    return _celery_rate(scope, f"redis+socket://{socket}", jobs)
+
+
+def _celery_rate(scope: Scope, address: str, jobs: int) -> float:
     with celery_app(address) as app:
         for _ in range(jobs):
             app.send_task(TASK, [_PAYLOAD])
@@ -83,15 +94,23 @@ def _rate(ledger: Path) -> float:
 
 
 def render(rates: dict[str, list[float]]) -> str:
-    """The rates, and their target."""
+    """The rates, and their targets."""
     medians = {name: statistics.median(found) for name, found in rates.items()}
     rows = [
         [name, f"{medians[name]:,.0f}", f"{min(found):,.0f} to {max(found):,.0f}", _SYNCS[name]] for name, found in rates.items()
     ]
-    ratio = medians[MAJULA] / medians[CELERY] if CELERY in medians else None
+
+    def ratio(ours: str, theirs: str) -> float | None:
+        return medians[ours] / medians[theirs] if {ours, theirs} <= medians.keys() else None
+
+    verdicts = [
+        targets.JOBS_IN_CHILDREN.row(ratio(MAJULA, CELERY)),
+        targets.CELERY_TO_SYNCED_REDIS.row(ratio(CELERY_ON_MAJULA, CELERY_SYNCED)),
+        targets.CELERY_TO_REDIS.row(ratio(CELERY_ON_MAJULA, CELERY)),
+    ]
     return "\n".join(
         [
             report.table(f"short jobs in {CHILDREN} child processes", ["system", "jobs/s", "rounds", "syncs"], rows),
-            report.table("targets", targets.HEAD, [targets.JOBS_IN_CHILDREN.row(ratio)]),
+            report.table("targets", targets.HEAD, verdicts),
         ]
     )

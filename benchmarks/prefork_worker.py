@@ -26,6 +26,8 @@ def celery_app(address: str) -> Any:
     """Celery's defaults, with late acknowledgements: like Majula, it then repeats the job of a worker that dies."""
     from celery import Celery  # noqa: PLC0415 - the extra `bench`
 
+    import majula.celery  # noqa: PLC0415, F401
+
     app = Celery("bench", broker=address)
     app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True)
     app.task(name=TASK)(job)

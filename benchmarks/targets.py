@@ -288,6 +288,8 @@ STORE_HISTORY_TIME = Target(title="time of a history, large to small log", must=
 STORE_FOLLOW_TIME = Target(title="time of a follow with `last`, large to small log", must=2.0, is_ceiling=True, unit=" x")
 STORE_BACKLOG_MEMORY = Target(title="memory, large to small backlog", must=1.05, is_ceiling=True, unit=" x")
 JOBS_IN_CHILDREN = Target(title="short jobs a second, to Celery's prefork pool", must=1.0, goal=3.0, unit=" x")
+CELERY_TO_SYNCED_REDIS = Target(title="Celery on Majula, to a Redis that syncs", must=1.0, unit=" x")
+CELERY_TO_REDIS = Target(title="Celery on Majula, to a Redis that does not", must=None, goal=1.0, unit=" x")
 JOBS_HARMED = Target(title="jobs lost, repeated or alone", must=0, is_ceiling=True)
 JOBS_RATE_BACK = Target(title="rate back after an orderly event", must=5, is_ceiling=True, unit=" s")
 ROUTINE_ERRORS = Target(title="errors that the event must not cause", must=0, is_ceiling=True)
