@@ -45,6 +45,7 @@ nav:
       - docs/guides/presence.md
       - docs/guides/middleware.md
       - docs/guides/web-services.md
+      - docs/guides/celery-and-channels.md
       - docs/guides/web-users.md
       - docs/guides/testing.md
       - Examples: [examples/*/README.md]
