@@ -147,14 +147,15 @@ class _Buffer:
         self.consumer: asyncio.Task[Any] | None = None  # the caller of `new_channel`
         self.forwarding: asyncio.Task[None] | None = None  # it brings the messages to a reader in another process
         self.is_open = False  # this process reads the channel
-        self._may_end = False  # it has lost a message, or was read by a consumer whose end can be seen
+        self._was_read_by_consumer = False  # so the end of that task is the end of the channel
+        self._has_expired = False  # a message, since the last read
         self._on_expired = on_expired
         self._read_at = monotonic()
         self._lock = threading.Lock()
 
     async def read(self) -> bytes | None:
         """The next message, or None if the channel is not open."""
-        self._may_end = self._has_consumer()
+        self._was_read_by_consumer, self._has_expired = self._has_consumer(), False
         changed = asyncio.Event()
         self.readers[changed] = asyncio.get_running_loop()
         try:
@@ -168,14 +169,17 @@ class _Buffer:
             self._read_at = monotonic()
             del self.readers[changed]
 
-    def pop(self, *, only_expired: bool = False) -> tuple[float, bytes] | None:
-        """Drop the expired messages, and take the next one."""
+    def pop(self) -> tuple[float, bytes] | None:
+        self.drop_expired()
+        with self._lock:
+            return self.messages.popleft() if self.messages else None
+
+    def drop_expired(self) -> None:
         with self._lock:
             while self.messages and self.messages[0][0] <= monotonic():
                 self.messages.popleft()
-                self._may_end = True
+                self._has_expired = True
                 self._on_expired()
-            return self.messages.popleft() if self.messages and not only_expired else None
 
     def clear(self) -> None:
         """Drop all messages, also one that is being forwarded."""
@@ -188,7 +192,7 @@ class _Buffer:
     def is_abandoned(self, expiry_s: float, *, is_member: bool) -> bool:
         """Channels does not tell a layer that a consumer has ended, and a cancelled `receive` may be a mere timeout."""
         is_in_use = self.readers or self.forwarding or self._has_consumer() or monotonic() < self._read_at + expiry_s
-        return not is_in_use and (self._may_end or not (is_member or self.messages))
+        return not is_in_use and (self._was_read_by_consumer or self._has_expired or not (is_member or self.messages))
 
     def _has_consumer(self) -> bool:
         return self.consumer is not None and not self.consumer.done()
@@ -268,7 +272,7 @@ class _Session:
 
     def _put(self, channel: str, data: bytes) -> bool:
         buffer = self._buffer(channel)
-        buffer.pop(only_expired=True)
+        buffer.drop_expired()
         if len(buffer.messages) >= self._layer.get_capacity(channel):
             return False
         buffer.messages.append((monotonic() + self._layer.expiry, data))
@@ -354,13 +358,14 @@ class _Session:
             await asyncio.sleep(min(_SWEEP_S, self._layer.expiry, self._layer.group_expiry))
             joined, now = set[str]().union(*self._members.values()), monotonic()
             for channel, buffer in list(self.buffers.items()):
-                buffer.pop(only_expired=True)
-                is_kept = "!" not in channel and channel in joined  # the reader of a normal channel may be elsewhere
-                if not is_kept and buffer.is_abandoned(self._layer.expiry, is_member=channel in joined):
+                buffer.drop_expired()
+                if buffer.is_abandoned(self._layer.expiry, is_member="!" in channel and channel in joined):
                     self._end(channel)
             for group, members in list(self._members.items()):
-                self._members[group] = {name: at for name, at in members.items() if at > now and name in self.buffers}
-                if not self._members[group]:
+                for channel, expires_at in list(members.items()):
+                    if expires_at <= now or ("!" in channel and channel not in self.buffers):  # a normal one is read elsewhere
+                        del members[channel]
+                if not members:
                     del self._members[group], self._topics[group]
             wanted = {*self._topics.values(), *map(self._function, self.buffers), f"{self._layer.prefix}.member.{self._id}"}
             unwanted = [name for name, task in self._entries.items() if task.done() and name not in wanted]
@@ -368,7 +373,7 @@ class _Session:
 
     async def _withdraw(self, name: str, entry: asyncio.Task[Any]) -> None:
         with suppress(MajulaError):  # the request has failed, or the entry has ended with the connection
-            subscription = entry.result()
+            subscription = entry.result()  # None for a function
             await (subscription.unsubscribe() if subscription else self.client.unregister(name))
 
     def _end(self, channel: str) -> None:

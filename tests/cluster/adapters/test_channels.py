@@ -234,7 +234,9 @@ async def test_process_that_stops_reading_a_channel_leaves_it_to_the_others(make
     async def is_offered():
         return any(service.name == f"{prefix}.channel.jobs" for service in await client.services())
 
-    receiving = asyncio.create_task(make(expiry=0.1).receive("jobs"))
+    layer = make(expiry=0.1)
+    await layer.group_add("room", "jobs")
+    receiving = asyncio.create_task(layer.receive("jobs"))
     await until(is_offered)
     receiving.cancel()
     await until(is_offered, lambda answer: not answer)
@@ -293,6 +295,14 @@ async def test_ended_consumer_leaves_its_groups_without_group_discard(make, clie
     await is_reading.wait()
     await until(lambda: subscribed(client, prefix))
     consumer.cancel()
+    await until(lambda: subscribed(client, prefix), lambda topics: not topics)
+
+
+async def test_flush_ends_the_subscriptions(make, client, prefix):
+    layer = make(expiry=0.1)
+    await joined(layer, "room")
+    await until(lambda: subscribed(client, prefix))
+    await layer.flush()
     await until(lambda: subscribed(client, prefix), lambda topics: not topics)
 
 
