@@ -8,23 +8,24 @@ import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import lru_cache, partial
 from typing import Any, TypeVar
 
-from celery import current_task
+from celery._state import get_current_worker_task
 from kombu.utils import json
 
 import majula
+from majula import errors
 from majula.celery.url import BrokerUrl
-from majula.errors import Conflict, ConnectionLost, DeadlineExceeded, InvalidRequest, NoProvider, NotFound, PermissionDenied
+from majula.errors import ConnectionLost, InvalidRequest, NoProvider
 
 T = TypeVar("T")
 Envelope = dict[str, Any]
 """A message as kombu has it: `body`, `headers`, `properties`, `content-type` and `content-encoding`."""
 
+OUTAGES = (ConnectionLost, NoProvider, errors.NoSuchNode, errors.NotNow, errors.ProviderLost)
 PATIENCE_S = 15.0
-_TASK_PATIENCE_S = 110.0  # a task that sends its successor or its retry outlasts a cut; the store knows a repetition for 120 s
 _PROBE_S = 1.0
 _ACK_S = 300  # a worker that is cut off for less keeps its tasks
 _LONGEST_DELAY_S = 366 * 86_400.0  # the worker waits for the rest
@@ -35,7 +36,7 @@ _brokers: dict[tuple[int, BrokerUrl], Broker] = {}
 
 @lru_cache(maxsize=256)
 def warn_once(text: str, _period: float = 0) -> None:
-    """Log a warning, unless this process has logged it already."""
+    """Log a warning, unless the cache shows that this process has logged it in this period."""
     _log.warning("%s", text)
 
 
@@ -53,8 +54,11 @@ def unpack(payload: Any) -> Envelope | None:
     """The message in a payload. None: another program has made it."""
     try:
         envelope: Envelope = json.loads(payload["kombu"]) | {"body": payload["body"]}
-        envelope["properties"]["delivery_info"].setdefault("redelivered", False)
-    except (TypeError, LookupError, ValueError, AttributeError):
+        properties = envelope["properties"]
+        properties["delivery_info"]["redelivered"] = False
+        properties["delivery_tag"] = properties.pop("majula_id", "")
+        properties.pop("body_encoding", None)  # `celery migrate` copies it from Redis, beside a body that is plain
+    except Exception:  # the decoders that programs register with kombu may raise anything
         return None
     return envelope
 
@@ -69,6 +73,7 @@ class Broker:
             token=url.token or None,
             trust=majula.Trust(ca_file=url.ca_file, pin=url.pin),
             agent=f"majula-celery/{majula.__version__}",
+            wait=False,  # kombu tries again
             per_process=True,  # it connects at its first use, and only once if threads race
         )
         self.mailboxes: dict[str, Any] = {}
@@ -83,16 +88,7 @@ class Broker:
 
     def connect(self) -> None:
         """Return once the client has had a connection; it restores that by itself. One that has ended for good is replaced."""
-        deadline = time.monotonic() + (_TASK_PATIENCE_S if current_task else 0.0)
-        while True:
-            try:
-                state = self.client.state
-                break
-            except (NotFound, ConnectionLost):
-                if time.monotonic() >= deadline:
-                    raise
-            time.sleep(0.5)  # nothing announces the start of a node
-        if state.name == "closed":
+        if _patiently(lambda: self.client.state).name == "closed":
             self.client.close()
             _brokers.pop((os.getpid(), self.url), None)
             Broker.of(self.url).connect()
@@ -105,16 +101,19 @@ class Broker:
         """Return when a message is on the disk of the queue's store."""
         store, headers = self.store(queue), envelope["headers"]
         topic = ".".join(re.findall(r"[\w-]+", str(headers.get("task", ""))[:200], re.ASCII)) or "message"
-        append = partial(store.append, topic, pack(envelope), id=envelope["properties"]["delivery_tag"])
-        patience_s = _TASK_PATIENCE_S if current_task else PATIENCE_S
+        append = partial(store.append, topic, pack(envelope), id=envelope["properties"]["majula_id"])
         delay_s = _delay_s(headers.get("eta"))
+
+        def use(request: Callable[..., int]) -> None:
+            _patiently(partial(self.use, store, request, PATIENCE_S), is_hopeless=lambda: self.client.state.name == "closed")
+
         try:
-            self.use(store, partial(append, delay_s=delay_s), patience_s)
+            use(partial(append, delay_s=delay_s))
         except InvalidRequest as error:
             if not delay_s:
                 raise
-            self.use(store, append, patience_s)
-            warn_once(f"delay.unsupported store={store.name}: delayed tasks wait in the memory of workers ({error})")
+            use(append)
+            warn_once(f"delay.unsupported store={store.name}: delayed tasks wait in workers, and 1,000 stop the queue ({error})")
 
     def use(self, store: majula.sync.Store, request: Callable[..., T], timeout_s: float = PATIENCE_S) -> T:
         """Make a request of a store, and create the store first if that is this node's job.
@@ -122,13 +121,13 @@ class Broker:
         Raises:
             NoProvider: the store does not exist, or cannot be reached. The message has the command that creates it.
         """
-        if store.name in self._seen:  # it is only away, and a second store of its name would stop both
-            return request(timeout_s=timeout_s)
-        home = ""
+        home = self.url.node
         try:
+            if store.name in self._seen:  # it may only be away, and a second store of its name would stop both
+                return request(timeout_s=timeout_s)
             try:
                 answer = request(timeout_s=_PROBE_S)
-            except (NoProvider, DeadlineExceeded, ConnectionLost):
+            except OUTAGES:
                 home = self._create_if_home(store.name)
                 answer = request(timeout_s=timeout_s)
         except NoProvider as error:
@@ -151,16 +150,16 @@ class Broker:
             try:
                 home = home or self._default_home()
                 if home == self.client.node_id:
-                    with suppress(Conflict):  # it exists with other settings, or elsewhere
+                    with suppress(errors.Conflict):  # it exists with other settings, or elsewhere
                         self.client.create_store(name, ack_s=_ACK_S)
-            except PermissionDenied:
+            except errors.PermissionDenied:
                 self._may_create = False  # each further refusal would only fill the node's audit log
         return home
 
     def _default_home(self) -> str:
         try:
             identity = self.client.identity()
-        except NotFound:  # the node has no channels
+        except errors.NotFound:  # the node has no channels
             return self.client.node_id
         if identity.mode == "authority":
             return identity.node_id if identity.is_authority else identity.authority
@@ -169,12 +168,23 @@ class Broker:
         return "" if dials or identity.known or len(self.client.nodes()) > 1 else identity.node_id
 
 
+def _patiently(request: Callable[[], T], *, is_hopeless: Callable[[], bool] = lambda: False) -> T:
+    """Make a request. Within a task, repeat it through any outage, or Celery would drop its retry or the rest of its chain."""
+    while True:
+        try:
+            return request()
+        except OUTAGES as error:
+            task = get_current_worker_task()
+            if task is None or task.request.is_eager or is_hopeless():
+                raise
+            warn_each_minute(f"send.waiting task={task.name}: {error}")
+        time.sleep(0.5)  # nothing announces the end of an outage
+
+
 def _delay_s(eta: object) -> float:
-    """The seconds until the header `eta`. 0 where only the worker can tell, as without a time zone."""
+    """The seconds until the header `eta`. As for Celery's worker, a time without a zone is UTC."""
     try:
-        due = datetime.fromisoformat(str(eta)) if eta else None
-    except ValueError:
+        due = datetime.fromisoformat(str(eta))
+    except ValueError:  # there is none, or the worker will report it
         return 0.0
-    if due is None or due.tzinfo is None:
-        return 0.0
-    return min(max(due.timestamp() - time.time(), 0.0), _LONGEST_DELAY_S)
+    return min(max(due.replace(tzinfo=due.tzinfo or UTC).timestamp() - time.time(), 0.0), _LONGEST_DELAY_S)

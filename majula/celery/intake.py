@@ -68,16 +68,16 @@ class Leases:
         if not self._changed.is_set():
             self._changed.set()
 
-    def close(self) -> None:
-        """Wait until the store has all verdicts."""
+    def close(self, began_at: float) -> None:
+        """Wait until the store has all verdicts. began_at: when the worker began to wait for its stores."""
         self._is_closing = True
         self._changed.set()
-        self._thread.join(_HAND_BACK_S)
+        self._thread.join(max(began_at + _HAND_BACK_S - time.monotonic(), 0.0))
         if any(verdict is not HAND_BACK for _, verdict in self._jobs.copy().values()):
             warn_each_minute(
                 f"settle.waiting store={self._store.name}: waiting {_CONFIRM_S:g} s at most to report finished tasks"
             )
-            self._thread.join(_CONFIRM_S)
+            self._thread.join(max(began_at + _CONFIRM_S - time.monotonic(), 0.0))
         if self._jobs:
             warn_each_minute(
                 f"settle.unconfirmed store={self._store.name} tasks={len(self._jobs)}: they come again after `ack_s`"
@@ -115,12 +115,12 @@ class Leases:
 class Fetcher:
     """What one consumer of kombu takes from one queue."""
 
-    def __init__(self, broker: Broker, queue: str, ring: Callable[[], None]) -> None:
+    def __init__(self, broker: Broker, queue: str, wake: Callable[[], None]) -> None:
         self.queue = queue
         self.store = broker.store(queue)
         self.worker = secrets.token_urlsafe(12)
-        self.ring = ring
-        self.messages: deque[Envelope | MajulaError] = deque()
+        self.wake = wake
+        self.messages: deque[Envelope | Exception] = deque()
         """The tasks that kombu has not got yet, or the error that has ended the fetching."""
         self.reserved = 0
         self.is_cancelled = False
@@ -149,12 +149,12 @@ class Intake:
             self._prefetch = prefetch or _MOST_SETTLED
             self._changed.notify_all()
 
-    def start(self, queue: str, ring: Callable[[], None]) -> Fetcher:
-        """Begin to fetch from a queue. ring: it is called when `messages` of the result has grown."""
-        fetcher = Fetcher(self._broker, queue, ring)
+    def start(self, queue: str, wake: Callable[[], None]) -> Fetcher:
+        """Begin to fetch from a queue. wake: it is called when `messages` of the result has grown."""
+        fetcher = Fetcher(self._broker, queue, wake)
         with self._changed:
             self._fetchers.append(fetcher)
-        threading.Thread(target=self._fetch, args=(fetcher,), name=f"majula fetch {queue}", daemon=True).start()
+        threading.Thread(target=self._run, args=(fetcher,), name=f"majula fetch {queue}", daemon=True).start()
         return fetcher
 
     def cancel(self, fetcher: Fetcher) -> None:
@@ -192,8 +192,19 @@ class Intake:
         """Hand back all tasks without a verdict, and wait for the stores."""
         for tag in list(self._held):
             self.settle(tag, HAND_BACK)
+        began_at = time.monotonic()
         while self._leases:
-            self._leases.popitem()[1].close()
+            self._leases.popitem()[1].close(began_at)
+
+    def _run(self, fetcher: Fetcher) -> None:
+        try:
+            self._fetch(fetcher)
+        except Exception as error:  # it ends the worker, which would otherwise look healthy and run nothing
+            fetcher.messages.append(error)
+            fetcher.wake()
+        with self._changed:
+            self._fetchers.remove(fetcher)
+        fetcher.ended.set()
 
     def _fetch(self, fetcher: Fetcher) -> None:
         store, has_backlog, is_found = fetcher.store, False, False
@@ -201,7 +212,7 @@ class Intake:
             # Only a fetch that returns at once reserves its slots: an empty queue would keep them from the others.
             wait_s = 0.0 if fetcher.reserved else _WAIT_S
             try:
-                if not is_found:  # a fetch would wait long before it reports an absent store
+                if not is_found:  # an empty `settle` reports an absent store sooner than a fetch
                     self._broker.use(store, fetcher.end_wait, _FIND_S)
                     is_found = True
                 fetched = store.fetch(_CONSUMER, limit=limit, wait_s=wait_s, worker=fetcher.worker, numbered=True)
@@ -209,17 +220,12 @@ class Intake:
                 has_backlog = False
                 self._take(fetcher, [], 0.0)
                 if isinstance(error, PermissionDenied) or self._broker.client.state.name == "closed":
-                    fetcher.messages.append(error)
-                    fetcher.ring()
-                    break
+                    raise
                 warn_each_minute(f"fetch.failed queue={fetcher.queue}, waiting: {error}")
                 time.sleep(_AFTER_ERROR_S)
             else:
                 has_backlog = bool(fetched)
                 self._take(fetcher, fetched, fetched.ack_s)
-        with self._changed:
-            self._fetchers.remove(fetcher)
-        fetcher.ended.set()
 
     def _wait_for_slots(self, fetcher: Fetcher, *, reserves: bool) -> int:
         """How many tasks to fetch. 0: the fetcher is cancelled."""
@@ -242,7 +248,7 @@ class Intake:
             if jobs:
                 slots = 0 if fetcher.is_cancelled else self._free_slots()
                 fetcher.messages.extend(self._hold(fetcher.queue, jobs, ack_s, slots=slots))
-                fetcher.ring()
+                fetcher.wake()
 
     def _hold(self, queue: str, jobs: list[StoredMessage], ack_s: float, *, slots: int) -> list[Envelope]:
         """Keep as many tasks as there are slots. Another worker may be idle, so the others go back."""

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from weakref import WeakMethod
 
 import majula
 from majula.celery.broker import Broker, Envelope, unpack, warn_each_minute
@@ -41,8 +42,8 @@ class Mailbox:
         self._name = name
         self._subscriptions: dict[tuple[str, str], majula.sync.Subscription] = {}
         self.messages: deque[Envelope] = deque(maxlen=_MOST_MESSAGES)
-        self.readers: list[Callable[[], None]] = []
-        """Each is called after a message has arrived."""
+        self.readers: list[WeakMethod[Callable[[], None]]] = []
+        """Each is called after a message has arrived. They are weak, because `rpc://` never closes the connection of a thread."""
 
     @staticmethod
     def open(broker: Broker, name: str) -> Mailbox:
@@ -51,9 +52,10 @@ class Mailbox:
         mailbox: Mailbox = mailboxes.get(name) or mailboxes.setdefault(name, Mailbox(broker, name))
         mailbox.listen(queue_topic(broker.url, name))
         if len(mailboxes) > _MOST_MAILBOXES:
-            unread = [other for other in list(mailboxes.values()) if not other.readers]
-            warn_each_minute(f"mailbox.closed: this process has {_MOST_MAILBOXES} queues for replies, so the oldest one ends")
-            unread[0].close()
+            unread = (other for other in list(mailboxes.values()) if other is not mailbox and not other._living_readers())
+            if oldest := next(unread, None):
+                warn_each_minute(f"mailbox.closed: this process has {_MOST_MAILBOXES} queues for replies, so the oldest one ends")
+                oldest.close()
         return mailbox
 
     def listen(self, topic: str, keys: str = "") -> None:
@@ -73,7 +75,7 @@ class Mailbox:
         if len(self.messages) == _MOST_MESSAGES:
             warn_each_minute(f"mailbox.full queue={self._name}: {_MOST_MESSAGES} messages are unread, so the oldest are dropped")
         self.messages.append(envelope)
-        for reader in list(self.readers):
+        for reader in self._living_readers():
             reader()
 
     def close(self) -> None:
@@ -82,6 +84,9 @@ class Mailbox:
         for subscription in list(self._subscriptions.values()):
             with suppress(MajulaError):  # the client is closed
                 subscription.unsubscribe()
+
+    def _living_readers(self) -> list[Callable[[], None]]:
+        return [reader for weak in list(self.readers) if (reader := weak())]
 
     def _arrive(self, keys: re.Pattern[str], message: majula.Message) -> None:
         envelope = unpack(message.payload)

@@ -8,6 +8,7 @@ import re
 import socket
 import time
 import uuid
+import weakref
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,10 +20,10 @@ from kombu.transport import base, virtual
 
 import majula
 from majula.celery import url
-from majula.celery.broker import Broker, Envelope, pack, warn_once
+from majula.celery.broker import OUTAGES, Broker, Envelope, pack, warn_once
 from majula.celery.intake import DONE, Intake, Verdict
 from majula.celery.mailboxes import Mailbox, exchange_topic, queue_topic
-from majula.errors import ConnectionLost, InvalidRequest, MajulaError, NoProvider, NoSuchNode, NotNow, ProviderLost
+from majula.errors import InvalidRequest
 
 _PRIVATE_QUEUE = re.compile(r"(\.pidbox|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$")  # of one worker, monitor or caller
 # kombu reads these itself, and copies the policy of each publication there.
@@ -116,18 +117,20 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def basic_publish(self, message: Envelope, exchange: str, routing_key: str, **options: Any) -> None:
         broker, properties = self._transport.broker, message["properties"]
-        properties.setdefault("delivery_tag", uuid.uuid4().hex)  # kombu's retry keeps it, so the store sees the repetition
+        properties.setdefault("majula_id", uuid.uuid4().hex)  # kombu's retry keeps it, so the store sees the repetition
         properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
         if properties.get("priority"):
             warn_once("priority.unsupported: Majula ignores the priorities of tasks; route urgent ones to a queue of their own")
-        is_task = "task" in message["headers"]
-        if not exchange:
-            is_reply = "correlation_id" in properties and not is_task and routing_key not in self._transport.stored_queues
-            if is_reply or routing_key in broker.mailboxes:
-                broker.client.publish(queue_topic(broker.url, routing_key), pack(message), ack=True)
-            else:
-                broker.append(routing_key, message)
-            return
+        if exchange:
+            self._publish_to_exchange(message, exchange, routing_key)
+        elif self._is_mailbox(routing_key):
+            broker.client.publish(queue_topic(broker.url, routing_key), pack(message), ack=True)
+        else:
+            broker.append(routing_key, message)
+
+    def _publish_to_exchange(self, message: Envelope, exchange: str, routing_key: str) -> None:
+        broker = self._transport.broker
+        is_task = "correlation_id" in message["properties"]  # events, commands and their replies have none
         if is_task:
             self._transport.declare_configured_queues(self)
         kind = self.typeof(exchange).type
@@ -141,29 +144,33 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         elif not queues:
             raise InvalidRequest(f"no queue of `task_queues` is bound to the exchange {exchange!r} with the key {routing_key!r}")
 
+    def _is_mailbox(self, queue: str) -> bool:
+        """Whether a queue is a mailbox, here or in another process. That of a reply is known only by its name."""
+        is_private = _PRIVATE_QUEUE.search(queue) and queue not in self._transport.stored_queues
+        return bool(is_private) or queue in self._transport.broker.mailboxes
+
     # --- consuming
 
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
-        super().basic_qos(prefetch_size, prefetch_count, apply_global)
         self._intake.limit(prefetch_count)
 
     def basic_consume(self, queue: str, no_ack: bool, callback: Callable[[Any], object], consumer_tag: str, **_: Any) -> None:
         transport = self._transport
-        mailbox = transport.broker.mailboxes.get(queue)
+        mailbox = Mailbox.open(transport.broker, queue) if self._is_mailbox(queue) else None
 
         def deliver(envelope: Envelope) -> None:
             callback(self._message(envelope, mailbox, no_ack))
 
         if mailbox is not None:
-            mailbox.readers.append(transport.ring)
-            consumer = _Consumer(mailbox.messages, deliver, partial(mailbox.readers.remove, transport.ring))
+            mailbox.readers.append(reader := weakref.WeakMethod(transport.wake))
+            consumer = _Consumer(mailbox.messages, deliver, partial(mailbox.readers.remove, reader))
         else:
             atexit.register(self.close)
-            fetcher = self._intake.start(queue, transport.ring)
+            fetcher = self._intake.start(queue, transport.wake)
             consumer = _Consumer(fetcher.messages, deliver, partial(self._intake.cancel, fetcher))
         self._consumers.add(consumer_tag)
         transport.consumers[self.channel_id, consumer_tag] = consumer
-        transport.ring()
+        transport.wake()
 
     def basic_cancel(self, consumer_tag: str) -> None:
         self._consumers.discard(consumer_tag)
@@ -218,7 +225,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     driver_type = driver_name = "majula"
     can_parse_url = True
     implements = virtual.Transport.implements.extend(asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"]))
-    connection_errors = (*virtual.Transport.connection_errors, ConnectionLost, NoProvider, NoSuchNode, NotNow, ProviderLost)
+    connection_errors = (*virtual.Transport.connection_errors, *OUTAGES)
 
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
@@ -228,7 +235,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self._url, client.hostname = url.parse(_whole_url(client.hostname), client.password or "")
         client.password = self._url.token or None
         for name in client.transport_options:
-            if name in url.BrokerUrl._fields:
+            if name in url.OPTIONS:
                 raise InvalidRequest(f"`{name}` belongs in the broker URL, as majula://?{name}=VALUE")
             if not _RETRY_OPTIONS.fullmatch(name):
                 warn_once(f"option.unsupported name={name}: Majula ignores this entry of broker_transport_options")
@@ -252,6 +259,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.broker.connect()
         self._sockets = socket.socketpair()
         self._sockets[1].setblocking(False)
+        for end in self._sockets:
+            weakref.finalize(self, end.close).atexit = False
         return super().establish_connection()
 
     def close_connection(self, connection: object) -> None:
@@ -270,7 +279,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
                     (queue.exchange if is_broadcast else queue)(channel).declare()
         self._has_configured_queues = True
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         """Wake the thread that reads messages."""
         with suppress(OSError):  # it has been woken often enough, or the connection is closed
             self._sockets[1].send(b".")
@@ -282,14 +291,14 @@ class Transport(virtual.Transport):  # type: ignore[misc]
                 raise TimeoutError
 
     def register_with_event_loop(self, connection: object, loop: Any) -> None:
-        loop.add_reader(self._sockets[0], self._on_ring)
+        loop.add_reader(self._sockets[0], self._on_wake)
 
-    def _on_ring(self) -> None:
+    def _on_wake(self) -> None:
         self._wait(0.0)
         deadline = time.monotonic() + _TURN_S
         while self._deliver_one():
             if time.monotonic() > deadline:
-                self.ring()
+                self.wake()
                 return
 
     def _wait(self, timeout_s: float | None) -> bool:
@@ -303,7 +312,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     def _deliver_one(self) -> bool:
         for key, consumer in list(self.consumers.items()):
             if (envelope := _pop(consumer.messages)) is not None:
-                if isinstance(envelope, MajulaError):
+                if isinstance(envelope, Exception):
                     raise envelope
                 self.consumers[key] = self.consumers.pop(key)  # the others come first next time
                 consumer.deliver(envelope)

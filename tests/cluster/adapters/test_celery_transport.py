@@ -1,10 +1,15 @@
 """The transport below Celery and kombu in this process, at one node."""
 
+import gc
 import os
 import uuid
+import weakref
 from datetime import UTC, datetime, timedelta
 
+import psutil
 import pytest
+from celery import Celery
+from celery.contrib.migrate import migrate_tasks
 from kombu import Consumer, Exchange, Producer, Queue
 from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
@@ -96,7 +101,7 @@ def test_a_lone_node_gets_the_store_of_a_queue_at_its_first_task_with_a_lease_of
 def test_a_task_that_the_first_version_has_stored_is_delivered(app, client):
     kombu = (
         '{"content-encoding": "utf-8", "content-type": "application/json", "headers": {"task": "add", "id": "7"}, "properties":'
-        ' {"delivery_mode": 2, "delivery_info": {"exchange": "", "routing_key": "celery"}, "priority": 0, "delivery_tag": "0f"}}'
+        ' {"delivery_mode": 2, "delivery_info": {"exchange": "", "routing_key": "celery"}, "priority": 0, "majula_id": "0f"}}'
     )
     client.store("shop-celery").append("add", {"body": "[[7], {}, {}]", "kombu": kombu})
     with Reader(app, "celery") as reader:
@@ -119,9 +124,10 @@ def test_a_delay_waits_in_the_store_and_one_beyond_its_limit_too(app, client):
     send(app, 1, countdown=3_600)
     send(app, 2, eta=datetime.now(UTC) + timedelta(days=400))
     send(app, 3, eta=datetime.now(UTC) - timedelta(days=1))
+    send(app, 4, eta=datetime.now(UTC).replace(tzinfo=None) + timedelta(hours=2))
     jobs = client.store("shop-celery").peek()
-    assert [job.state for job in jobs] == ["delayed", "delayed", "waiting"]
-    assert [round((job.due_at - job.stored_at) / 3_600) for job in jobs[:2]] == [1, 366 * 24]
+    assert [job.state for job in jobs] == ["delayed", "delayed", "waiting", "delayed"]
+    assert [round((job.due_at - job.stored_at) / 3_600) for job in jobs if job.due_at] == [1, 366 * 24, 2]
 
 
 def test_a_store_without_delays_takes_a_delayed_task_with_one_warning(app, client, caplog):
@@ -208,6 +214,34 @@ def test_a_cancelled_consumer_hands_back_what_it_has_not_seen_and_a_closed_one_t
     assert states(client, "celery") == []
 
 
+def test_a_cancelled_consumer_takes_no_further_task(app, client):
+    with Reader(app, "celery") as reader:
+        send(app, 1)
+        reader.next().ack()
+        until_states(client, "celery", [])
+        reader.consumer.cancel()
+        send(app, 2)
+        assert [job.attempt for job in client.store("shop-celery").fetch("celery", wait_s=60)] == [1]
+
+
+def test_a_store_that_has_answered_once_is_not_created_again(app, client, monkeypatch):
+    send(app, 1, queue="removed")
+    client.remove_store("shop-removed", delete=True, force=True)
+    monkeypatch.setattr(broker, "PATIENCE_S", 0.5)
+    with pytest.raises(OperationalError, match="majula store create shop-removed"):
+        send(app, 2, queue="removed", retry=False)
+
+
+def test_a_connection_that_is_dropped_while_it_reads_replies_closes_its_sockets(app):
+    """`rpc://` does that for each thread that has waited for a result."""
+    gc.collect()
+    reader = Reader(app, Queue(str(uuid.uuid4()), auto_delete=True), no_ack=True).__enter__()
+    descriptors, transport = psutil.Process().num_fds(), weakref.ref(reader.connection.transport)
+    del reader
+    gc.collect()
+    assert transport() is None and psutil.Process().num_fds() <= descriptors - 2
+
+
 def test_a_forked_child_that_closes_the_connection_leaves_the_tasks_to_its_parent_and_can_send(app, client):
     send(app, 1)
     with Reader(app, "celery", prefetch=1) as reader:
@@ -223,7 +257,8 @@ def test_a_forked_child_that_closes_the_connection_leaves_the_tasks_to_its_paren
 
 
 def test_a_message_of_another_program_becomes_a_dead_letter(app, client):
-    for payload in (b"text", {"body": "", "kombu": "[]"}, {"body": "", "kombu": "{}"}):
+    undecodable = '{"__type__": "decimal", "__value__": "abc"}'
+    for payload in (b"text", {"body": "", "kombu": undecodable}, {"body": "", "kombu": "{}"}):
         client.store("shop-celery").append("job", payload)
     send(app, 1)
     with Reader(app, "celery") as reader:
@@ -244,10 +279,28 @@ def test_a_program_counts_gets_and_purges_tasks(app):
     assert app.control.purge() == 2
 
 
-def test_a_task_goes_to_every_configured_queue_that_its_key_matches_and_is_refused_without_one(application, node, app, client):
+def test_tasks_that_celery_migrates_from_another_broker_are_readable(app):
+    with Celery(broker="memory://", set_as_current=False) as old, old.connection() as source, app.connection() as target:
+        send(old, 1, 2)
+        source.transport.polling_interval = 0.01
+        migrate_tasks(source, target, app=app, ack_messages=True, limit=2)
+    with Reader(app, "celery") as reader:
+        assert [number_of(reader.next()), number_of(reader.next())] == [1, 2]
+
+
+def test_a_message_for_a_queue_that_its_sender_has_not_declared_is_stored(app, client):
+    with app.connection() as connection:
+        Producer(connection).publish("request", routing_key="other", correlation_id="7")
+    assert states(client, "other") == ["waiting"]
+
+
+@pytest.mark.parametrize("protocol", [1, 2])
+def test_a_task_goes_to_every_configured_queue_that_its_key_matches_and_is_refused_without_one(
+    application, node, app, client, protocol
+):
     news = Exchange("news", type="topic")
     queues = [Queue("celery", news, "eu.#"), Queue("other", news, "*.sport")]
-    application.settings = {"task_queues": queues}
+    application.settings = {"task_queues": queues, "task_protocol": protocol}
     app = application.sender(node)
     send(app, 1, exchange="news", routing_key="eu.sport")
     send(app, 2, exchange="news", routing_key="us.sport")
@@ -267,11 +320,11 @@ def test_a_broadcast_task_reaches_every_reader_and_makes_no_store(application, n
 
 def test_a_mailbox_gets_only_the_keys_that_it_is_bound_to_and_only_those_of_its_prefix(application, node, app):
     events = Exchange("events", type="topic")
-    with Reader(app, Queue("mine", events, "worker.*", exclusive=True)) as reader:
+    with Reader(app, Queue("mine", events, "worker.up", exclusive=True)) as reader:
         with application.sender(node, prefix="blog").connection() as stranger:
             Producer(stranger, events).publish("blog", routing_key="worker.up")
             stranger.transport.broker.client.flush()
-        for key in ("task.sent", "worker.up.early", "worker.up"):
+        for key in ("task.sent", "worker.down", "worker.up"):
             Producer(reader.connection, events).publish(key, routing_key=key)
         message = reader.next()
         message.requeue()

@@ -40,6 +40,10 @@ def test_a_url_gives_its_options_and_is_shown_without_its_token(text, options, s
         ("majula://?prefix=my-secret", "letters, digits and _"),
         ("majula://:secret@127.0.0.1:1?address=unix:/a", "both a host and"),
         ("majula://:secret@[::1", "malformed"),
+        ("majula://?address=ws://:secret@127.0.0.1:1", "has a password or a query"),
+        ("majula://?node=a?token=secret", "join options with &"),
+        ("majula://127.0.0.1:1&token=secret", "needs HOST:PORT"),
+        ("majula://:secret", "needs HOST:PORT"),
     ],
 )
 def test_a_wrong_url_is_refused_with_its_cause_and_without_its_text(text, cause):
@@ -59,7 +63,8 @@ def test_several_urls_and_options_in_the_wrong_place_are_refused():
 def test_the_report_of_celery_has_no_token_and_a_clone_of_a_connection_keeps_it(url):
     app = Celery(broker=url, set_as_current=False)
     assert "secret" not in app.bugreport() + app.conf.humanize() + repr(app.connection())
-    assert app.connection().clone().transport.broker.url.token == "secret"
+    options = app.connection().clone().transport.broker.url
+    assert options.token == "secret" and "secret" not in repr(options)
 
 
 def test_a_program_without_the_import_names_the_transport():
