@@ -17,7 +17,7 @@ Extra = Literal["acme", "celery", "channels", "nats", "otel"]
 
 REQUIREMENTS: Final[dict[Extra, list[str]]] = {
     "acme": ["acme>=5,<6", "josepy>=2,<3", "requests>=2.31,<3", "urllib3>=2.0.2,<3"],
-    "celery": ["celery>=5.5,<6", "kombu>=5.5,<6"],
+    "celery": ["celery>=5.5,<6", "kombu>=5.5.2,<6"],
     "channels": ["channels>=4.2.2,<5"],
     "nats": ["nats-py[nkeys]>=2.17,<2.18"],
     "otel": ["opentelemetry-api>=1.30,<2"],

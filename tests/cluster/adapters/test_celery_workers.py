@@ -88,11 +88,11 @@ def test_rejected_unregistered_and_deadly_tasks_become_dead_letters_with_a_reaso
 
 def test_a_task_that_blocks_the_worker_keeps_its_lease(application, node, client):
     name = f"{application.prefix}-celery"
-    client.create_store(name, ack_s=3)
+    client.create_store(name, ack_s=6)
     application.worker(node, "--pool=solo")
     application.sender(node).send_task("hold", ["gate"])
     application.until_noted("gate begun")
-    assert client.store(name).fetch("celery", wait_s=5) == []
+    assert client.store(name).fetch("celery", wait_s=8) == []
 
 
 def test_a_worker_that_starts_later_learns_of_a_revoked_task_from_the_others(application, node):
