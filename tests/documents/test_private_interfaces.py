@@ -69,5 +69,5 @@ def test_modules_and_tests_of_the_table_exist():
 def test_bounds_of_the_table_are_those_of_the_package():
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
-    requirements = [*project["dependencies"], *extras["acme"], *extras["nats"]]
+    requirements = [*project["dependencies"], *extras["acme"], *extras["celery"], *extras["nats"]]
     assert column("library and bound") <= {requirement.partition(";")[0] for requirement in requirements}
