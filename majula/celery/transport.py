@@ -88,7 +88,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any) -> None:
         if mailbox := self._transport.broker.mailboxes.get(queue):
             mailbox.close()
-        elif not (if_unused or if_empty):
+        elif not (if_unused or if_empty or self._is_mailbox(queue)):
             self._purge(queue)
 
     def _has_queue(self, queue: str, **options: Any) -> bool:
