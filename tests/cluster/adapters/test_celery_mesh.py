@@ -113,7 +113,7 @@ async def test_a_cut_of_a_minute_loses_and_repeats_no_task_and_breaks_no_chain(a
             await to_thread(app.send_task, "note_late" if int(line) % 2 else "note", [line, 0.1])
         mesh.relays[PAIR[0]].cut()
         (tmp_path / "gate").touch()
-        await asyncio.sleep(60)
+        await asyncio.sleep(60)  # the length of the cut
         mesh.relays[PAIR[0]].mend()
         await to_thread(application.until_noted, "linked", *lines)
         await until(client.store("celery").peek, lambda jobs: not jobs)

@@ -16,22 +16,10 @@ from kombu.exceptions import ChannelError, OperationalError
 
 from majula.celery import broker, mailboxes
 from majula.errors import DeadlineExceeded, InvalidRequest, PermissionDenied, TooLarge
-from majula.testing import SyncNode
 from tests.cluster.adapters.celery_rig import Application
 from tests.patience import PATIENCE_S, block_until
 
 pytestmark = pytest.mark.compact
-
-
-@pytest.fixture(scope="module")
-def node():
-    with SyncNode(entry="auth: token") as started:
-        yield started
-
-
-@pytest.fixture(scope="module")
-def client(node):
-    return node.connect()
 
 
 @pytest.fixture

@@ -7,22 +7,11 @@ import urllib.request
 import pytest
 from celery import chord, group
 
-from majula.testing import SyncNode, free_ports
+from majula.testing import free_ports
 from tests.cluster.adapters.celery_rig import Application
 from tests.patience import PATIENCE_S, block_until
 
 pytestmark = pytest.mark.compact
-
-
-@pytest.fixture(scope="module")
-def node():
-    with SyncNode(entry="auth: token") as started:
-        yield started
-
-
-@pytest.fixture(scope="module")
-def client(node):
-    return node.connect()
 
 
 @pytest.fixture

@@ -16,17 +16,10 @@ from django.utils.safestring import mark_safe
 import majula
 from majula.channels import ChannelLayer
 from majula.errors import InvalidRequest, NoProvider, PermissionDenied, Unauthorized
-from majula.testing import SyncNode
 from tests.cluster.rigs.node_rig import REPOSITORY
 from tests.patience import PATIENCE_S, until
 
 pytestmark = [pytest.mark.compact, pytest.mark.timeout(2 * PATIENCE_S)]
-
-
-@pytest.fixture(scope="module")
-def node():
-    with SyncNode(entry="auth: token") as node:
-        yield node
 
 
 @pytest.fixture
