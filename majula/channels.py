@@ -313,7 +313,11 @@ class _Session:
             self._buffer(channel)
             self._members.setdefault(group, {})[channel] = monotonic() + self._layer.group_expiry
             topic = self._topics.setdefault(group, self._topic(group if len(self._topics) < _GROUP_TOPICS else ">"))
-            await self._announce(topic, partial(self.client.subscribe, topic, partial(self._fan_out, topic)))
+            try:
+                await self._announce(topic, partial(self.client.subscribe, topic, partial(self._fan_out, topic)))
+            except MajulaError:
+                self._members.get(group, {}).pop(channel, None)  # or it would become a member when another channel joins
+                raise
         else:
             self._members.get(group, {}).pop(channel, None)
 

@@ -15,7 +15,7 @@ from django.utils.safestring import mark_safe
 
 import majula
 from majula.channels import ChannelLayer
-from majula.errors import InvalidRequest, NoProvider, PermissionDenied, Unauthorized
+from majula.errors import InvalidRequest, LimitReached, NoProvider, PermissionDenied, Unauthorized
 from tests.cluster.rigs.node_rig import REPOSITORY
 from tests.patience import PATIENCE_S, until
 
@@ -265,6 +265,22 @@ async def test_normal_channel_can_be_a_member(make):
     await layer.group_add("room", "jobs")
     await make().group_send("room", {"n": 1})
     assert await received(make(), "jobs", 1) == [1]
+
+
+async def test_channel_whose_group_add_has_failed_is_no_member_after_another_has_joined(make, monkeypatch):
+    async def refuse(*arguments, **options):
+        raise LimitReached("too many subscriptions")
+
+    layer = make()
+    refused = await layer.new_channel()
+    with monkeypatch.context() as patch, pytest.raises(LimitReached):
+        patch.setattr(majula.Client, "subscribe", refuse)
+        await layer.group_add("room", refused)
+    member = await joined(layer, "room")
+    await layer.group_send("room", {"n": 1})
+    assert await received(layer, member, 1) == [1]
+    await layer.send(refused, {"n": 2})
+    assert await received(layer, refused, 1) == [2]
 
 
 async def test_channel_of_an_ended_process_cannot_join(make):
