@@ -1,13 +1,16 @@
 """The transport below Celery and kombu in this process, at one node."""
 
 import gc
+import hashlib
 import os
+import ssl
 import uuid
 import weakref
 from datetime import UTC, datetime, timedelta
 
 import psutil
 import pytest
+import trustme
 from celery import Celery
 from celery.contrib.migrate import migrate_tasks
 from kombu import Consumer, Exchange, Producer, Queue
@@ -15,7 +18,8 @@ from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
 
 from majula.celery import broker, mailboxes
-from majula.errors import DeadlineExceeded, InvalidRequest, PermissionDenied, TooLarge
+from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, PermissionDenied, TooLarge
+from majula.testing import SyncNode, free_ports
 from tests.cluster.adapters.celery_rig import Application
 from tests.patience import PATIENCE_S, block_until
 
@@ -355,3 +359,32 @@ def test_a_reader_whose_token_may_not_fetch_gets_the_refusal(application, node, 
     send(sender, 1)
     with Reader(sender, "celery") as reader, pytest.raises(PermissionDenied):
         reader.next()
+
+
+def test_a_sender_verifies_a_native_port_with_tls_by_the_authority_or_the_pin_in_its_url(application, tmp_path):
+    authority, (port,) = trustme.CA(), free_ports(1)
+    certificate = authority.issue_cert("127.0.0.1")
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    certificate.cert_chain_pems[0].write_to_path(tmp_path / "cert.pem")
+    certificate.private_key_pem.write_to_path(tmp_path / "key.pem")
+    pin = hashlib.sha256(ssl.PEM_cert_to_DER_cert((tmp_path / "cert.pem").read_text())).hexdigest()
+    entry = f"tls: {{cert_file: {tmp_path}/cert.pem, key_file: {tmp_path}/key.pem}}, native: {{tcp: '127.0.0.1:{port}'}}"
+    with SyncNode(entry=entry) as node:
+
+        def sender(option):
+            app = application.sender(node)
+            app.conf.broker_url = f"majulas://127.0.0.1:{port}?{option}"
+            return app
+
+        send(sender(f"ca_file={tmp_path}/ca.pem"), 1)
+        send(sender(f"pin={pin}"), 2)
+        with pytest.raises(MajulaError, match="certificate"):
+            sender(f"pin={'0' * 64}").connection().transport.establish_connection()
+        assert len(node.connect().store("celery").peek()) == 2
+
+
+def test_an_acknowledgement_of_several_messages_is_refused_and_settles_none(app, client):
+    send(app, 1)
+    with Reader(app, "celery") as reader, pytest.raises(NotImplementedError, match="each message by itself"):
+        reader.next().ack(multiple=True)
+    assert states(client, "celery") == ["waiting"]
