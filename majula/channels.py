@@ -89,7 +89,7 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ships no
         return await self._run(_Session.new_channel, prefix, asyncio.current_task())
 
     async def send(self, channel: str, message: dict[str, Any]) -> None:
-        """Return when a reader's process has the message. While there is none, it waits in this process, and that is logged."""
+        """Return when a reader's process has the message. Without a reader, it waits in this process, and that is logged."""
         self.require_valid_channel_name(channel)
         await self._run(_Session.send, channel, _encode(message))
 

@@ -185,6 +185,6 @@ def _delay_s(eta: object) -> float:
     """The seconds until the header `eta`. As for Celery's worker, a time without a zone is UTC."""
     try:
         due = datetime.fromisoformat(str(eta))
-    except ValueError:  # there is none, or the worker will report it
+    except ValueError:  # the task has no `eta`, or a malformed one that the worker will report
         return 0.0
     return min(max(due.replace(tzinfo=due.tzinfo or UTC).timestamp() - time.time(), 0.0), _LONGEST_DELAY_S)
