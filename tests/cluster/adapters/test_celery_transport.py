@@ -367,6 +367,7 @@ def test_a_sender_verifies_a_native_port_with_tls_by_the_authority_or_the_pin_in
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     certificate.cert_chain_pems[0].write_to_path(tmp_path / "cert.pem")
     certificate.private_key_pem.write_to_path(tmp_path / "key.pem")
+    (tmp_path / "key.pem").chmod(0o600)
     pin = hashlib.sha256(ssl.PEM_cert_to_DER_cert((tmp_path / "cert.pem").read_text())).hexdigest()
     entry = f"tls: {{cert_file: {tmp_path}/cert.pem, key_file: {tmp_path}/key.pem}}, native: {{tcp: '127.0.0.1:{port}'}}"
     with SyncNode(entry=entry) as node:
