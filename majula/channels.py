@@ -146,6 +146,7 @@ class _Buffer:
         self.readers: dict[asyncio.Event, asyncio.AbstractEventLoop] = {}
         self.consumer: asyncio.Task[Any] | None = None  # the caller of `new_channel`
         self.forwarding: asyncio.Task[None] | None = None  # it brings the messages to a reader in another process
+        self.is_offering = False  # `forwarding` has taken a message out, and may put it back
         self.is_open = False  # this process reads the channel
         self._was_read_by_consumer = False  # so the end of that task is the end of the channel
         self._has_expired = False  # a message, since the last read
@@ -185,7 +186,7 @@ class _Buffer:
         """Drop all messages, also one that is being forwarded."""
         if self.forwarding:
             self.forwarding.cancel()
-            self.forwarding = None
+            self.forwarding, self.is_offering = None, False
         with self._lock:
             self.messages.clear()
 
@@ -273,7 +274,7 @@ class _Session:
     def _put(self, channel: str, data: bytes) -> bool:
         buffer = self._buffer(channel)
         buffer.drop_expired()
-        if len(buffer.messages) >= self._layer.get_capacity(channel):
+        if len(buffer.messages) + buffer.is_offering >= self._layer.get_capacity(channel):
             return False
         buffer.messages.append((monotonic() + self._layer.expiry, data))
         if not (buffer.forwarding or self._reads(channel)):
@@ -286,13 +287,17 @@ class _Session:
     async def _forward(self, channel: str, buffer: _Buffer) -> None:
         pause_s = 0.05  # It grows, because programs also send to channels that ended long ago.
         while not self._reads(channel) and (message := buffer.pop()):
+            buffer.is_offering = True
             try:
-                if self.client.state.name != "connected" or not await self._call_reader(channel, message[1]):
-                    buffer.messages.appendleft(message)
-                    _wake([buffer])
-                    await asyncio.sleep(pause_s := min(2 * pause_s, _SWEEP_S))
+                is_gone = self.client.state.name == "connected" and await self._call_reader(channel, message[1])
             except MajulaError as error:
                 self._warn("message.unconfirmed", channel, f"it may have arrived, so it is not sent again: {error}")
+                is_gone = True
+            buffer.is_offering = False
+            if not is_gone:
+                buffer.messages.appendleft(message)
+                _wake([buffer])
+                await asyncio.sleep(pause_s := min(2 * pause_s, _SWEEP_S))
         buffer.forwarding = None
 
     # --- groups

@@ -173,6 +173,40 @@ async def test_messages_wait_in_order_for_the_first_reader_and_that_is_logged(ma
     assert await received(make(), "jobs", 3) == [0, 1, 2]
 
 
+@pytest.fixture
+async def offered(make, client, prefix):
+    """A sender with a capacity of 1, whose waiting message is being offered to a reader; and the event at which that takes it."""
+    is_asked, may_answer = asyncio.Event(), asyncio.Event()
+
+    async def slow_reader(channel, data):
+        is_asked.set()
+        await may_answer.wait()
+        return True
+
+    sender = make(capacity=1)
+    await sender.send("jobs", {"n": 0})
+    await client.register(f"{prefix}.channel.jobs", slow_reader)
+    await is_asked.wait()
+    yield sender, may_answer
+    may_answer.set()
+
+
+async def test_message_that_is_being_offered_to_a_reader_counts_towards_the_capacity(offered):
+    sender, may_answer = offered
+    with pytest.raises(ChannelFull):
+        await sender.send("jobs", {"n": 1})
+    may_answer.set()
+    await until(lambda: sender.send("jobs", {"n": 1}), lambda _: True, ignoring=ChannelFull)
+
+
+async def test_flush_frees_the_place_of_a_message_that_is_being_offered(client, prefix, offered):
+    sender, _ = offered
+    await sender.flush()
+    await client.unregister(f"{prefix}.channel.jobs")
+    await sender.send("jobs", {"n": 1})
+    assert await received(sender, "jobs", 1) == [1]
+
+
 async def test_workers_share_a_channel_and_each_message_goes_to_one(make, client, prefix):
     handled = []
 
