@@ -162,17 +162,23 @@ def test_a_sender_without_a_node_gets_the_error_that_celery_programs_catch(appli
 
 
 def test_the_queues_of_a_worker_share_its_prefetch_and_take_turns(app, client):
-    send(app, 0, 1, 2, 3)
-    send(app, 4, 5, 6, 7, queue="other")
-    with Reader(app, "celery", "other", prefetch=1) as reader:
-        numbers = []
-        for _ in range(8):
-            message = reader.next()
-            block_until(lambda: states(client, "celery", "other").count("running") == 1, poll_s=0.02)
-            numbers.append(number_of(message))
-            message.ack()
-    assert sorted(numbers) == list(range(8))
-    assert {number < 4 for number in numbers[:4]} == {True, False}
+    queues = ("celery", "other")
+
+    def take():
+        message = reader.next()
+        block_until(lambda: states(client, *queues).count("running") == 1, poll_s=0.02)
+        number = number_of(message)
+        send(app, number, queue=queues[number])  # so neither queue runs empty
+        message.ack()
+        return number
+
+    send(app, 0, 0)
+    send(app, 1, 1, queue="other")
+    with Reader(app, *queues, prefetch=1) as reader:
+        first = take()
+        block_until(lambda: take() != first, poll_s=0)  # a queue joins the turns when its first fetch is answered
+        numbers = [take() for _ in range(8)]
+    assert min(numbers.count(0), numbers.count(1)) >= 3, numbers
 
 
 def test_a_busy_worker_leaves_the_task_of_its_other_queue_to_an_idle_one(app):
