@@ -47,6 +47,8 @@ from majula.messages.base import Address, Message, Role
 from majula.messages.link import Alert
 from majula.messages.operations import Caller, NodeRequest, OperationResponse, SessionEnded, SessionRenewed
 from majula.operations import Operation
+from majula.raft.groups import VOTERS
+from majula.routing.partners import CANDIDATE_NODES
 from majula.system import clock
 from majula.tables import Acknowledged, Changed, News, TableExchange
 from majula.tables import Effect as TableEffect
@@ -84,6 +86,9 @@ class ElectionGroupActor(MajulaActor):
         self._backup_table = self._tables.recover(CANDIDATES, of=roles.GATEWAYS)
         self._announced_table = self._tables.publish(_NODE_CANDIDATES, to=roles.ROUTER, needs_holder=True, is_open=False)
         self._tables.hold(_MESH_CANDIDATES, of=roles.ROUTER, is_relay=True)
+        # The router links this node to other candidates, and to the voters of the Raft groups that back its own.
+        self._nodes_table = self._tables.publish(CANDIDATE_NODES, to=roles.ROUTER)
+        self._tables.hold(VOTERS, of=roles.RPC_BROKER)
 
         # The core is created when the gateways have returned their backup.
         self._core: Elections | None = None
@@ -372,8 +377,8 @@ class ElectionGroupActor(MajulaActor):
         deadline = self._tables.next_deadline()
         if self._core is not None:
             self._alert_links(Alert(is_on=self._core.has_candidates))
-            core_deadline = clock.to_loop_time(self._core.next_deadline(), self.loop.time)
-            deadline = min(deadline, core_deadline)
+            core_deadline = min(self._core.next_deadline(), self._core.candidate_nodes.next_deadline())
+            deadline = min(deadline, clock.to_loop_time(core_deadline, self.loop.time))
         self.arm(deadline if deadline < inf else None)
 
     def _handle_table_event(self, event: News) -> None:
@@ -381,8 +386,12 @@ class ElectionGroupActor(MajulaActor):
             case Changed(table=table, entries=entries, removed=removed) if table == _MESH_CANDIDATES:
                 self._mesh_changes.update(dict.fromkeys(removed))
                 self._mesh_changes.update(entries)
+            case Changed(table=table, entries=entries, removed=removed) if table == VOTERS:
+                if self._core is not None:
+                    self._core.candidate_nodes.voters_changed(entries, removed)
             case Changed():
                 self._core = self._make_core(backup=event)
+                self._core.candidate_nodes.voters_changed(self._tables.held(VOTERS), removed=())
             case Acknowledged(token=token) if token == _HANDOVER_TOKEN:
                 self._has_handed_over.set()
             case Acknowledged(token=token) if self._core is not None:
@@ -406,6 +415,8 @@ class ElectionGroupActor(MajulaActor):
         effects = core.take_effects(clock.now())
         for effect in effects:
             table_effects += self._carry_out(effect, now)
+        if changes := core.candidate_nodes.take_changes(clock.now()):
+            self._nodes_table.apply(changes, now)
 
         if not self._is_recovered.is_set():
             self._is_recovered.set()

@@ -86,6 +86,7 @@ from majula.routing.operations import (
     WhyAnswer,
     WhyRequest,
 )
+from majula.routing.partners import CANDIDATE_NODES
 from majula.routing.presence import PRESENCE, ClientConnected, ClientDisconnected, Presence, PresenceChange
 from majula.routing.readers import READERS, READING, ReaderMerge
 from majula.routing.replicas import REPLICATED
@@ -247,6 +248,7 @@ class RouterActor(MajulaActor):
             table = f"mesh.{subject}"
             published[table] = self._tables.publish(table, to=role, needs_holder=True, is_open=is_standalone)
         self._tables.hold(_KNOWN_KEYS, of=roles.IDENTITY)
+        self._tables.hold(CANDIDATE_NODES, of=roles.ELECTION_GROUP)
         return published
 
     def _make_core(self, now: float, *, is_restarted: bool) -> RouterCore:
@@ -424,6 +426,8 @@ class RouterActor(MajulaActor):
                     self._recovered_presence = dict(entries)
                 elif table == _KNOWN_KEYS:
                     self._apply_known_keys(entries, now)
+                elif table == CANDIDATE_NODES:
+                    self._core.partners.table_changed(entries, removed)
                 elif table.startswith("node."):
                     self._core.table_changed(table, entries.items(), removed, now)
             case Acknowledged(token=token):

@@ -3,8 +3,8 @@
 Calls do not pass through it. Each gateway publishes its local part of the table `registrations`, and the router exchanges the
 functions with other nodes. The broker merges both into the table `services`, from which every gateway chooses providers itself.
 It makes the table `groups` likewise, which says where the members of Raft groups are and which ones lead. The gateways get that
-table, and each member on this node gets the entries of its own group. It also carries the claims to the names of stores
-between the config actor and other nodes.
+table, and each member on this node gets the entries of its own group. The election actor gets the table `voters`.
+The broker also carries the claims to the names of stores between the config actor and other nodes.
 
 While the broker is down, the gateways use their copies. After a restart it gathers the local parts again. The rules are in
 `majula.tables` and `majula.rpc`.
@@ -27,7 +27,7 @@ from majula.messages.config import (
     OtherMembers,
     StoreClaim,
 )
-from majula.raft.groups import GROUPS, MEMBERS, GroupMerge
+from majula.raft.groups import GROUPS, MEMBERS, VOTERS, GroupMerge
 from majula.rpc.claims import NOTE_CHARACTERS
 from majula.rpc.services import NODE_SERVICES, REGISTRATIONS, SERVICES, ServiceMerge
 from majula.tables import Acknowledged, Effect, TableExchange
@@ -51,6 +51,7 @@ class RpcBrokerActor(MajulaActor):
         self._groups_table = self._tables.gather_with_nodes(
             MEMBERS, of=roles.RAFT_GROUPS, into=GROUPS, merge=self._groups, mesh="groups", to=roles.GATEWAYS
         )
+        self._voters_table = self._tables.publish(VOTERS, to=roles.ELECTION_GROUP)
         # The Raft members that run on this node, and those of them that lack the present entries of their group.
         self._running_members: set[Role] = set()
         self._outdated_members: set[Role] = set()
@@ -142,6 +143,7 @@ class RpcBrokerActor(MajulaActor):
         """Send each outdated member the other members of its group. If that fails, the next step tries again."""
         for group in self._groups.take_changed():
             self._outdated_members.add(roles.RAFT_GROUPS + group)
+            self._voters_table.apply({group: self._groups.voters_entry(group)}, self.loop.time())
         self._outdated_members &= self._running_members
 
         if not self._groups_table.is_open:

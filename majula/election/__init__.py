@@ -12,4 +12,5 @@ Read in this order:
 - `lease`: duty as a key of a Raft group. `renewals`: many such keys in one write.
 - `releases`: that key when the duty is over. `handover`: who gets it next.
 - `hidden`: candidates that `mesh.remote_policy` keeps out. `vacancy`: why nobody is on duty.
+- `candidate_nodes`: which nodes the router keeps connected.
 """

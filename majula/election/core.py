@@ -31,6 +31,7 @@ from sortedcontainers import SortedList
 from majula.auth import grants_of
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.auth.withdrawal import Withdrawals
+from majula.election.candidate_nodes import CandidateNodesTable
 from majula.election.candidates import Candidate, Group, Name, Pause
 from majula.election.effects import Announce, Ask, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.handover import line_now
@@ -123,6 +124,7 @@ class Elections:
         self._clock = LogicalClock(wall_clock, decode_clock(rows[CLOCK]) if CLOCK in rows else 0)
         self._refused = 0
         self._hidden = HiddenCandidates()
+        self.candidate_nodes = CandidateNodesTable(node_id, self._policy)
         self._renewals = Renewals(numbers=self._numbers, emit=self._effects.append)
         self._releases = Releases(
             node_id,
@@ -336,6 +338,7 @@ class Elections:
     def apply_settings(self, settings: ElectionSettings, mesh: Mapping[str, bytes], now: float) -> None:
         """Judge the rows of `mesh.candidates` by another policy."""
         self._policy = RemotePolicy(settings.remote_policy)
+        self.candidate_nodes.set_policy(self._policy)
         self._has_channels = settings.has_channels
         if self._is_mesh_known:
             self.mesh_changed(mesh.items(), now)
@@ -588,6 +591,7 @@ class Elections:
         may_wait: the other nodes need not know at once, if the line of a lock has another candidate of this node.
         """
         group = self._touch(candidate.group.name)
+        self.candidate_nodes.row_changed(group.name, self._node_id, group.rows.get((self._node_id, candidate.name)), row)
         if row is None:
             del group.rows[self._node_id, candidate.name]
         else:
@@ -667,6 +671,7 @@ class Elections:
             self._refused += 1
         group = self._touch(group_name)
         old = group.rows.pop((node, name), None)
+        self.candidate_nodes.row_changed(group_name, node, old, row)
         if row is not None:
             group.rows[node, name] = row
             if group_name in self._uncontested:

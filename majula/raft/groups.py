@@ -29,6 +29,8 @@ from majula.tables.mesh import split_mesh_key
 
 MEMBERS = "members"
 GROUPS = "groups"
+VOTERS = "voters"
+"""The table from the RPC broker to the election actor: for each group, the other nodes with a member that votes."""
 
 PROVIDER = "raft"
 """Client id of the functions `put`, `get` and `delete`, by which programs of the Go API use groups."""
@@ -198,6 +200,11 @@ class GroupMerge:
     def others(self, group: str) -> dict[str, bytes]:
         """The entries of this name at other nodes, by node."""
         return self._others.get(group, {})
+
+    def voters_entry(self, group: str) -> bytes | None:
+        """The value of this name in the table `voters`; None: no other node votes."""
+        voters = sorted(node for node, value in self.others(group).items() if not _decode(value).is_learner)
+        return _encode(voters) if voters else None
 
     def take_changed(self) -> set[str]:
         """The names whose `others` have changed since the last call."""

@@ -19,7 +19,7 @@ announcement is an LSA, and `anti_entropy` is the database exchange between neig
   announcements, and limits the work that they cause.
 - `anti_entropy`: synchronizes the databases of two neighbours. `flooding`: spreads changes to all neighbours, and requests
   what is missing.
-- `neighbours`: the connections to neighbours, and which nodes to dial.
+- `neighbours`: the connections to neighbours, and which nodes to dial. `partners`: the links that elections need.
 - `paths`: the shortest paths. `reach`: the forwarding table made of them, and which nodes are reachable.
 - `replicas`: the tables of one node as a replicated log, and who has acknowledged them. `mesh_tables`: the tables of all
   other nodes. `syncing`: when the gateways know the subscriptions of a node that has become reachable.
