@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, NoReturn
 
 import click
 
-from majula.api.cli.election import WAIT, JobCommand, stand_by
+from majula.api.cli.election import STOP_TIMEOUT, WAIT, JobCommand
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import run_runner
 from majula.api.cli.numbers import Integer
@@ -205,6 +205,7 @@ def _write(options: NodeOptions, write: Callable[[Any], Awaitable[groups.WriteAn
     help="Silence after which a holder loses the lock.",
 )
 @WAIT
+@STOP_TIMEOUT
 @node_options
 def lock(options: NodeOptions, group: str, name: str, command: tuple[str, ...], **settings: Any) -> None:
     """Wait for the lock NAME, and hold it while COMMAND runs.
@@ -212,6 +213,8 @@ def lock(options: NodeOptions, group: str, name: str, command: tuple[str, ...], 
     Without a command it holds the lock until Ctrl-C. This is `majula elect join GROUP.lock.NAME --backed-by GROUP`: the command
     finds the fencing token in MAJULA_DUTY_TOKEN, and is ended if the lock is lost.
     """
+    from majula.api.cli.duty import stand_by  # noqa: PLC0415  # the help needs no client
+
     stand_by(options, lock_group(group, check_name(name, what="lock")), command, backed_by=group, **settings)
 
 

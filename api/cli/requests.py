@@ -251,11 +251,12 @@ class Ending:
         raise self._lost
 
 
-def run_stoppable(work: Coroutine[Any, Any, T], *, is_endless: bool = False) -> T:
+def run_stoppable(work: Coroutine[Any, Any, T], *, is_endless: bool = False, on_signal: Callable[[], None] | None = None) -> T:
     """`asyncio.run` for a command that has to tidy up. The first signal cancels `work`; further ones do not cut that short.
 
     Args:
         is_endless: being stopped is the command's normal end, so SIGTERM gives the exit code 0.
+        on_signal: called for each signal, and before `work` sees the first.
     Raises:
         Stopped: a signal has come, whatever `work` has returned or raised since.
     """
@@ -265,6 +266,8 @@ def run_stoppable(work: Coroutine[Any, Any, T], *, is_endless: bool = False) -> 
         task = asyncio.current_task()
 
         def stop(number: int) -> None:
+            if on_signal is not None:
+                on_signal()
             if task is not None and not received:
                 received.append(number)
                 task.cancel()

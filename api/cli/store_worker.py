@@ -6,6 +6,7 @@ The SDK's `Consumer` fetches, renews the leases and settles. This module decides
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import signal
 from collections.abc import Coroutine, Sequence
@@ -13,9 +14,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from majula.api.cli.command_runner import Output, Runner
 from majula.api.cli.exits import Stopped
 from majula.api.cli.requests import NodeOptions, connect, on_stop_signals
-from majula.api.cli.store_runner import Output, Runner
 from majula.api.cli.user_command import CommandFailed
 from majula.api.sdk.client import Client
 from majula.api.sdk.consumer import Consumer
@@ -159,7 +160,7 @@ class Worker:
         job = f"job {message.sequence}"
         self._running += 1
         try:
-            await self._runner.run(message)
+            await self._runner.run(message.payload, _variables(message))
         except NoChild as error:
             await self._output.say(f"{job} is handed back: {error}")
             raise
@@ -208,3 +209,12 @@ async def _unless(event: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | Non
     waiting.cancel()
     await asyncio.wait([working, waiting])
     return None if working.cancelled() else working.result()
+
+
+def _variables(message: StoredMessage) -> dict[str, str]:
+    """The message's part of the environment. The names are fixed, because a sender must not set one such as `LD_PRELOAD`."""
+    variables = {"MAJULA_TOPIC": message.topic, "MAJULA_ID": message.id, "MAJULA_HEADERS": json.dumps(message.headers)}
+    for name, value in variables.items():
+        if "\0" in value:
+            raise CommandFailed(f"{name} has a NUL character, which no environment can hold")
+    return variables

@@ -229,6 +229,7 @@ class Candidate:
         self._shared = shared or SharedHeartbeat(ask, request.base_overtime_ms)
         self._joins = joins or asyncio.Semaphore()
         self._may_have_joined = self._has_seen_group = False
+        self._was_deposed = False  # the node has ended its duty, and keeps the key in case the work goes on
         self._token = ""
         self._state: CandidateAnswer | None = None  # the last answer
         self._problem = ""  # why it cannot get the duty at the moment, if not for another candidate
@@ -254,7 +255,17 @@ class Candidate:
         finally:
             if self._leaving is None:
                 self._leaving = asyncio.create_task(self._leave(self._token, not_begun=duty is None), name="majula election")
+            elif duty is not None and self._was_deposed and self._request.backed_by:
+                self._leaving = asyncio.create_task(self._free_key(duty, after=self._leaving), name="majula election")
             await asyncio.shield(self._leaving)  # it goes on if the program is cancelled again
+
+    async def _free_key(self, duty: Duty, *, after: asyncio.Task[None]) -> None:
+        """Delete the key if it still records this duty, whose work has stopped. The next candidate watches it."""
+        await after
+        key = election.duty_key(duty.group)
+        changes = (raft.Change(key, check=True, token=duty.token), raft.Change(key, delete=True))
+        with contextlib.suppress(MajulaError):  # it has expired, or will
+            await self._ask(raft.WRITE, raft.WriteRequest(self._request.backed_by, changes), timeout_s=_LEAVE_S)
 
     async def _leave(self, token: str, *, not_begun: bool = False) -> None:
         if self._joining is not None and not self._joining.done():
@@ -382,10 +393,12 @@ class Candidate:
                 continue
             except MajulaError as error:
                 reason, self._may_have_joined = error.message, not isinstance(error, NotFound | ConnectionLost)
+                self._was_deposed = isinstance(error, NotFound)
                 break
             if found.token != duty.token:
                 is_other = found.holder not in ("", found.candidate)
                 reason = f"{found.holder} is on duty" if is_other else found.problem or "the duty was given up"
+                self._was_deposed = not found.problem
                 break
             if duty._try_prolong(until):
                 await self._shared.cover(duty, self._request.candidate)

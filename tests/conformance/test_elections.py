@@ -13,7 +13,8 @@ import pytest
 import pytest_asyncio
 
 import majula.sync
-from majula.api.cli.election import _Job
+from majula.api.cli.duty_job import Job
+from majula.api.sdk.election import Duty
 from majula.election import operations as election
 from majula.testing import Node
 from tests.conformance.seed_client import SeedClient
@@ -159,9 +160,8 @@ async def test_command_gets_the_token_and_gives_the_exit_code(join):
 
 @pytest.mark.parametrize(("cause", "code"), [("giveup", 1), ("SIGINT", -2), ("SIGTERM", -15), ("SIGKILL", -9)])
 async def test_command_and_its_children_end_with_the_duty(node, join, cause, code):
-    process = await join(
-        cause, "--candidate=me", "--", "sh", "-c", "trap '' TERM; sleep 600 & (setsid sh -c 'echo runs; exec sleep 6000' &); wait"
-    )
+    job = "trap '' TERM; sleep 600 & (setsid sh -c 'echo runs; exec sleep 6000' &); wait"
+    process = await join(cause, "--candidate=me", "--stop-timeout=100ms", "--", "sh", "-c", job)
     assert await process.stdout.readline() == b"runs\n"
     if cause == "giveup":
         await (await node.connect()).ask(election.GIVE_UP, election.ElectionEndRequest(cause, "me"))
@@ -171,7 +171,8 @@ async def test_command_and_its_children_end_with_the_duty(node, join, cause, cod
     assert process.returncode == code
     lines = errors.splitlines()
     assert cause == "SIGKILL" or lines.pop() == b"the command was cut off"
-    assert [line.split()[0] for line in lines] == [b"waiting", b"on_duty"] + [b"lost"] * (cause == "giveup")
+    last = {"giveup": [b"lost"], "SIGKILL": []}.get(cause, [b"warning:"])
+    assert [line.split()[0] for line in lines] == [b"waiting", b"on_duty", *last]
 
 
 async def test_command_ends_with_a_duty_that_is_lost_while_it_starts(tmp_path, monkeypatch):
@@ -185,7 +186,7 @@ async def test_command_ends_with_a_duty_that_is_lost_while_it_starts(tmp_path, m
             running.cancel()
 
     monkeypatch.setattr(subprocess, "Popen", SlowPopen)
-    running = asyncio.create_task(_Job(["sh", "-c", 'echo $$ > "$0"; exec sleep 600', str(fifo)]).run("token"))
+    running = asyncio.create_task(Job(["sh", "-c", 'echo $$ > "$0"; exec sleep 600', str(fifo)], 600).run(Duty("token", 0)))
     await asyncio.wait([running])
     assert running.cancelled()
     with pytest.raises(ProcessLookupError):

@@ -1,10 +1,12 @@
 """The parent process of the command of `majula elect join`: `python job.py SOCKET COMMAND...`.
 
 It adopts the command's orphans, so it also finds descendants that have left their process group or session. It ends them all when
-the command ends, when `join` sends a byte, and at once when the socket closes because `join` was killed.
+the command ends, when `join` sends a line, and at once when the socket closes because `join` was killed. They get SIGTERM, and
+after a second SIGKILL. Each line from `join` replaces that time: it is the number of seconds that are left.
 
-It sends `join` the pid of the command, or why that cannot be started, and then ` ended` if the command has ended by itself. It
-exits with the command's code as a shell does; after it has cut the command off, with that of SIGTERM.
+It sends `join` the pid of the command, or why that cannot be started. Then ` ended` follows if the command has ended by itself,
+and ` killed` if SIGTERM was not enough. It exits with the command's code as a shell does; after it has cut the command off, with
+that of SIGTERM.
 """
 
 from __future__ import annotations
@@ -51,7 +53,8 @@ def main(join: socket.socket, command: list[str]) -> int:
             join.sendall(b"%d" % job.pid)
             if has_ended := _wait(job, join, signals):
                 join.sendall(b" ended")
-            _terminate(job)
+            if not _terminate(job, join):
+                join.sendall(b" killed")
     finally:
         _kill(job)
     code = job.returncode if has_ended else -signal.SIGTERM
@@ -62,7 +65,7 @@ def _wait(job: subprocess.Popen[bytes], join: socket.socket, signals: int) -> bo
     """Return True when the job has ended, False when it is to end. Raises ConnectionError if `join` is gone."""
     while job.returncode is None:
         if join.fileno() in select.select([join.fileno(), signals], [], [])[0]:
-            if not join.recv(1):
+            if not join.recv(1, socket.MSG_PEEK):
                 raise ConnectionResetError
             return False
         if signal.SIGTERM in os.read(signals, 4_096):
@@ -71,11 +74,20 @@ def _wait(job: subprocess.Popen[bytes], join: socket.socket, signals: int) -> bo
     return True
 
 
-def _terminate(job: subprocess.Popen[bytes]) -> None:
+def _terminate(job: subprocess.Popen[bytes], join: socket.socket) -> bool:
+    """Ask all descendants to end, and return whether they have in time. Raises ConnectionError if `join` is gone."""
     _signal_all(job, signal.SIGTERM)
+    _signal_all(job, signal.SIGCONT)  # a stopped process would never see it
     deadline = time.monotonic() + _GRACE_S
-    while _reap(job) and time.monotonic() < deadline:
-        time.sleep(_POLL_S)
+    while _reap(job):
+        if time.monotonic() >= deadline:
+            return False
+        if select.select([join], [], [], _POLL_S)[0]:
+            lines = join.recv(4_096).split()
+            if not lines:
+                raise ConnectionResetError
+            deadline = time.monotonic() + float(lines[-1])
+    return True
 
 
 def _kill(job: subprocess.Popen[bytes]) -> None:

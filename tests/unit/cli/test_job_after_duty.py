@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from click.testing import CliRunner
 
-from majula.api.cli import election
+from majula.api.cli import duty, election
 
 
 class OverdueDuty:
@@ -23,6 +23,6 @@ class OverdueDuty:
 
 def test_job_whose_end_is_seen_before_the_loss_of_its_duty_is_no_success(monkeypatch):
     client = SimpleNamespace(election=lambda *_, **__: nullcontext(OverdueDuty()))
-    monkeypatch.setattr(election, "connect", lambda *_, **__: nullcontext(client))
+    monkeypatch.setattr(duty, "connect", lambda *_, **__: nullcontext(client))
     ended = CliRunner().invoke(election.join, ["g", "--", "true"])
     assert (ended.exit_code, "perhaps after its duty" in ended.stderr) == (1, True)

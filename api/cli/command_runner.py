@@ -1,15 +1,14 @@
-"""The processes of a worker whose handler is a command: their input, their output, their time limit and their end."""
+"""A command that runs many times, as the handler of a worker or the check of a duty: its input, output, time limit and end."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
-import json
 import os
 import sys
 import tempfile
 from asyncio.subprocess import DEVNULL, PIPE
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -18,7 +17,6 @@ from typing import IO, cast
 from majula.api.cli.output import printable
 from majula.api.cli.user_command import GRACE_S, MAX_ERROR_BYTES, CommandFailed, end_command, why_failed, with_last_line
 from majula.api.sdk.failures import NoChild
-from majula.api.sdk.jobs import StoredMessage
 from majula.system.programs import OWN_GROUP
 from majula.wire.values import encode_value, to_json_or_msgpack
 
@@ -63,7 +61,7 @@ class Output:
 class _Process(asyncio.SubprocessProtocol):
     """One run of the command. Unlike asyncio's `Process`, it tells of the exit while a background process holds the pipes."""
 
-    def __init__(self, output: Output, tell_guard: Callable[[str], None]) -> None:
+    def __init__(self, output: Output | None, tell_guard: Callable[[str], None]) -> None:
         loop = asyncio.get_running_loop()
         self._output = output
         self._tell_guard = tell_guard
@@ -94,6 +92,8 @@ class _Process(asyncio.SubprocessProtocol):
     def pipe_data_received(self, fd: int, data: bytes) -> None:
         if fd == _STDERR:
             self.errors = (self.errors + data)[-MAX_ERROR_BYTES:]
+        if self._output is None:
+            return
         self._add_credit(-len(data))
         self.last_write = self._output.write(fd, data)
         self.last_write.add_done_callback(lambda _: self._add_credit(len(data)))
@@ -119,9 +119,13 @@ class _Process(asyncio.SubprocessProtocol):
 
 
 class Runner:
-    """Runs the command for one message after the other, or for several at once, within a block of `guarded`."""
+    """Runs the command one time after the other, or several times at once, within a block of `guarded`.
 
-    def __init__(self, command: Sequence[str], time_limit_s: float | None, output: Output) -> None:
+    Args:
+        output: takes what the command writes; None: that is dropped.
+    """
+
+    def __init__(self, command: Sequence[str], time_limit_s: float | None, output: Output | None) -> None:
         self._command = command
         self._time_limit_s = time_limit_s
         self._output = output
@@ -142,15 +146,18 @@ class Runner:
             guard.stdin.close()
             await guard.wait()
 
-    async def run(self, message: StoredMessage) -> None:
+    async def run(self, payload: object, variables: Mapping[str, str]) -> None:
         """Run the command. Its process group has ended when this returns, raises or is cancelled.
 
+        Args:
+            payload: its standard input.
+            variables: they are added to its environment.
         Raises:
             CommandFailed: the attempt has failed.
-            NoChild: the command cannot be started, which is no fault of the message.
+            NoChild: the command cannot be started, which is no fault of the payload.
         """
         # Shielded, because asyncio kills only the first process of a command whose start is cancelled.
-        starting = asyncio.create_task(self._start(message))
+        starting = asyncio.create_task(self._start(payload, variables))
         try:
             process = await asyncio.shield(starting)
             await asyncio.wait([process.exited], timeout=self._time_limit_s)
@@ -166,13 +173,12 @@ class Runner:
         if code:
             raise CommandFailed(why_failed(code, process.errors))
 
-    async def _start(self, message: StoredMessage) -> _Process:
-        variables = _variables(message)
+    async def _start(self, payload: object, variables: Mapping[str, str]) -> _Process:
         protocol = partial(_Process, self._output, self._tell_guard)
         try:
-            with await asyncio.to_thread(_input_file, message.payload) as given:
+            with await asyncio.to_thread(_input_file, payload) as given:
                 _, process = await asyncio.get_running_loop().subprocess_exec(
-                    protocol, *self._command, stdin=given, env=os.environ | variables, **OWN_GROUP
+                    protocol, *self._command, stdin=given, env={**os.environ, **variables}, **OWN_GROUP
                 )
         except UnicodeEncodeError as error:
             raise CommandFailed(f"the topic or id does not fit the worker's encoding {error.encoding}; use UTF-8") from None
@@ -211,18 +217,11 @@ class Runner:
             self._guard.write(f"{line}\n".encode())
 
 
-def _variables(message: StoredMessage) -> dict[str, str]:
-    """The message's part of the environment. The names are fixed, because a sender must not set one such as `LD_PRELOAD`."""
-    variables = {"MAJULA_TOPIC": message.topic, "MAJULA_ID": message.id, "MAJULA_HEADERS": json.dumps(message.headers)}
-    for name, value in variables.items():
-        if "\0" in value:
-            raise CommandFailed(f"{name} has a NUL character, which no environment can hold")
-    return variables
-
-
 def _input_file(payload: object) -> IO[bytes]:
     """A temporary file with the payload. A pipe would end early if the worker died, and the command would act on a part."""
     data = _as_bytes(payload)
+    if not data:
+        return open(os.devnull, "rb")  # It needs no folder that can be written to.
     file = tempfile.TemporaryFile()  # noqa: SIM115  # The caller closes it.
     try:
         file.write(data)
