@@ -276,8 +276,8 @@ majula_servers:
 ##       `host:port`.
 #      addresses: ["192.0.2.2:29090"]
 ##   Links beside those of client channels: `none`; `listed`: to the `peers`; `traffic`: also to nodes with which
-##   programs exchange traffic, through the signaling server; `all`: to all nodes of the mesh and the signaling
-##   server. `all`, `listed`, `none`, `traffic`.
+##   programs exchange traffic or hold elections, through the signaling server; `all`: to all nodes of the mesh
+##   and the signaling server. `all`, `listed`, `none`, `traffic`.
 #  auto_connect: "none"
 ##   Most links by `auto_connect`. Whole number, 0 to 1000.
 #  max_links: 16

@@ -378,7 +378,8 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
         Literal["none", "listed", "traffic", "all"],
         meta(
             "Links beside those of client channels: `none`; `listed`: to the `peers`; `traffic`: also to nodes with which"
-            " programs exchange traffic, through the signaling server; `all`: to all nodes of the mesh and the signaling server."
+            " programs exchange traffic or hold elections, through the signaling server; `all`: to all nodes of the mesh and the"
+            " signaling server."
         ),
     ] = "none"
     max_links: Annotated[int, meta("Most links by `auto_connect`.", ge=0, le=1_000)] = 16
