@@ -50,7 +50,7 @@ from majula.messages.link import (
     WayChanged,
 )
 from majula.messages.operations import Caller
-from majula.messages.routing import Busy, ClientIdClaim, Release
+from majula.messages.routing import Busy, ClientIdClaim, Release, WatchVoters
 from majula.routing import effects as mesh
 from majula.routing import listing
 from majula.routing.announcements import SIGNATURE_BYTES
@@ -325,6 +325,8 @@ class RouterActor(MajulaActor):
             case Busy():
                 self._core.load_changed(_load_of(message), now)
                 self._step()
+            case WatchVoters(role=role, voters=voters):
+                self._core.majorities.watch(role, voters)
             case TrustChanged() if self._members is not None:
                 self._apply_trust(self._members.trust, message, now)
                 self._step()

@@ -397,6 +397,12 @@ RAFT_MEMBERS_MISSING: Final = _declare(
     "A member of a Raft group does not reach other voters, or they belong to another group of its name.",
     "Start those nodes, see that they have a group of this name, or replace them by `majula raft members`.",
 )
+RAFT_BOTTLENECK: Final = _declare(
+    "raft_bottleneck",
+    "warning",
+    "The loss of one machine would stop a Raft group, because its voters reach each other only through it or its relay.",
+    "Link the voters directly: add channels between them, or let UDP pass if `majula links` shows their links as relayed.",
+)
 RAFT_SPLIT: Final = _declare(
     "raft_split",
     "problem",

@@ -38,12 +38,14 @@ from majula.inventory import group_entry
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import OtherMembers
 from majula.messages.operations import Caller
+from majula.messages.routing import Bottlenecks, WatchVoters
 from majula.raft import operations as raft
 from majula.raft.groups import MEMBERS, Member, NotLeader, member_entry
 from majula.raft.member_operations import ADD_MEMBER, BEING_READ, LEAD, REMOVE_MEMBER, MemberRequest, MembersAnswer
 from majula.raft.problems import Problem, identity
 from majula.raft.settings import RaftGroupSettings, may_have_copy
 from majula.raft.splits import Splits
+from majula.raft.status import bottleneck_warning, describe_bottlenecks
 from majula.raft.store import Damaged
 
 # If a file cannot be opened although it is not damaged, the actor tries again after this time.
@@ -88,6 +90,10 @@ class RaftGroupActor(MajulaActor):
         self._announced_entry: Member | None = None
         # This is set when the member applies what another leader has committed.
         self._has_new_leader = asyncio.Event()
+
+        # The router watches the paths between these voters, and names the machines on which their majority depends.
+        self._watched_voters: tuple[str, ...] | None = None
+        self._bottlenecks: tuple[str, ...] = ()
 
         # These parts answer clients.
         self._keys = RaftKeys(self.loop, settings=lambda: self.settings, active=self._active_member, local=self._readable_member)
@@ -189,13 +195,18 @@ class RaftGroupActor(MajulaActor):
         self._transport.role_changed(role, address, incarnation)
         if role == roles.CONFIG and address is not None:
             self._reporter.forget_voters()
-            self._announced_standing = None
-            self._transport.wake()
+            self._announce_soon()
+        elif role == roles.ROUTER and address is not None:
+            self._watched_voters = None
+            self._announce_soon()
 
     def on_message(self, message: Message, sender: Address) -> None:
         if isinstance(message, OtherMembers):
             self._splits.see(message.entries)
             self._check_splits_soon()
+        elif isinstance(message, Bottlenecks):
+            self._bottlenecks = message.machines
+            self._announce_soon()
         else:
             self._transport.receive(message, sender)
 
@@ -293,8 +304,7 @@ class RaftGroupActor(MajulaActor):
 
     def _check_splits_soon(self) -> None:
         self._must_check_splits = True
-        self._announced_standing = None
-        self._transport.wake()
+        self._announce_soon()
 
     def _check_splits(self, member: RaftMember) -> None:
         """Stop the member or let it go on, by the rules in `majula.raft.splits`."""
@@ -322,12 +332,18 @@ class RaftGroupActor(MajulaActor):
 
     # --- announcing the member's state
 
+    def _announce_soon(self) -> None:
+        self._announced_standing = None
+        self._transport.wake()
+
     def _announce(self) -> None:
-        """Tell the config actor, operators and other nodes what has changed about this member."""
+        """Tell the config actor, the router, operators and other nodes what has changed about this member."""
         if self._member is not None:
             if not self._reporter.try_report_voters(self._member):
                 self._announced_standing = None  # The next turn tries again.
             self._reporter.report_peers_warning(self._member)
+        if self._peers != self._watched_voters and self.send_role(roles.ROUTER, WatchVoters(self.role, self._peers)):
+            self._watched_voters = self._peers
 
         problem = self._problem()
         entry = self._table_entry(problem)
@@ -376,6 +392,7 @@ class RaftGroupActor(MajulaActor):
             is_split=self._splits.claim is not None,
             unverified=core.lineage.unverified,
             restored_at=core.lineage.restored_at,
+            bottlenecks=self._bottlenecks,
         )
 
     # --- health
@@ -420,6 +437,8 @@ class RaftGroupActor(MajulaActor):
 
         if member is not None:
             yield from missing_voter_findings(self.role, member.missing_voters(), apart=self._splits.apart)
+        if self._bottlenecks:
+            yield findings.RAFT_BOTTLENECK(describe_bottlenecks(self.settings.group, self._bottlenecks))
         # A learner never leads, so its `limit_bytes` refuses nothing.
         if member is not None and not self.settings.is_learner:
             group, limit_bytes = self.settings.group, self.settings.limit_bytes
@@ -538,4 +557,5 @@ class RaftGroupActor(MajulaActor):
         problem = self._problem()
         warnings = [self._reporter.peers_warning(self._member)]
         warnings.extend(finding.text for finding in self._other_group_findings())
+        warnings.append(bottleneck_warning(self.settings.group, self._bottlenecks))
         return member_status(self.node_id, self.settings, self._member, problem=problem, warnings=warnings)

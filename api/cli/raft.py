@@ -70,6 +70,8 @@ def _print_groups(answer: GroupsAnswer) -> None:
     for line in answer.groups:
         for node, problem in line.problems.items():
             click.echo(printable(f"{line.group} at {node}: {problem}"))
+        if line.warning:
+            click.echo(printable(f"warning: {line.warning}"))
 
 
 def _print_status(answer: StatusAnswer) -> None:

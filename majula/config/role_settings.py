@@ -120,6 +120,7 @@ def router(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
         auto_connect=mesh.auto_connect,
         peers=tuple(KnownPeer(peer.id, peer.addresses) for peer in _other_peers(config)),
         has_signaling=config.signaling_server.enabled,
+        relay=(config.signaling_server.peer_id or signaling_host(config)) if config.signaling_server.enabled else "",
         public_node=config.signaling_server.peer_id if _public_channel(config, "client") else "",
         max_links=mesh.max_links,
         advertise=mesh.advertise,

@@ -1,10 +1,12 @@
-"""Messages between gateways and the router about client ids, beside the tables `sessions` and `clients`; and the load of the
-node.
+"""Messages between gateways and the router about client ids, beside the tables `sessions` and `clients`; the load of the
+node; and the paths between the voters of a Raft group.
 
     gateway -> router       ClientIdClaim (a client wants an id), Release (its session has ended)
     router -> gateway       Granted or Refused (answers to a ClientIdClaim), CloseSession (another session has the id now)
     gateway -> gateway      CheckSession (a client wants the id of this session), SessionChecked
     telemetry -> router     Busy
+    Raft member -> router   WatchVoters
+    router -> Raft member   Bottlenecks
 """
 
 from __future__ import annotations
@@ -104,3 +106,16 @@ class Busy(Message, frozen=True, array_like=True, tag="routing.Busy"):
     calls: int
     clients: int
     problem: str = ""
+
+
+class WatchVoters(Message, frozen=True, array_like=True, tag="routing.WatchVoters"):
+    """The member with this role names the voters of its group. Sent at each change, and when the member or the router starts."""
+
+    role: str
+    voters: tuple[str, ...]
+
+
+class Bottlenecks(Message, frozen=True, array_like=True, tag="routing.Bottlenecks"):
+    """The loss of any of these machines would leave no majority of the voters connected. Sent at each change."""
+
+    machines: tuple[str, ...]

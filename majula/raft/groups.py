@@ -7,9 +7,9 @@ Each actor of a group publishes one entry, its *member*. There are four tables, 
     mesh.groups   the members at other nodes, by `NODE\\nGROUP`
     groups        all merged by the RPC broker; entries of other nodes have the same keys as in `mesh.groups`
 
-`view` is what a gateway makes of them. An entry changes only with a leadership or the voters, so the tables stay quiet. A member
-gets only the entries of its own name, for `splits`: with the whole table, a failover would cost the square of the number of
-groups.
+`view` is what a gateway makes of them. An entry changes only with a leadership, the voters or a fault, so the tables stay quiet.
+A member gets only the entries of its own name, for `splits`: with the whole table, a failover would cost the square of the number
+of groups.
 
 After `raft.destroy`, the broker of that node adds a `Tombstone` to the last three tables, under the group's name with `TOMBSTONE`
 behind it. It lives in the broker's memory. A node of an older version ignores it as malformed.
@@ -87,6 +87,8 @@ class Member(msgspec.Struct, frozen=True, array_like=True):
     """The predecessor that may live on, as in `Members`; it is announced before the founding too."""
     restored_at: int = 0
     """The first revision after `majula restore`, as in `Members`."""
+    bottlenecks: tuple[str, ...] = ()
+    """The machines through which alone a majority of the voters is connected."""
 
     def outranks(self, other: Member) -> bool:
         """Whether `other` is a `majula restore` of an archive that this member's group continues."""

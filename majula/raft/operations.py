@@ -208,7 +208,8 @@ class GroupsRequest(msgspec.Struct, frozen=True):
 
 class GroupLine(msgspec.Struct, frozen=True):
     """One group. leader: node of its leader; empty: it has none at the moment. members: nodes that vote. learners: nodes that
-    only have a copy. missing: members that cannot be reached. problems: by node, what keeps its member from working."""
+    only have a copy. missing: members that cannot be reached. problems: by node, what keeps its member from working.
+    warning: the machine on which its majority depends, and the next step; empty: there is none."""
 
     group: str
     leader: str
@@ -216,6 +217,7 @@ class GroupLine(msgspec.Struct, frozen=True):
     learners: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
     problems: dict[str, str] = msgspec.field(default_factory=dict)
+    warning: str = ""
 
     def __hash__(self) -> int:
         return hash(self.group)  # the derived hash would fail on the dict
@@ -256,9 +258,9 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     leadership. at: the last write that it has applied. keys, bytes: what it stores. limit_bytes: the most that it may store.
     hash: a hash of all keys and values; members with equal `at` have the same. problem: what keeps the group from working, such
     as missing members; empty: nothing. problem_kind: the same for programs, such as `no_majority`. warning: its file's `peers`
-    are behind. identity: the identity of the group's founding. voters: the members by its log. configured: the `peers` of its
-    file. heartbeat_s, election_s: the settings, as in its file. file_bytes: size of its database. sync_ms: the longest of its
-    last writes to disk.
+    are behind, another group has its name, or the majority depends on one machine. identity: the identity of the group's
+    founding. voters: the members by its log. configured: the `peers` of its file. heartbeat_s, election_s: the settings, as in
+    its file. file_bytes: size of its database. sync_ms: the longest of its last writes to disk.
     """
 
     group: str

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
+from majula.findings import RAFT_BOTTLENECK
 from majula.raft.operations import MemberLine, StatusAnswer
 from majula.system.terminal import shell_word
 
@@ -19,6 +20,20 @@ def peers_warning(group: str, node: str, configured: Collection[str], voters: Co
         f"the members are {', '.join(voters)}, but the file of {node} lists {', '.join(configured)}:"
         f" run `majula raft configure {shell_word(group)}` at {node}"
     )
+
+
+def describe_bottlenecks(group: str, machines: Sequence[str]) -> str:
+    """The text of the finding `raft_bottleneck`."""
+    if len(machines) == 1:
+        cause = f"{machines[0]}: its voters reach each other only through that machine or its relay"
+    else:
+        cause = f"each of {', '.join(machines)}: its voters reach each other only through these machines or their relays"
+    return f"the majority of the Raft group {group!r} depends on {cause}"
+
+
+def bottleneck_warning(group: str, machines: Sequence[str]) -> str:
+    """That text with the next step; empty: there is no such machine."""
+    return f"{describe_bottlenecks(group, machines)}. {RAFT_BOTTLENECK.next_step.removesuffix('.')}" if machines else ""
 
 
 def with_problems(answer: bytes, problems: Mapping[str, str]) -> bytes:

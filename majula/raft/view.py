@@ -22,6 +22,7 @@ from majula.raft.groups import NOBODY, TOMBSTONE, Leader, Member, decode_tombsto
 from majula.raft.messages import PREDECESSORS_MAX
 from majula.raft.operations import GroupLine
 from majula.raft.problems import identity
+from majula.raft.status import bottleneck_warning
 from majula.system.terminal import shell_word
 from majula.tables.mesh import split_mesh_key
 
@@ -159,7 +160,9 @@ class Groups:
         members, voters = self.members(group), self.view(group).voters
         learners = tuple(sorted(node for node, member in members.items() if member.is_learner))
         missing = tuple(node for node in voters if node not in members)
-        return GroupLine(group, self.leader(group)[1], voters, learners, missing, self.view(group).problems())
+        bottlenecks = sorted({machine for member in members.values() for machine in member.bottlenecks})
+        warning = bottleneck_warning(group, bottlenecks)
+        return GroupLine(group, self.leader(group)[1], voters, learners, missing, self.view(group).problems(), warning)
 
 
 class GroupView:

@@ -21,6 +21,7 @@ announcement is an LSA, and `anti_entropy` is the database exchange between neig
   what is missing.
 - `neighbours`: the connections to neighbours, and which nodes to dial. `partners`: the links that elections need.
 - `paths`: the shortest paths. `reach`: the forwarding table made of them, and which nodes are reachable.
+- `majorities`: the machines on which the majority of a Raft group depends.
 - `replicas`: the tables of one node as a replicated log, and who has acknowledged them. `mesh_tables`: the tables of all
   other nodes. `syncing`: when the gateways know the subscriptions of a node that has become reachable.
 - `announcer`: what this node announces, and when.

@@ -293,6 +293,7 @@ class Announcer:
         settings = self._settings
         adjacencies = self._neighbours.adjacencies()
         stalled = {peer: adjacencies.pop(peer) for peer in self._neighbours.stalled()}
+        relayed = self._neighbours.announced_relayed() if settings.relay else ()
         state = LinkState(
             self._introduction,
             adjacencies,
@@ -301,6 +302,8 @@ class Announcer:
             settings.version,
             stalled=stalled,
             is_metered=settings.is_metered,
+            relayed=relayed,
+            relay=settings.relay if relayed else "",
         ).with_streams(self._streams)
         self._announce_next(LINKS, encode_links(state), now)
         return True

@@ -8,8 +8,8 @@ ring, and to one on either side in the second. The first ring stays connected af
 paths within the hop limit. A node that joins or leaves changes only the links around it. Both ends want each link, so one of them
 may be of a version that knows no partners.
 
-*Voters* of the backing Raft group each get links from at most `LINKS_TO_VOTER` candidates. If there are more candidates, they also
-form the rings, and reach the voters through each other.
+*Voters* of the backing Raft group each get links from at most `LINKS_TO_VOTER` candidates. If there are more candidates, they
+also form the rings, and reach the voters through each other.
 
 Metered nodes and the public node take no part.
 """

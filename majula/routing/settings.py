@@ -40,6 +40,8 @@ class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
     peers: tuple[KnownPeer, ...] = ()
     """Nodes that the configuration names."""
     has_signaling: bool = False
+    relay: str = ""
+    """The machine of the signaling server: its node id, or else its host."""
     public_node: str = ""
     """The signaling server, if the channel `public` leads to it too; empty: there is none."""
     is_metered: bool = False

@@ -1758,6 +1758,8 @@ interface GroupLine {
   readonly missing: readonly string[];
   /** By node, what keeps its member from working. */
   readonly problems: Readonly<Record<string, string>>;
+  /** The machine on which its majority depends, and the next step; empty: there is none. */
+  readonly warning: string;
 }
 /** The Raft groups, ordered by name. */
 interface GroupsAnswer {
@@ -2322,7 +2324,7 @@ interface RaftStatusAnswer {
   readonly problem: string;
   /** The same for programs, such as `no_majority`. */
   readonly problem_kind: string;
-  /** Its file's `peers` are behind. */
+  /** Its file's `peers` are behind, another group has its name, or the majority depends on one machine. */
   readonly warning: string;
   /** The identity of the group's founding. */
   readonly identity: string;

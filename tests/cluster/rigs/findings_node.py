@@ -22,7 +22,7 @@ from majula.election import vacancy
 from majula.gateway.mesh.ingress import MeshIngress
 from majula.link import dialing, heartbeat
 from majula.rates import FailureStreak
-from majula.routing import duplicates
+from majula.routing import duplicates, majorities
 from majula.runner import machine_watch, next_start, plan
 from majula.runner.__main__ import main
 from majula.store import attendance, health, tables
@@ -77,6 +77,8 @@ if __name__ == "__main__":
         replace(heartbeat, Beat=lambda *fields: Beat(*fields[:-1]))
     if word := os.environ.get("LOSES_FRAMES_WITH"):
         replace(MeshIngress, receive=losing(MeshIngress.receive, word.encode()))
+    if "SEES_BOTTLENECKS" in os.environ:  # the links of other scenes need their time
+        replace(majorities, LASTING_S=1.0)
     if "DNS_RECORDS" in os.environ:
         use_records()
     replace(member, _SAVE_ENTRIES=1)

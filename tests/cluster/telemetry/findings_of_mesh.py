@@ -20,6 +20,7 @@ from tests import small_disk
 from tests.cluster.rigs.findings_rig import Expected, cancel, run_named_command, scene, start_again, until_passes
 from tests.cluster.rigs.homes import public_address
 from tests.cluster.rigs.identity_rig import join
+from tests.cluster.rigs.terminal import run_majula
 from tests.patience import PATIENCE_S
 from tests.wall_clock import Clock, library
 
@@ -310,6 +311,35 @@ async def one_of_two_voters_is_off(stage):
     await b.stop()
     yield
     await start_again(b)
+
+
+@scene(Expected(findings.RAFT_BOTTLENECK, GROUP, "'orders' depends on b"))
+async def two_of_three_voters_lose_their_own_link(stage):
+    token, (port_a, port_b) = secrets.token_hex(32), free_ports(2)
+
+    def voter(name, *channels):
+        raft = [{"group": "orders", "peers": ["a", "b", "c"], "election_s": 1.5}]
+        return stage.node(name, token=token, channels=channels, raft=raft, environment={"SEES_BOTTLENECKS": "1"})
+
+    def listener(port):
+        return {"name": "in", "type": "server", "listen_addr": f"127.0.0.1:{port}"}
+
+    to_a = {"name": "a", "type": "client", "remote_addr": f"127.0.0.1:{port_a}"}
+    to_b = {"name": "b", "type": "client", "remote_addr": f"127.0.0.1:{port_b}"}
+    a, b, c = voter("a", listener(port_a)), voter("b", listener(port_b), to_a), voter("c", to_a, to_b)
+    await stage.start(a, b, c)
+    client = await c.connect()
+    yield
+    await client.change_config({"channels": {"a": None}}, timeout_s=PATIENCE_S)
+    await until_passes(warns_in_raft_status, a, "orders")
+    await until_passes(warns_in_raft_status, a)
+    yield
+    await client.change_config({"channels": {"a": to_a}}, timeout_s=PATIENCE_S)
+
+
+async def warns_in_raft_status(node, *group):
+    _, printed, _ = await run_majula("raft", "status", *group, "--address", node.address())
+    assert "warning: the majority of the Raft group 'orders' depends on b" in printed and "Link the voters" in printed, printed
 
 
 @scene(Expected(findings.RAFT_NO_LEADER, GROUP, "has no leader"))

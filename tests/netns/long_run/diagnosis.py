@@ -129,7 +129,8 @@ def signs_of_status(machine: str, status: dict | None) -> list[Sign]:
     if status is None:
         return [Sign(machine, NO_ANSWER)]
     signs = [Sign(machine, finding["code"], finding["role"], finding["text"]) for finding in status["findings"]]
-    return [sign for sign in signs if sign.code != findings.NGINX_AS_ROOT.name]  # the long run needs root
+    # The long run needs root, and the links between its routers can stay relayed for minutes.
+    return [sign for sign in signs if sign.code not in (findings.NGINX_AS_ROOT.name, findings.RAFT_BOTTLENECK.name)]
 
 
 def signs_of_nodes(answer: dict | None) -> list[Sign]:

@@ -120,3 +120,20 @@ def dialed(mine: Neighbours, known: dict[str, tuple[str, ...]], until: float) ->
                 found[tell.message.peer] = now
         now += 0.25
     return found
+
+
+def up(peer: str, connection: int = 1, *, dialed: bool = True, boot: int = 1, weight: float = 1.0) -> link.Up:
+    return link.Up(peer, connection, dialed, boot, bytes(32), bytes(32), f"{peer}:1", weight=weight)
+
+
+def member(auto: AutoConnect = "traffic") -> Neighbours:
+    """It has a channel to `vps`, and a signaling server."""
+    made = neighbours(auto=auto, most=2)
+    made.has_signaling = True
+    made.role_changed(roles.SIGNALING_LINK, 1, is_here=True)
+    made.up(EAST, up("vps"), 0.0)
+    return made
+
+
+def orders(mine: Neighbours, now: float, known: tuple[str, ...] = ("vps", "x", "y", "z")) -> list[object]:
+    return [tell.message for at in (now, now + 3) for tell in mine.dial(dict.fromkeys(known, ()), at)]

@@ -9,11 +9,7 @@ from majula import roles
 from majula.messages import link
 from majula.routing.neighbours import BY_SERVER, DIAL_FIRST_S, DIAL_THEN_S, FALLBACK_S, IDLE_S, RELAYED_S, Neighbours
 from majula.routing.settings import AutoConnect
-from tests.unit.routing.nodes import EAST, WEST, dialed, neighbours
-
-
-def up(peer: str, connection: int = 1, *, dialed: bool = True, boot: int = 1, weight: float = 1.0) -> link.Up:
-    return link.Up(peer, connection, dialed, boot, bytes(32), bytes(32), f"{peer}:1", weight=weight)
+from tests.unit.routing.nodes import EAST, WEST, dialed, member, neighbours, orders, up
 
 
 def closed(tells: list[object]) -> list[tuple[str, int]]:
@@ -166,19 +162,6 @@ def test_node_met_at_the_server_is_dialed_there_again_though_it_announces_an_add
     mine.down(roles.SIGNALING_LINK, "z", 1, "silent", 1.0)
     tells = mine.dial(known, 1.0) + mine.dial(known, 60.0)
     assert [(tell.role, tell.message) for tell in tells] == [(roles.SIGNALING_LINK, link.Dial("z", BY_SERVER))]
-
-
-def member(auto: AutoConnect = "traffic") -> Neighbours:
-    """It has a channel to `vps`, and a signaling server."""
-    made = neighbours(auto=auto, most=2)
-    made.has_signaling = True
-    made.role_changed(roles.SIGNALING_LINK, 1, is_here=True)
-    made.up(EAST, up("vps"), 0.0)
-    return made
-
-
-def orders(mine: Neighbours, now: float, known: tuple[str, ...] = ("vps", "x", "y", "z")) -> list[object]:
-    return [tell.message for at in (now, now + 3) for tell in mine.dial(dict.fromkeys(known, ()), at)]
 
 
 def test_link_for_traffic_lasts_while_programs_send() -> None:

@@ -15,8 +15,8 @@ from majula.routing.partners import LINKS_TO_VOTER, CandidateNodes, Partners, ch
 from majula.routing.paths import shortest
 from majula.wire.mesh import HOPS
 
+from .nodes import member, orders, up
 from .routers import core, listen, world
-from .test_neighbours import member, orders, up
 
 VOTERS = ("v1", "v2", "v3")
 
