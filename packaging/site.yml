@@ -66,6 +66,7 @@ nav:
       - docs/guides/raft-operations.md
       - docs/guides/raft-backups.md
       - docs/guides/elections.md
+      - docs/guides/balancer.md
   - Tunnels, proxies and files:
       - docs/guides/tunnels.md
       - docs/guides/proxies.md

@@ -21,6 +21,7 @@ RUN_BY = {
     "docs/tutorial/README.md": ("documents/test_tutorial.py", "console python"),
     "docs/coming-from.md": ("documents/test_guides.py", "python text"),
     "docs/guides/backups.md": ("netns/test_backup.py", "console"),
+    "docs/guides/balancer.md": ("netns/test_balancer.py", "console haproxy ini sh"),
     "docs/guides/celery-and-channels.md": ("documents/test_celery_and_channels.py", "console python"),
     "docs/guides/cli.md": ("documents/test_guides.py", "console"),
     "docs/guides/configuration.md": ("documents/test_operation.py", "console yaml"),

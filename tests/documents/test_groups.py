@@ -52,6 +52,29 @@ running reminders
 ^C
 ```
 
+A second coordinator takes over, and drops the instance when that ends.
+
+```console terminal=laptop-2
+$ python coordinator.py
+```
+
+```console terminal=home-4
+^C
+```
+
+```console terminal=laptop-2
+web: ['127.0.0.1:8001']
+```
+
+```console terminal=home-5
+^C
+```
+
+```console terminal=laptop-2
+web: []
+^C
+```
+
 A lock is joined by HTTP, and the leadership moves on request.
 
 ```console terminal=home
@@ -75,7 +98,9 @@ def machines(tmp_path: Path, here: Path) -> Iterator[Mapping[str, Place]]:
 
 async def test_the_guides_to_groups_are_true(machines: Mapping[str, Place]) -> None:
     home = machines["home"]
-    replace = {"18080": home.environment["PORT"], "18181": str(free_ports(1)[0])}
+    gateway_port, web_port = free_ports(2)
+    replace = {"18080": home.environment["PORT"], "18181": str(gateway_port)}
+    replace |= {":8001": f":{web_port}", "http.server 8001": f"http.server {web_port}"}
     blocks = [
         *WRITE_HEADER,
         *document("docs/guides/raft.md"),

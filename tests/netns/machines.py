@@ -33,6 +33,7 @@ SYSCTL_FOLDER = Path("/etc/sysctl.d")
 _UID = 4242
 _RUNTIME = f"/run/user/{_UID}"
 _SERVER_NET = "198.51.100"
+_SITE_NET = "198.18.1"
 NETS = {"vps": _SERVER_NET, "vps2": "198.19.0", "home": "203.0.113", "laptop": "192.0.2", "spare": "198.18.0"}
 """The public network of each machine."""
 
@@ -132,14 +133,17 @@ class Machine:
 
 @contextmanager
 def open_machines(
-    behind_routers: Sequence[str] = ("home", "laptop"), servers: Sequence[str] = ("vps",)
+    behind_routers: Sequence[str] = ("home", "laptop"), servers: Sequence[str] = ("vps",), in_one_lan: Sequence[str] = ()
 ) -> Iterator[dict[str, Machine]]:
-    """These of `NETS`. `vps` is vps.example.org and photos.example.org to all."""
+    """These of `NETS`. `vps` is vps.example.org and photos.example.org to all.
+
+    in_one_lan: further machines of any name. They share a router and its switch, and have the addresses from 192.168.1.2 on.
+    """
     for folder in ("majula", "actors", "api"):
         compileall.compile_dir(REPOSITORY / folder, quiet=1, rx=re.compile("node_modules"))  # the user cannot store bytecode
     with ExitStack() as stack:
         internet = stack.enter_context(Space())
-        spaces = {name: stack.enter_context(Space()) for name in (*servers, *behind_routers)}
+        spaces = {name: stack.enter_context(Space()) for name in (*servers, *behind_routers, *in_one_lan)}
         routers = dict.fromkeys(servers, internet)
         for name in servers:
             _attach(spaces[name], internet, NETS[name])
@@ -149,6 +153,13 @@ def open_machines(
             _attach(router, internet, NETS[name])
             _attach(spaces[name], router, "192.168.1")  # as so often, all have the same private address
             router.run("nft", "-f", "-", stdin=_MASQUERADE)
+        if in_one_lan:
+            router = stack.enter_context(Space())
+            _attach(router, internet, _SITE_NET)
+            _open_lan(router)
+            for number, name in enumerate(in_one_lan, 2):
+                routers[name] = router
+                join_lan(spaces[name], router, f"192.168.1.{number}")
         machines = {name: Machine(name, space, routers[name], stack) for name, space in spaces.items()}
         with ExitStack() as logs:  # they end with the machines
             for machine in machines.values():
@@ -165,6 +176,20 @@ def _attach(host: Space, router: Space, net: str) -> None:
     router.run("ip", "link", "add", port, "type", "veth", "peer", "name", "wan", "netns", str(host.pid))
     router.run("ip", "-batch", "-", stdin=f"addr add {net}.1/24 dev {port}\nlink set {port} up\n")
     host.run("ip", "-batch", "-", stdin=f"addr add {net}.2/24 dev wan\nlink set wan up\nroute add default via {net}.1\n")
+
+
+def _open_lan(router: Space) -> None:
+    router.run("sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
+    router.run("ip", "-batch", "-", stdin="link add lan type bridge\naddr add 192.168.1.1/24 dev lan\nlink set lan up\n")
+    router.run("nft", "-f", "-", stdin=_MASQUERADE)
+
+
+def join_lan(host: Space, router: Space, address: str) -> None:
+    """Connect the interface `wan` of the host to the switch of the machines `in_one_lan`."""
+    port = f"to{host.pid}"
+    router.run("ip", "link", "add", port, "type", "veth", "peer", "name", "wan", "netns", str(host.pid))
+    router.run("ip", "link", "set", port, "master", "lan", "up")
+    host.run("ip", "-batch", "-", stdin=f"addr add {address}/24 dev wan\nlink set wan up\nroute add default via 192.168.1.1\n")
 
 
 def _boot_script(name: str) -> str:
