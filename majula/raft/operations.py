@@ -209,7 +209,7 @@ class GroupsRequest(msgspec.Struct, frozen=True):
 class GroupLine(msgspec.Struct, frozen=True):
     """One group. leader: node of its leader; empty: it has none at the moment. members: nodes that vote. learners: nodes that
     only have a copy. missing: members that cannot be reached. problems: by node, what keeps its member from working.
-    warning: the machine on which its majority depends, and the next step; empty: there is none."""
+    warning: the machine on which its majority depends, and the next step; empty: it depends on no single one."""
 
     group: str
     leader: str

@@ -1758,7 +1758,7 @@ interface GroupLine {
   readonly missing: readonly string[];
   /** By node, what keeps its member from working. */
   readonly problems: Readonly<Record<string, string>>;
-  /** The machine on which its majority depends, and the next step; empty: there is none. */
+  /** The machine on which its majority depends, and the next step; empty: it depends on no single one. */
   readonly warning: string;
 }
 /** The Raft groups, ordered by name. */
