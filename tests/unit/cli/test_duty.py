@@ -6,11 +6,12 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from majula.api.cli import duty_check, election
+from majula.api.cli import duty, duty_check, election
 from majula.api.cli.duty import next_pause_s
 from majula.api.cli.duty_check import CheckSettings, until_unhealthy
 from majula.api.cli.user_command import CommandFailed
 from majula.api.sdk.failures import NoChild
+from majula.system import programs
 
 
 class ScriptedCheck:
@@ -97,3 +98,11 @@ def test_pauses_double_up_to_half_a_minute_and_begin_anew_after_a_minute_of_work
 def test_line_that_would_check_nothing_is_refused(words, said):
     ended = CliRunner().invoke(election.join, ["g", *words, "--", "true"])
     assert (ended.exit_code, said in ended.stderr) == (2, True)
+
+
+@pytest.mark.parametrize("words", [["--", "true"], ["--check=true"]])
+def test_command_and_check_are_refused_on_a_system_without_signals(monkeypatch, words):
+    monkeypatch.setattr(programs, "HAS_SIGNALS", False)
+    monkeypatch.delattr(duty, "connect")  # no node is asked
+    ended = CliRunner().invoke(election.join, ["g", *words])
+    assert (ended.exit_code, "needs Linux or macOS" in ended.stderr) == (2, True)

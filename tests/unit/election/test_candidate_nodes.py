@@ -94,3 +94,51 @@ def test_candidates_and_voters_that_the_policy_keeps_out_are_in_no_entry():
     for node in "ab":
         announce(core, node, "reports", "state")
     assert settled(core) == [CandidateNodes(("b", "m"), voters=("b",))]
+
+
+def test_node_that_returns_to_a_group_is_in_its_entry_again():
+    core = elections()
+    join(core, "reports")
+    announce(core, "a", "reports")
+    settled(core)
+    announce(core, "a", "reports", is_here=False)
+    settled(core, 10)
+    announce(core, "a", "reports")
+    assert settled(core, 20) == [CandidateNodes(("a", "m"))]
+
+
+def test_node_that_joins_and_leaves_within_one_step_is_in_no_entry():
+    core = elections()
+    join(core, "reports")
+    announce(core, "a", "reports")
+    announce(core, "a", "reports", is_here=False)
+    assert settled(core) == [CandidateNodes(("m",))]
+
+
+def test_entry_is_removed_only_once():
+    core = elections()
+    join(core, "reports")
+    settled(core)
+    core.leave(ElectionEndRequest("reports", "x"), CALLER)
+    assert settled(core, 10) == [None]
+    announce(core, "a", "reports")
+    assert settled(core, 20) == []
+
+
+def test_entry_loses_the_voters_of_a_raft_group_that_is_gone():
+    core = elections()
+    set_members(core, ("v", Member("state")))
+    join(core, "lock", "state")
+    settled(core)
+    core.candidate_nodes.voters_changed({}, ["state"])
+    assert settled(core, 10) == [CandidateNodes(("m",))]
+
+
+def test_new_policy_takes_a_voter_out_of_the_entry():
+    core = elections()
+    set_members(core, ("a", Member("state")), ("b", Member("state")))
+    join(core, "lock", "state")
+    settled(core)
+    rules = (RemoteRule(("a",), (), ("raft:*",)), RemoteRule(("*",), ("raft:*",), ()))
+    core.apply_settings(ElectionSettings(has_channels=True, remote_policy=rules), {}, 10.0)
+    assert settled(core, 10) == [CandidateNodes(("m",), voters=("b",))]

@@ -142,3 +142,14 @@ def test_lagging_member_does_not_bring_former_voters_back(view):
     announce(view, "a", 1, peers="abd", leader="a", term=2)
     lose(view, "a")
     assert view.voters == tuple("abd")
+
+
+@pytest.mark.parametrize(
+    ("of_a", "of_b", "named"),
+    [(("hub",), ("hub",), "depends on hub: "), (("relay",), ("hub",), "depends on each of hub, relay: ")],
+)
+def test_description_of_a_group_names_each_bottleneck_of_its_members_once(of_a, of_b, named):
+    groups = Groups("n")
+    members = {"a\ng": Member("g", node="a", bottlenecks=of_a), "b\ng": Member("g", node="b", bottlenecks=of_b)}
+    groups.apply({key: member_entry(member)[1] for key, member in members.items()}, ())
+    assert named in groups.describe("g").warning

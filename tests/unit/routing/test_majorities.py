@@ -102,6 +102,10 @@ def test_voter_that_is_needed_because_another_is_missing_is_no_bottleneck():
     assert Group("01 02", "012", running="01").lasting() == ()
 
 
+def test_voter_whose_node_is_unknown_counts_as_missing():
+    assert Group("01 02", "0129").lasting() == ()
+
+
 def test_voters_that_are_left_can_depend_on_a_hub():
     assert Group("01 02 03 13", "123", running="12").lasting() == ("n0",)
 
@@ -115,6 +119,17 @@ def test_relayed_links_depend_on_the_signaling_server_until_enough_are_direct(li
     assert group.lasting() == (relay,)
     group.set_way(relayed[-2:], "direct")
     assert group.after(3) == ()
+
+
+@pytest.mark.parametrize(("relayed", "bottlenecks"), [("12", ("n0",)), ("21", ())])
+def test_metered_node_believes_only_itself_that_a_link_is_relayed(relayed, bottlenecks):
+    group = Group("01 02 12 03", "012")
+    own = group.world.nodes["n1"]
+    core(own).configure(replace(core(own).settings, is_metered=True), group.world.now)
+    own.step()
+    group.set_way(relayed, "relayed")
+    group.world.join("n2", "n3", 0.001)  # a new link is no routine, so the announcement crosses the meter
+    assert group.lasting() == bottlenecks
 
 
 def test_member_that_has_ended_is_told_nothing():

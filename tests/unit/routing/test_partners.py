@@ -80,6 +80,10 @@ def test_both_ends_want_each_link_between_candidates():
     assert all(set(choose_partners(node, nodes)) == peers.keys() for node, peers in linked(nodes).items())
 
 
+def test_order_of_partners_is_the_same_in_all_versions():
+    assert choose_partners("n0", names(30)) == ["n29", "n17", "n15", "n1", "n9"]
+
+
 def test_new_candidate_changes_only_the_links_around_it():
     before, after = linked(names(100)), linked(names(101))
     assert {node for node in before if before[node] != after[node]} <= after["n100"].keys()
@@ -138,6 +142,16 @@ def test_at_max_links_the_idlest_shortcut_makes_room_for_a_partner_and_does_not_
     assert [tell.message for tell in mine.dial(dict.fromkeys("xyz", ()), 10)] == [link.Undial("x")]
     mine.sent_to("x", 10, its_links=1)
     assert orders(mine, 10) == [link.Dial("z", BY_SERVER)]
+
+
+def test_partner_that_has_dialed_this_node_displaces_no_shortcut():
+    mine = member()
+    for node in "xy":
+        mine.sent_to(node, 0, its_links=1)
+    assert len(orders(mine, 0)) == 2
+    mine.up(roles.SIGNALING_LINK, up("z", dialed=False), 10)
+    mine.keep_partners(partners_of("z"), 10)
+    assert orders(mine, 10) == []
 
 
 @pytest.mark.parametrize("auto", ["none", "listed"])
