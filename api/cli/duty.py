@@ -7,6 +7,7 @@ only after all others have had theirs.
 from __future__ import annotations
 
 import asyncio
+import select
 import signal
 import sys
 import time
@@ -168,7 +169,10 @@ class _Candidacy:
 
     def _report_failure(self, failures: int, reason: str) -> None:
         assert self._check is not None
-        self._report("check_failed", reason=f"{failures} of {self._check.failures}: {reason}")
+        # The command may have filled the stream. A write would then stop this process, while the command runs on past its duty.
+        stream = sys.stdout if self._options.as_json else sys.stderr
+        if self._job is None or select.select([], [stream], [], 0)[1]:
+            self._report("check_failed", reason=f"{failures} of {self._check.failures}: {reason}")
 
     def _report(self, state: str, **fields: str) -> None:
         if self._options.as_json:

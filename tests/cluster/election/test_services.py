@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import select
 import signal
 import sys
 from asyncio.subprocess import PIPE
@@ -56,9 +57,9 @@ async def client(node):
 async def start(node, client):
     started = []
 
-    async def start(*words, verb=("elect", "join")):
+    async def start(*words, verb=("elect", "join"), stderr=PIPE):
         command = (*MAJULA, *verb, "-a", node.address(), f"--base-overtime-ms={HOUR_MS}", *words)
-        started.append(await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=PIPE, cwd=REPOSITORY))
+        started.append(await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=stderr, cwd=REPOSITORY))
         return started[-1]
 
     yield start
@@ -125,6 +126,17 @@ async def test_check_does_not_outlive_a_killed_wrapper(start, tmp_path):
     pid = int(await asyncio.to_thread(fifo.read_text))
     holder.kill()
     await until(lambda: has_ended(pid))
+
+
+async def test_service_that_has_filled_the_shared_output_is_still_stopped_after_failed_checks(start, tmp_path):
+    unread, shared = os.pipe()
+    flood = ("--", "sh", "-c", "echo $$; exec cat /dev/zero >&2")
+    with open(unread, "rb"), open(shared, "wb"):
+        holder = await start("flood", "--check", f"test ! -e {tmp_path}/sick", *QUICK_CHECKS, *flood, stderr=shared)
+        pid = int(await holder.stdout.readline())
+        await until(lambda: not select.select([], [shared], [], 0)[1])
+        (tmp_path / "sick").touch()
+        await until(lambda: has_ended(pid))
 
 
 async def test_check_without_a_command_hands_over_and_stands_by_again(start):
