@@ -144,6 +144,23 @@ def test_at_max_links_the_idlest_shortcut_makes_room_for_a_partner_and_does_not_
     assert orders(mine, 10) == [link.Dial("z", BY_SERVER)]
 
 
+def test_partners_leave_a_quarter_of_max_links_to_the_busiest_traffic():
+    mine, partners = member(), Partners("m")
+    mine.configure(auto_connect="traffic", max_links=4, listed={})
+    partners.table_changed({node: entry("m", node) for node in "abcd"}, ())
+    known = dict.fromkeys("abcdxy", ())
+    told = []
+    for now in range(0, 50, 10):
+        mine.sent_to("x", now, its_links=1)
+        if now:
+            mine.keep_partners(partners, now)
+        else:
+            mine.sent_to("y", now, its_links=1)
+        told += [tell.message for at in (now, now + 5) for tell in mine.dial(known, at)]
+    assert {one.peer for one in told if isinstance(one, link.Dial)} == set("abcxy")
+    assert [one.peer for one in told if isinstance(one, link.Undial)] == ["y"]
+
+
 def test_partner_that_has_dialed_this_node_displaces_no_shortcut():
     mine = member()
     for node in "xy":
