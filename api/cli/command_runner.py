@@ -181,7 +181,7 @@ class Runner:
                     protocol, *self._command, stdin=given, env={**os.environ, **variables}, **OWN_GROUP
                 )
         except UnicodeEncodeError as error:
-            raise CommandFailed(f"the topic or id does not fit the worker's encoding {error.encoding}; use UTF-8") from None
+            raise CommandFailed(f"a name or id does not fit this process's encoding {error.encoding}; use UTF-8") from None
         except OSError as error:
             if error.errno == errno.E2BIG:
                 name = max(variables, key=lambda name: len(variables[name]))

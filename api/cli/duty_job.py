@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 import socket
 import sys
 import time
@@ -115,7 +116,12 @@ class Job:
             with suppress(OSError):  # the terminal may be closed
                 click.echo("warning: the command was killed before it had finished its stop; see --stop-timeout", err=True)
         self.has_ended = "ended" in events and code >= 0
-        self.outcome = f"has ended with exit code {code}" if self.has_ended else "was cut off"
+        if self.has_ended:
+            self.outcome = f"has ended with exit code {code}"
+        elif is_planned and events and events[-1].isdecimal() and int(events[-1]) != 128 + signal.SIGTERM:
+            self.outcome = f"was stopped, and has exited with {events[-1]}"  # it tells whether the service could save
+        else:
+            self.outcome = "was cut off"
         return ""
 
 

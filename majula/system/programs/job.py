@@ -4,9 +4,9 @@ It adopts the command's orphans, so it also finds descendants that have left the
 the command ends, when `join` sends a line, and at once when the socket closes because `join` was killed. They get SIGTERM, and
 after a second SIGKILL. Each line from `join` replaces that time: it is the number of seconds that are left.
 
-It sends `join` the pid of the command, or why that cannot be started. Then ` ended` follows if the command has ended by itself,
-and ` killed` if SIGTERM was not enough. It exits with the command's code as a shell does; after it has cut the command off, with
-that of SIGTERM.
+It sends `join` the pid of the command, or why that cannot be started. Then ` ended` follows if the command has ended by itself.
+The last word is ` killed` if SIGTERM was not enough, or else the command's exit code. This process exits with that code as a shell
+does; after it has cut the command off, with that of SIGTERM.
 """
 
 from __future__ import annotations
@@ -53,11 +53,14 @@ def main(join: socket.socket, command: list[str]) -> int:
             join.sendall(b"%d" % job.pid)
             if has_ended := _wait(job, join, signals):
                 join.sendall(b" ended")
-            if not _terminate(job, join):
-                join.sendall(b" killed")
+            is_in_time = _terminate(job, join)
+            join.sendall(b" %d" % _shell_code(job.returncode) if is_in_time else b" killed")
     finally:
         _kill(job)
-    code = job.returncode if has_ended else -signal.SIGTERM
+    return _shell_code(job.returncode if has_ended else -signal.SIGTERM)
+
+
+def _shell_code(code: int) -> int:
     return code if code >= 0 else 128 - code
 
 

@@ -209,6 +209,15 @@ async def test_service_saves_for_more_than_a_second_after_a_signal_and_keeps_the
     await waiting
 
 
+@pytest.mark.parametrize("code", [0, 9])
+async def test_planned_stop_tells_how_the_service_has_exited(start, code):
+    holder = await start(f"exit{code}", "--", "sh", "-c", f"trap 'exit {code}' TERM; echo; while :; do sleep 0.05; done")
+    await holder.stdout.readline()
+    holder.terminate()
+    assert (await said_until(holder.stderr, "the command"))[-1] == f"the command was stopped, and has exited with {code}"
+    assert await holder.wait() == -signal.SIGTERM
+
+
 async def test_frozen_service_is_woken_to_save(start):
     holder = await start("frozen", "--stop-timeout=1h", *SAVING, "0")
     os.kill(int(await holder.stdout.readline()), signal.SIGSTOP)
