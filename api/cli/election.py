@@ -130,7 +130,9 @@ _CHECK_OPTIONS = ("check_interval", "check_timeout", "check_failures", "start_ti
 @WAIT
 @STOP_TIMEOUT
 @click.option("--restart", is_flag=True, help="Stand by again after a loss, failed checks or any exit, with growing pauses.")
-@click.option("--check", metavar="COMMAND", help="Run this shell command while on duty, and hand over if it keeps failing.")
+@click.option(
+    "--check", metavar="COMMAND", multiple=True, help="Run this shell command while on duty, and hand over if it keeps failing."
+)
 @click.option("--check-interval", type=Duration(lasts=True), default="1s", show_default=True, help="How often the check starts.")
 @click.option("--check-timeout", type=Duration(lasts=True), default="1s", show_default=True, help="A longer check has failed.")
 @click.option("--check-failures", type=Integer(1), default=3, show_default=True, help="Hand over after so many in a row.")
@@ -142,7 +144,7 @@ _CHECK_OPTIONS = ("check_interval", "check_timeout", "check_failures", "start_ti
     help="Time for the command to start. Failed checks count after it, or after the first that passes.",
 )
 @node_options
-def join(options: NodeOptions, group: str, command: tuple[str, ...], check: str | None, **settings: Any) -> None:
+def join(options: NodeOptions, group: str, command: tuple[str, ...], check: tuple[str, ...], **settings: Any) -> None:
     """Stand by in GROUP, and run COMMAND when on duty.
 
     Without a command it holds the duty and prints each change, until Ctrl-C.
@@ -159,15 +161,17 @@ def join(options: NodeOptions, group: str, command: tuple[str, ...], check: str 
 
     _refuse_idle_check(check)
     limits = [settings.pop(name) for name in _CHECK_OPTIONS]
-    stand_by(options, group, command, check=CheckSettings(check, *limits) if check else None, **settings)
+    stand_by(options, group, command, check=CheckSettings(check[0], *limits) if check else None, **settings)
 
 
-def _refuse_idle_check(check: str | None) -> None:
+def _refuse_idle_check(check: tuple[str, ...]) -> None:
     """Refuse lines that seem to check a service, and would not."""
     context = click.get_current_context()
-    if check is None:
+    if not check:
         for name in _CHECK_OPTIONS:
             if context.get_parameter_source(name) is not ParameterSource.DEFAULT:
                 raise click.UsageError(f"--{name.replace('_', '-')} needs --check")
-    elif not check.strip():
+    elif len(check) > 1:
+        raise click.UsageError("give --check only once, and join its commands with &&")
+    elif not check[0].strip() or check[0].startswith("-"):  # it has taken the next option for its value
         raise click.UsageError("the command of --check is empty; is a variable empty?")

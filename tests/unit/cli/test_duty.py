@@ -89,6 +89,8 @@ def test_pauses_double_up_to_half_a_minute_and_begin_anew_after_a_minute_of_work
     ("words", "said"),
     [
         (["--check", " "], "--check is empty"),
+        (["--check", "--restart"], "--check is empty"),
+        (["--check=true", "--check=false"], "only once"),
         (["--check-timeout=5s"], "--check-timeout needs --check"),
         (["--start-timeout=1m"], "--start-timeout needs --check"),
         (["--check=true", "--check-interval=0"], "too short"),
