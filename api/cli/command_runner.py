@@ -15,9 +15,17 @@ from functools import partial
 from typing import IO, cast
 
 from majula.api.cli.output import printable
-from majula.api.cli.user_command import GRACE_S, MAX_ERROR_BYTES, CommandFailed, end_command, why_failed, with_last_line
+from majula.api.cli.user_command import (
+    GRACE_S,
+    MAX_ERROR_BYTES,
+    CommandFailed,
+    end_command,
+    script_hint,
+    why_failed,
+    with_last_line,
+)
 from majula.api.sdk.failures import NoChild
-from majula.system.programs import OWN_GROUP
+from majula.system.programs import OWN_GROUP, inner_groups
 from majula.wire.values import encode_value, to_json_or_msgpack
 
 _STDOUT = 1
@@ -186,8 +194,7 @@ class Runner:
             if error.errno == errno.E2BIG:
                 name = max(variables, key=lambda name: len(variables[name]))
                 raise CommandFailed(f"{name} is too long for the environment: {len(variables[name])} characters") from None
-            is_bad_script = error.filename == self._command[0] and error.errno in (errno.ENOENT, errno.ENOEXEC)
-            hint = "; a script needs a valid first line `#!`, without a byte order mark or a CR LF" if is_bad_script else ""
+            hint = script_hint(error.errno) if error.filename == self._command[0] else ""
             raise NoChild(f"{self._command[0]!r} cannot be started: {error.strerror}{hint}") from None
         return process
 
@@ -207,7 +214,7 @@ class Runner:
         if starting.exception() is not None:
             return
         process = starting.result()
-        await end_command(process)
+        await end_command(process, await asyncio.to_thread(inner_groups, process.pid) if process.returncode is None else ())
         self._tell_guard(f"-{process.pid}")
         with suppress(PermissionError):  # It kills a process that still runs, and this one belongs to another user.
             process.transport.close()

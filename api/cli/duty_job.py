@@ -22,7 +22,7 @@ from pathlib import Path
 
 import click
 
-from majula.api.cli.user_command import GRACE_S
+from majula.api.cli.user_command import GRACE_S, script_hint
 from majula.api.sdk.election import Duty
 from majula.errors import InvalidRequest
 from majula.system import programs
@@ -107,8 +107,10 @@ class Job:
         with suppress(ConnectionError):  # it has ended without a word, and has not read ours
             told = parent.recv(1_024).decode()  # the other end is closed, so this does not wait
         pid, *events = told.split(" ")
-        if not pid.isdecimal():
-            return told or "its parent process has ended"
+        if pid == "failed":
+            return os.strerror(int(events[0])) + script_hint(int(events[0]))
+        if not pid:
+            return "its parent process has ended"
         if code < 0:
             with suppress(OSError):  # the parent was killed, and the command may have been too
                 programs.signal_group(int(pid), programs.KILL)

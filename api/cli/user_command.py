@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import shutil
 import signal
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Protocol
 
@@ -51,6 +53,12 @@ def find_command(name: str) -> str:
     raise InvalidRequest(f"there is no command {name!r}")
 
 
+def script_hint(number: int | None) -> str:
+    """What to add to the error of this number if a command that exists cannot be started."""
+    is_bad_script = number in (errno.ENOENT, errno.ENOEXEC)
+    return "; a script needs a valid first line `#!`, without a byte order mark or a CR LF" if is_bad_script else ""
+
+
 def why_failed(code: int, errors: bytes) -> str:
     """The last line of standard error that is not blank, else the exit code. A signal is always named."""
     if code > 0:
@@ -73,7 +81,7 @@ def _last_line(errors: bytes) -> str:
     return text.strip().rpartition("\n")[2].strip()
 
 
-async def end_command(process: Started) -> None:
+async def end_command(process: Started, other_groups: Collection[int] = ()) -> None:
     """End the command and the processes that it has started: SIGTERM, after a second SIGKILL."""
     if not HAS_SIGNALS:
         if process.returncode is None:  # else its pid may be another process's by now
@@ -82,6 +90,9 @@ async def end_command(process: Started) -> None:
             await asyncio.wait_for(process.wait(), GRACE_S)
         return
     for number in (signal.SIGTERM, KILL):
+        for group in other_groups:
+            with suppress(OSError):
+                signal_group(group, number)
         try:
             signal_group(process.pid, number)
         except OSError:  # all have ended, or they run as another user

@@ -4,9 +4,9 @@ It adopts the command's orphans, so it also finds descendants that have left the
 the command ends, when `join` sends a line, and at once when the socket closes because `join` was killed. They get SIGTERM, and
 after a second SIGKILL. Each line from `join` replaces that time: it is the number of seconds that are left.
 
-It sends `join` the pid of the command, or why that cannot be started. Then ` ended` follows if the command has ended by itself.
-The last word is ` killed` if SIGTERM was not enough, or else the command's exit code. This process exits with that code as a shell
-does; after it has cut the command off, with that of SIGTERM.
+It sends `join` the pid of the command, or `failed` and an error number. Then ` ended` follows if the command has ended by itself.
+The last word is ` killed` if SIGTERM was not enough, or else the command's exit code. This process exits with that code as a
+shell does; after it has cut the command off, with that of SIGTERM.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def main(join: socket.socket, command: list[str]) -> int:
     try:
         job = subprocess.Popen(command, start_new_session=True)  # noqa: S603 - the user's own command
     except OSError as error:
-        join.sendall(str(error.strerror).encode())
+        join.sendall(b"failed %d" % (error.errno or 0))
         return 1
     has_ended = False
     try:

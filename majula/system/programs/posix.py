@@ -11,7 +11,7 @@ import os
 import signal
 import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -68,3 +68,15 @@ def exclusive_lock(folder: Path) -> Iterator[None]:
 def signal_group(pid: int, number: int) -> None:
     """Send a signal to a process that leads a session, and to those that it has started. Raises OSError if none gets it."""
     os.killpg(pid, number)
+
+
+def inner_groups(pid: int) -> set[int]:
+    """The other process groups in the session of a running process: `timeout` makes one. It reads all processes, so it blocks."""
+    import psutil  # noqa: PLC0415 - few commands need it
+
+    groups = set()
+    for other in psutil.pids():
+        with suppress(OSError):  # it has ended
+            if os.getsid(other) == pid:
+                groups.add(os.getpgid(other))
+    return groups - {pid}

@@ -196,6 +196,11 @@ def signal_group(pid: int, number: int) -> None:
                 member.kill()
 
 
+def inner_groups(pid: int) -> set[int]:
+    """None: `signal_group` reaches all descendants."""
+    return set()
+
+
 def is_run_by_init(pid: int) -> bool:
     return False
 

@@ -110,10 +110,12 @@ async def test_failed_checks_stop_the_service_and_hand_over_at_once(client, star
     assert (holder.returncode, output) == (1, b"")
 
 
-async def test_check_that_passes_its_time_limit_has_failed_and_is_ended(start, tmp_path):
-    check = f"sleep 600 & echo $! >> {tmp_path}/pids; wait"
+@pytest.mark.parametrize("program", ["sleep 600", "timeout 600 sleep 600"])
+async def test_check_that_passes_its_time_limit_has_failed_and_is_ended(start, tmp_path, program):
+    check = f"{program} & echo $! >> {tmp_path}/pids; wait"
     (tmp_path / "pids").touch()
-    holder = await start("slow", "--check", check, "--check-timeout=300ms", "--check-failures=1", "--start-timeout=0", *SERVICE)
+    limits = ("--check-timeout=300ms", "--check-failures=1", "--start-timeout=0")
+    holder = await start(f"slow{len(program)}", "--check", check, *limits, *SERVICE)
     assert "check_failed  1 of 1: not finished within the time limit of 0.3 s" in await said_until(holder.stderr, "unhealthy")
     await until(lambda: all(has_ended(int(pid)) for pid in (tmp_path / "pids").read_text().split()))
 
@@ -159,6 +161,13 @@ async def test_sick_candidate_stands_by_behind_the_healthy_ones_and_runs_no_chec
     await until_states(client, "back", ["on_duty", "standby", "standby"])
     assert [line.candidate for line in (await client.elections(group="back")).candidates] == ["healthy", "spare", "sick"]
     assert (tmp_path / "checks").read_text() == checks
+
+
+async def test_script_with_windows_line_ends_is_named_as_the_cause(start, tmp_path):
+    (script := tmp_path / "serve").write_bytes(b"#!/bin/sh\r\ntrue\r\n")
+    script.chmod(0o755)
+    holder = await start("crlf", "--", str(script))
+    assert (b"CR LF" in (await holder.communicate())[1], holder.returncode) == (True, 2)
 
 
 # --- restarts
