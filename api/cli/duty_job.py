@@ -120,8 +120,8 @@ class Job:
         self.has_ended = "ended" in events and code >= 0
         if self.has_ended:
             self.outcome = f"has ended with exit code {code}"
-        elif is_planned and events and events[-1].isdecimal() and int(events[-1]) != 128 + signal.SIGTERM:
-            self.outcome = f"was stopped, and has exited with {events[-1]}"  # it tells whether the service could save
+        elif is_planned and events and events[-1].isdecimal() and int(events[-1]) not in (0, 128 + signal.SIGTERM):
+            self.outcome = f"was cut off, and has failed with exit code {events[-1]}"  # perhaps it could not save
         else:
             self.outcome = "was cut off"
         return ""

@@ -218,12 +218,12 @@ async def test_service_saves_for_more_than_a_second_after_a_signal_and_keeps_the
     await waiting
 
 
-@pytest.mark.parametrize("code", [0, 9])
-async def test_planned_stop_tells_how_the_service_has_exited(start, code):
+@pytest.mark.parametrize(("code", "failure"), [(0, ""), (143, ""), (9, ", and has failed with exit code 9")])
+async def test_planned_stop_tells_if_the_service_has_failed(start, code, failure):
     holder = await start(f"exit{code}", "--", "sh", "-c", f"trap 'exit {code}' TERM; echo; while :; do sleep 0.05; done")
     await holder.stdout.readline()
     holder.terminate()
-    assert (await said_until(holder.stderr, "the command"))[-1] == f"the command was stopped, and has exited with {code}"
+    assert (await said_until(holder.stderr, "the command"))[-1] == f"the command was cut off{failure}"
     assert await holder.wait() == -signal.SIGTERM
 
 
