@@ -28,7 +28,7 @@ from majula.api.cli.requests import (
 )
 from majula.errors import InvalidRequest
 from majula.raft.member_operations import ConfigureRequest
-from majula.raft.operations import JOIN, LEAVE, JoinRequest, LeaveRequest
+from majula.raft.operations import LEAVE, JoinRequest, LeaveRequest
 
 if TYPE_CHECKING:
     from majula.api.sdk.raft_destroy import Destruction
@@ -172,7 +172,7 @@ def join(options: NodeOptions, group: str, dbpath: str, dry_run: bool) -> None:
     _change_entry(
         options,
         group,
-        lambda client, steps: client.ask(JOIN, request, node=options.node, timeout_s=options.timeout_s),
+        lambda client, steps: steps.join(request, options.node, timeout_s=options.timeout_s),
         lambda steps: steps.joined(options.node),
     )
 

@@ -439,7 +439,8 @@ class RaftGroup:
             Conflict: the node votes in the group, or its member cannot work.
             Unavailable: it has no copy yet. It stays a learner.
         """
-        await self._ask(raft.JOIN, raft.JoinRequest(self._name, dbpath), node=node, timeout_s=timeout_s)
+        request = raft.JoinRequest(self._name, dbpath)
+        await MemberChange(self._name, self._ask, timeout_s).join(request, node, timeout_s=timeout_s)
         return await MemberChange(self._name, self._ask, timeout_s).joined(node)
 
     async def leave(self, *, node: str = "", timeout_s: float = ASK_S) -> Membership:

@@ -226,6 +226,20 @@ class MemberChange(GroupSteps):
 
         return await self._after_entry(read, node)
 
+    async def join(self, request: raft.JoinRequest, node: str, *, timeout_s: float) -> ConfigChangeAnswer:
+        """Write a learner's entry at one node. That node may hear of a new group later than the client's own."""
+        heard_by = min(self._deadline, monotonic() + _FOLLOW_S)
+        while True:
+            try:
+                answer: ConfigChangeAnswer = await self._ask_node(raft.JOIN, request, node=node, timeout_s=timeout_s)
+            except NotFound as error:
+                may_hear = bool(node) and "groups" in error.detail and monotonic() + _PAUSE_S < heard_by
+                if not (may_hear and await self._is_listed()):
+                    raise
+            else:
+                return answer
+            await asyncio.sleep(_PAUSE_S)
+
     async def joined(self, node: str) -> Membership:
         """The group, once the learner has its copy, or while its founding waits for nodes that are missing."""
 
@@ -253,6 +267,13 @@ class MemberChange(GroupSteps):
         return await self._after_entry(read, node)
 
     # --- what the group says
+
+    async def _is_listed(self) -> bool:
+        """Whether the client's node knows the group, and may tell the client."""
+        try:
+            return bool((await self._line()).members)
+        except PermissionDenied:
+            return False
 
     async def _after_entry(self, read: Callable[[str], Awaitable[Membership]], node: str) -> Membership:
         """Repeat `read` for the node whose entry has changed. That change needs fewer rights than the reading."""

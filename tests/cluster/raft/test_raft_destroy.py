@@ -22,7 +22,7 @@ from majula.raft.restore import read_member
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.node_rig import NodeRig
 from tests.cluster.rigs.raft_rig import TRUSTING, LastingMesh, linked, listed
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, until
 from tests.releases import release_tree
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
@@ -76,6 +76,7 @@ async def test_name_is_free_after_destroy_at_all_gateways_and_the_files_can_be_r
         await (await a.connect()).raft("typo").destroy()
 
     await here.create(["b"])
+    await until((await c.connect()).raft_groups, lambda answer: ("one", "b") in [(g.group, g.leader) for g in answer.groups])
     await outside.put("other", 1)
     assert (await outside.get("k")).value is None
 

@@ -6,7 +6,7 @@ import pytest
 
 from majula.api.sdk.raft_destroy import GroupDestruction
 from majula.api.sdk.raft_members import MemberChange
-from majula.errors import NoSuchNode, Unavailable
+from majula.errors import NoSuchNode, NotFound, PermissionDenied, Unavailable
 from majula.raft import operations as raft
 from majula.raft.member_operations import DestroyAnswer, MembersAnswer
 from majula.routing import operations as routing
@@ -38,6 +38,44 @@ async def test_create_fails_if_the_leader_misses_a_member():
 async def test_change_fails_if_the_node_has_another_state_afterwards(method, state):
     with pytest.raises(Unavailable, match=f"b is {state}"):
         await getattr(change(state), method)("b")
+
+
+def join(answers, *, listed=("g",), node="b", timeout_s=3_600):
+    """A join at a node that gives these answers in turn. listed: the groups of the client's node; None: it may not ask."""
+
+    async def ask(operation, request, *, node, timeout_s):
+        if operation is raft.LIST:
+            if listed is None:
+                raise PermissionDenied("no right to list")
+            return raft.GroupsAnswer(tuple(raft.GroupLine(group, "a", ("a",)) for group in listed))
+        if isinstance(answer := answers.pop(0), Exception):
+            raise answer
+        return answer
+
+    return MemberChange("g", ask, timeout_s).join(raft.JoinRequest("g"), node, timeout_s=timeout_s)
+
+
+UNKNOWN_GROUP = NotFound("there is no Raft group 'g'", group="g", groups=[])
+
+
+async def test_join_waits_until_another_node_has_heard_of_a_new_group():
+    assert await join([UNKNOWN_GROUP, "written"]) == "written"
+
+
+@pytest.mark.parametrize(
+    ("error", "case"),
+    [
+        (UNKNOWN_GROUP, {"listed": ("other",)}),
+        (UNKNOWN_GROUP, {"listed": None}),
+        (UNKNOWN_GROUP, {"node": ""}),
+        (UNKNOWN_GROUP, {"timeout_s": 0.01}),
+        (NoSuchNode("b is away"), {}),
+    ],
+)
+async def test_join_fails_at_once_if_waiting_cannot_help(error, case):
+    with pytest.raises(NotFound) as raised:
+        await join([error, "written"], **case)
+    assert raised.value is error
 
 
 async def test_destroy_fails_while_a_member_is_away_and_says_what_to_run_there():
