@@ -18,7 +18,6 @@ import secrets
 import time
 from collections import ChainMap
 from collections.abc import Iterable, Iterator, Mapping
-from datetime import UTC, datetime
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -51,6 +50,7 @@ from majula.messages.link import (
 )
 from majula.messages.operations import Caller
 from majula.messages.routing import Busy, ClientIdClaim, Release, WatchVoters
+from majula.operations import rfc3339
 from majula.routing import effects as mesh
 from majula.routing import listing
 from majula.routing.announcements import SIGNATURE_BYTES
@@ -710,8 +710,7 @@ class RouterActor(MajulaActor):
     def _format_time(self, loop_time: float) -> str:
         """Convert a time of the loop's clock to an ISO 8601 timestamp in UTC."""
         age_s = self.loop.time() - loop_time
-        moment = datetime.fromtimestamp(time.time() - age_s, UTC)
-        return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        return rfc3339(time.time() - age_s, "milliseconds")
 
 
 def _replace_address(roles_by_address: dict[Address, Role], role: Role, address: Address | None) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import importlib
 import re
 from collections.abc import Callable, Iterable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import zip_longest
 from typing import Annotated, Any, Literal
 
@@ -266,9 +266,17 @@ def all_operations() -> tuple[Operation, ...]:
     return tuple(found)
 
 
+def datetime_at(wall: float, zone: tzinfo = UTC) -> datetime:
+    """The date and time in this zone. wall: seconds since 1970.
+
+    Use it in place of `datetime.fromtimestamp`, which fails after January 2038 where the system's `time_t` has 32 bits.
+    """
+    return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=wall)).astimezone(zone)
+
+
 def rfc3339(wall: float, timespec: str = "seconds") -> str:
     """A time for an answer, `2026-01-31T12:00:00Z`; empty for 0. wall: seconds since 1970. timespec: see `datetime.isoformat`."""
-    return datetime.fromtimestamp(wall, UTC).isoformat(timespec=timespec).replace("+00:00", "Z") if wall else ""
+    return datetime_at(wall).isoformat(timespec=timespec).replace("+00:00", "Z") if wall else ""
 
 
 def read_docstring(struct: type[msgspec.Struct]) -> tuple[str, dict[str, str]]:

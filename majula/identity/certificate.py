@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from majula.identity.keys import NodeKeys, fingerprint, is_node_id
 from majula.identity.settings import NODE_S
+from majula.operations import datetime_at
 
 CERTIFICATE_BYTES: Final = 8_192
 """The longest accepted certificate; ours have some 400 bytes."""
@@ -186,7 +187,7 @@ def check_issued(
     found = read_certificate(data)
     is_behind = now_wall_s < found.not_before - SKEW_S
     if now_wall_s >= found.expires_at or (is_behind and not may_be_behind):
-        here, there = (f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC" for at in (now_wall_s, found.not_before))
+        here, there = (f"{datetime_at(at):%Y-%m-%d %H:%M} UTC" for at in (now_wall_s, found.not_before))
         raise CertificateError("wrong_clock", f"this machine's clock says {here}, the authority's {there}: set the wrong one")
     check(data, authority, node_id=node_id, key=key, now_wall_s=now_wall_s)
 
@@ -281,7 +282,7 @@ def _raw(key: Ed25519PublicKey) -> bytes:
 
 def _dated(serial: bytes, now_wall_s: float, valid_s: float) -> x509.CertificateBuilder:
     # RFC 5280, 4.1.2.2: a positive number of 20 bytes at most.
-    begins = datetime.fromtimestamp(int(now_wall_s), UTC)
+    begins = datetime_at(int(now_wall_s))
     return (
         x509.CertificateBuilder()
         .serial_number((int.from_bytes(serial[:16], "big") >> 1) or 1)

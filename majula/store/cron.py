@@ -15,6 +15,7 @@ from zlib import crc32
 
 from cronsim import CronSim, CronSimError
 
+from majula.operations import datetime_at
 from majula.store.schedules import CLOCK_IS_SET, NEVER
 
 _MOST_CHARACTERS: Final = 256
@@ -65,7 +66,7 @@ class Cron:
 
     def as_text(self, time: int) -> str:
         """A time by RFC 3339, with the offset of the zone."""
-        return datetime.fromtimestamp(time, self._zone).isoformat().replace("+00:00", "Z")
+        return datetime_at(time, self._zone).isoformat().replace("+00:00", "Z")
 
 
 @lru_cache(maxsize=4_096)  # a store asks the same each second
@@ -80,7 +81,7 @@ def _next_after(expression: str, zone: tzinfo, time: int) -> int:
 
 def _next_fixed(expression: str, zone: tzinfo, time: int) -> int:
     """A skipped time is due after the gap. A repeated one is due at its first pass, which may be over."""
-    dues = (int(due.timestamp()) for due in CronSim(expression, datetime.fromtimestamp(time, zone)))
+    dues = (int(due.timestamp()) for due in CronSim(expression, datetime_at(time, zone)))
     return next((due for due in dues if due > time), NEVER)
 
 
@@ -101,7 +102,7 @@ def _next_by_the_clock(expression: str, zone: tzinfo, time: int) -> int:
 
 
 def _shown(time: int, zone: tzinfo) -> datetime:
-    return datetime.fromtimestamp(time, zone).replace(tzinfo=None)
+    return datetime_at(time, zone).replace(tzinfo=None)
 
 
 def five_fields(expression: str) -> str:
@@ -130,7 +131,7 @@ def _check_field(at: int, field: str) -> None:
     name, values, longest_step = _FIELDS[at]
     alone = " ".join(field if other == at else "*" for other in range(len(_FIELDS)))
     try:
-        CronSim(alone, datetime.fromtimestamp(CLOCK_IS_SET, UTC))
+        CronSim(alone, datetime_at(CLOCK_IS_SET))
     except CronSimError:
         raise ValueError(f"the {name} is invalid: it takes {values}, *, lists, rising ranges and steps") from None
     if any(int(step) > longest_step for step in re.findall(r"/([0-9]+)", field)):  # `*/90` would silently be each hour

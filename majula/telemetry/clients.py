@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
-from datetime import UTC, datetime
 from heapq import nlargest
 from operator import attrgetter, itemgetter
 from typing import Final
 
 from majula.messages.base import Role
 from majula.messages.telemetry import ClientFigure, ClientFigures
+from majula.operations import datetime_at
 from majula.routing.operations import ClientLine, ClientsAnswer, ClientsRequest
 from majula.telemetry.operations import SlowClient
 
@@ -114,4 +114,4 @@ class ClientStatistics:
 
 def wall_time(at: float) -> str:
     """Seconds since 1970 as an RFC 3339 timestamp in UTC, with milliseconds."""
-    return datetime.fromtimestamp(at, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    return datetime_at(at).isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -7,13 +7,13 @@ a wrong type is answered by `invalid_request`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from datetime import UTC, datetime
 from random import Random
 from typing import Any, Protocol
 
 import msgspec
 
 from majula.errors import InvalidRequest, NoProvider
+from majula.operations import datetime_at
 from majula.rpc.operations import Service
 from majula.wire.headers import JSON, MSGPACK, RAW, Encoding, Parameter
 from majula.wire.values import decode_value
@@ -117,7 +117,7 @@ class Builtins:
         return {"echo": dict(arguments)}
 
     def _time(self, _: Arguments) -> dict[str, Any]:
-        return {"time": datetime.fromtimestamp(self._wall_clock(), UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")}
+        return {"time": datetime_at(self._wall_clock()).isoformat(timespec="microseconds").replace("+00:00", "Z")}
 
     def _whoami(self, _: Arguments) -> dict[str, Any]:
         return {"id": self._view.node_id}
