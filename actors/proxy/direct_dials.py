@@ -99,21 +99,21 @@ class Withdrawal:
         return has_found
 
     def _disconnect(self, worker: psutil.Process) -> bool:
-        pidfd = linux.pidfd_open(worker.pid)
+        handle = linux.ProcessHandle(worker.pid)
         found: list[int] = []
         try:
             found = [one.fd for one in worker.net_connections("tcp") if one.raddr and _canonical(*one.raddr) in self._endpoints]
             for descriptor in found:
-                self._reset(pidfd, descriptor)
+                self._reset(handle, descriptor)
         except (OSError, psutil.AccessDenied):
             # Linux before 5.6 and many containers lend no sockets. Then the worker's other connections end too.
-            linux.pidfd_send_signal(pidfd, signal.SIGKILL)
+            handle.send_signal(signal.SIGKILL)
         finally:
-            os.close(pidfd)
+            handle.close()
         return bool(found)
 
-    def _reset(self, pidfd: int, descriptor: int) -> None:
-        borrowed = linux.pidfd_getfd(pidfd, descriptor)
+    def _reset(self, handle: linux.ProcessHandle, descriptor: int) -> None:
+        borrowed = handle.borrow(descriptor)
         if borrowed is None:
             return
         try:

@@ -231,7 +231,7 @@ class Nginx:
             preexec_fn=partial(signal_at_end_of_parent, signal.SIGTERM),  # noqa: PLW1509 - one system call, without locks
         )
         self.served = list(self._sockets)
-        watched = linux.pidfd_open(self._master.pid)
+        watched = linux.watch_child(self._master.pid)
         self._loop.add_reader(watched, self._ended, self._master, watched)
 
     def _ended(self, master: subprocess.Popen[bytes], watched: int) -> None:

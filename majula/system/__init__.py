@@ -4,6 +4,7 @@ Each subject is a package whose `__init__` offers the same names on every system
 or `windows`. `posix` has what the first two share.
 
 - `process`: this process: its event loop, memory, limits and signals.
+- `memory`: how much memory this process may use, and the budgets of buffers that follow from it.
 - `files`: private files, atomic writes, locks, the user, and the usual folders.
 - `run_dirs`: whether a run directory is private.
 - `folders`: access to the files below a folder, which no name can leave.
@@ -42,6 +43,16 @@ RUNS_NODES: Final = sys.platform in ("linux", "darwin", "win32")
 
 FULL_DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """A write fails with one of these at the limit of the disk, of a quota, or of a file's size."""
+
+
+def lacks_pidfd() -> bool:
+    """Whether this is a Linux on which only the layout `single` runs, although the default is another one."""
+    if sys.platform == "linux":
+        from majula.system.linux import kernel_problem  # noqa: PLC0415 - it loads ctypes
+
+        return bool(kernel_problem())
+    else:
+        return False
 
 
 def needs_linux(part: str) -> str:

@@ -20,6 +20,7 @@ from majula.config.schema.signaling import Public
 from majula.config.values import MIB, meta
 from majula.identity.settings import IdentitySettings
 from majula.signaling.settings import SignalingSettings
+from majula.system import CAN_FORK_ROLES, lacks_pidfd
 
 DEFAULT_SERVER_FILE = """\
 # The built-in configuration of a signaling server: on this machine only.
@@ -168,6 +169,7 @@ def node_of(server: SignalingServerConfig) -> ServerNode:
         node_id=server.node_id,
         data_dir=server.data_dir,
         run_dir=server.run_dir,
+        processes="separate" if CAN_FORK_ROLES and not lacks_pidfd() else "single",  # the server's file has no such key
         token=server.token,
         mesh=MeshOptions(auth=server.mesh.auth, peers=server.mesh.peers),
         majula_servers=(

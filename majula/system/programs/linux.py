@@ -7,10 +7,9 @@ import sys
 assert sys.platform == "linux"
 
 import os
-import select
 import signal
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -59,23 +58,19 @@ def stop_program(
     """Let a process tidy up and end. Returns whether it has ended within `patience_s`.
 
     Args:
-        is_meant: whether the pid still belongs to that program. Here a pidfd sees to that.
+        is_meant: whether the pid still belongs to that program. Here a handle sees to that.
         ask: where there are no signals, it asks the program to stop and returns whether that has answered.
         kill_after_s: kill it if it takes longer, before `patience_s` begins; None: never.
     """
     from majula.system import linux  # noqa: PLC0415 - most commands need no ctypes
 
-    with suppress(ProcessLookupError):
-        process = linux.pidfd_open(pid)
-        try:
-            linux.pidfd_send_signal(process, signal.SIGTERM)
-            if kill_after_s is None:
-                linux.pidfd_send_signal(process, signal.SIGCONT)  # after Ctrl-Z, nothing else would end it
-            elif not select.select([process], [], [], kill_after_s)[0]:
-                linux.pidfd_send_signal(process, signal.SIGKILL)
-            return bool(select.select([process], [], [], patience_s)[0])
-        finally:
-            os.close(process)
+    with suppress(ProcessLookupError), closing(linux.ProcessHandle(pid)) as process:
+        process.send_signal(signal.SIGTERM)
+        if kill_after_s is None:
+            process.send_signal(signal.SIGCONT)  # after Ctrl-Z, nothing else would end it
+        elif not process.wait(kill_after_s):
+            process.send_signal(signal.SIGKILL)
+        return process.wait(patience_s)
     return True
 
 
