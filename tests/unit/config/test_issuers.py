@@ -26,6 +26,7 @@ from majula.config.issuers import issuers_of
 from majula.config.load import Surroundings, read_node_config
 from majula.config.operations import ConfigShowRequest
 from majula.config.plain import given_values
+from majula.config.unusable_keys import key_warnings
 from majula.errors import ConfigError
 from majula.gateway.settings import GatewaySettings
 from tests.unit.config.files import NAME, Files
@@ -237,10 +238,10 @@ def test_reload_replaces_the_key_that_a_former_config_actor_has_sent(files: File
     assert keys_in(place.begin(is_first=False).reload(who="", at=3.0).settings[GATEWAY]) == [SECRET]
 
 
-def test_unfit_key_refuses_a_reload_but_not_the_removal_of_its_entry(files: Files, place: Place) -> None:
+def test_unfit_key_leaves_the_former_until_its_entry_is_removed(files: Files, place: Place) -> None:
     files.secret("shop.secret", "short")
-    with pytest.raises(ConfigError, match="at least 32 bytes"):
-        place.live.reload(who="", at=2.0)
+    (warning,) = place.live.reload(who="", at=2.0).answer.warnings
+    assert "keeps its former key" in warning and "at least 32 bytes" in warning
     assert keys_in(place.live.settings(GATEWAY)) == [SECRET]
     assert keys_in(place.change({"token_issuers": {"0": None}}).settings[GATEWAY]) == []
 
@@ -250,7 +251,7 @@ def test_unfit_key_brings_no_replaced_one_back_when_the_config_actor_restarts(fi
     place.live.reload(who="", at=2.0)
     files.secret("shop.secret", "short")
     live = place.begin(is_first=False)
-    assert keys_in(live.changed()[GATEWAY]) == [] and "at least 32 bytes" in live.condition().refused[0]
+    assert keys_in(live.changed()[GATEWAY]) == [] and "at least 32 bytes" in key_warnings(live.newest)[0].message
 
 
 def test_vanished_key_file_costs_only_its_entry_until_it_is_back(files: Files, place: Place) -> None:

@@ -18,6 +18,7 @@ from majula.config.load import LoadedConfig, Surroundings, read_node_config
 from majula.config.operations import ConfigChangeRequest, ConfigShowRequest
 from majula.config.plain import given_values
 from majula.config.tokens import MOST_TOKENS, declared_of
+from majula.config.unusable_keys import key_warnings
 from majula.errors import ConfigError
 from tests.unit.config.files import Files
 from tests.unit.system.access import set_mode
@@ -143,8 +144,7 @@ def test_replaced_secret_is_noticed_and_an_unfit_one_leaves_the_former(files: Fi
     assert is_noticed(live)  # it may have been replaced during the start
     files.secret("app.token", "short")
     assert is_noticed(live)
-    with pytest.raises(ConfigError, match="random bits"):
-        live.reload(who="", at=2.0)
+    assert "random bits" in live.reload(who="", at=2.0).answer.warnings[0]
     assert admitted(live) == {"app": digest_of(HEX)}
     files.secret("app.token", BASE64)
     assert is_noticed(live) and live.reload(who="", at=3.0).is_new
@@ -156,8 +156,8 @@ def test_exposed_secret_is_noticed_again_when_it_is_made_private(files: Files) -
     live = running(files.load(text(entry(secret="file:app.token"))))
     path = files.secret("app.token", BASE64, mode=0o644)
     assert is_noticed(live)
-    with pytest.raises(ConfigError, match="other users have access"):
-        live.reload(who="", at=2.0)
+    assert "other users have access" in live.reload(who="", at=2.0).answer.warnings[0]
+    assert admitted(live) == {"app": digest_of(HEX)}
     set_mode(path, 0o600)
     assert is_noticed(live)
 
@@ -181,7 +181,8 @@ def test_restarted_config_actor_brings_no_removed_token_back_if_a_secret_is_lost
     (files.directory / lost).unlink()
     live = running(loaded, is_first=False)
     assert set(admitted(live)) == {"app", "web"} - {lost.removesuffix(".token")}
-    assert lost in live.condition().refused[0]
+    (problem,) = [*live.condition().refused, *key_warnings(live.newest)]
+    assert lost in str(problem)
 
 
 def test_restarted_config_actor_admits_nobody_if_it_cannot_read_the_section(
