@@ -214,7 +214,14 @@ ISSUER_NO_KEY: Final = _declare(
     "issuer_no_key",
     "problem",
     "The key file of an entry of `token_issuers` was missing or unusable when the node last read it, so its users are refused.",
-    "`majula config show` names the file. Put the key there and run `majula config reload`, or remove the entry.",
+    "`majula config show` names the file. Put a valid key there, or remove the entry.",
+)
+KEY_UNUSABLE: Final = _declare(
+    "key_unusable",
+    "problem",
+    "The file of an issuer's key or a declared token's secret cannot be used. The entry keeps its former one while the node "
+    "runs; a token without one admits nobody.",
+    "Repair the file before the next start, and the node reads it within seconds. Or remove the entry.",
 )
 TOKENS_FULL: Final = _declare(
     "tokens_full",

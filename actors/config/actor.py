@@ -37,6 +37,7 @@ from majula.config.changes.live import LiveConfiguration, open_live
 from majula.config.changes.persistence import UnstoredRevision
 from majula.config.role_settings import remote_policy
 from majula.config.tokens import declared_of
+from majula.config.unusable_keys import key_findings
 from majula.findings import Finding
 from majula.gateway.capacity import MAX_DESCRIPTORS
 from majula.inbound.certificates import why_unusable
@@ -172,10 +173,7 @@ class ConfigActor(MajulaActor):
         if problem := "; ".join(filter(None, (self._disk.problem(), self._tokens.problem()))):
             is_revocation = self._disk.problem() or self._tokens.unstored()
             yield findings.AUDIT_NOT_STORED(problem, subject=findings.REVOCATIONS if is_revocation else "")
-        for name in dict.fromkeys(entry.name for entry in self._live.config.token_issuers if not entry.key):
-            yield findings.ISSUER_NO_KEY(
-                f"an entry of the token issuer {name} has no usable key, and admits nobody", subject=name
-            )
+        yield from key_findings(self._live.newest, is_managed_node=self._live.file.is_managed)
         yield from self._tokens.findings()
 
     def _hand_over_unstored(self) -> None:

@@ -117,8 +117,8 @@ class Transactions:
             self._reloads.put_nowait(source)
 
     async def follow_file(self) -> None:
-        """Read the file again when the runner requests it, and when the file or the secret of a token has changed. Not every
-        file system reports changes, so this checks each once a second."""
+        """Read the file again when the runner requests it, and when the file or a key file has changed. Not every file system
+        reports changes, so this checks each once a second."""
         watcher = self.live.file.watcher
         while True:
             self.tokens.follow_clock()

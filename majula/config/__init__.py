@@ -9,6 +9,7 @@
   `channels`, `issuers`, `nats`, `stores`, `tokens`: checks and settings of these sections.
   `actor`: settings of the config actor.
 - `changes`: the configuration of a running node. `fallback`: a start with its last revision.
+  `unusable_keys`: going on without a key file.
 - `moving`: a new address of the public node, in its own file and in those of its members.
 - `watched`: the files and folders that the main process checks. `families`: listening on IPv4 and IPv6 at once.
 - `named_rights`, `offers`: what a configuration gives to other nodes.

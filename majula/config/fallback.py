@@ -21,6 +21,7 @@ from majula.config.files import has_members, replace_file, unusable
 from majula.config.load import LoadedConfig, client_files, load_node_config, read_regular_file
 from majula.config.moving import strands_members
 from majula.config.schema.node import NodeConfig
+from majula.config.unusable_keys import with_former_keys
 from majula.errors import ConfigError, ConfigProblem
 from majula.storage import sync_directory
 from majula.system import files
@@ -111,7 +112,7 @@ def fallback_of(
         wanted = load_node_config(file, text=read_regular_file(file), directory=directory, keeps_name=False)
     except ConfigError as error:
         return Fallback(last, error.problems)
-    problems = wanted.located_refusals or lost_identity(last, wanted) or new_missing_files(last, wanted)
+    problems = with_former_keys(wanted, last).located_refusals or lost_identity(last, wanted) or new_missing_files(last, wanted)
     problems = problems or _new_unreadable_tls(last, wanted)
     problems = problems or tuple(ConfigProblem(reason, wanted.source) for reason in unbindable(last.config, wanted.config))
     if not may_move and (reason := strands_members(last.config, wanted.config)) and has_members(last.config.data_dir):

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from msgspec.structs import replace
 
@@ -59,6 +59,9 @@ _TEMPLATE_VARIABLE = re.compile(r"\$[{(]?([A-Za-z_][A-Za-z0-9_]*)[})]?")
 
 _NATS_FILES = {"ca_file": False, "cert_file": False, "key_file": True, "credentials_file": True}  # whether each is a secret
 
+KeyPlace = tuple[Literal["token_issuers", "tokens"], int]
+"""An entry that has a key or a secret: its section, and its position there."""
+
 
 @dataclass(frozen=True, slots=True)
 class LoadedConfig:
@@ -89,6 +92,10 @@ class LoadedConfig:
     """The files that `file:` names for secrets. A start is refused if other users have access to one."""
     token_files: tuple[str, ...] = ()
     """Those of `secret_files` that `tokens` names. A running node follows their changes."""
+    issuer_files: tuple[str, ...] = ()
+    """The files with the keys of issuers. A running node follows their changes too."""
+    unusable_keys: dict[KeyPlace, ConfigProblem] = field(default_factory=dict)
+    """The refusals about files with keys of issuers and secrets of tokens. See `majula.config.unusable_keys`."""
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -108,6 +115,7 @@ class LoadedConfig:
         found += [(written, entry.key) for written, entry in self.issuer_keys()]
         written_tokens = (entry["secret"] for entry in self.given.get("tokens", ()))
         found += zip(written_tokens, (entry.secret for entry in self.config.tokens), strict=True)
+        found.sort(key=lambda pair: bool(pair[1]))  # one file may be fit for an entry, and unfit for another
         return {name: secret for name, secret in found if is_reference(name)}
 
     def issuer_keys(self) -> list[tuple[str, TokenIssuer]]:
@@ -247,9 +255,10 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     if config is None or problems.found:
         raise ConfigError.of(problems.in_file(name))
     warned, refused = Problems(), Problems()
-    config, missing_keys = _resolve_issuers(config, places, around, refused, name)
     token_files = _files_of([entry.secret for entry in config.tokens], around)
-    config = _resolve_tokens(config, places, around, refused)
+    issuer_files = _files_of([entry.key for entry in config.token_issuers], around)
+    keys = _KeyProblems(config, places, name, refused)
+    config = _resolve_tokens(_resolve_issuers(config, around, keys), around, keys)
     rules.warn(config, places, warned)
     warn_of_tokens(config, places, warned)
     warn_of_issuers(config, places, warned)
@@ -260,17 +269,19 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     _check_client_files(config, places, warned, refused)
     return LoadedConfig(
         config=config,
-        located_warnings=(*warned.in_file(name), *missing_keys.values()),
+        located_warnings=(*warned.in_file(name), *keys.missing.values()),
         source=name,
-        located_refusals=refused.in_file(name),
+        located_refusals=(*dict.fromkeys(keys.of_files.values()), *refused.in_file(name)),
         text=data,
         given=given,
         secret_variables=variables,
         own_paths=_own_paths(config, (*_files_of([*secrets, *public_keys], around), *token_files)),
         unreadable_tls=_unreadable_tls(config, places, name),
-        missing_keys=missing_keys,
+        missing_keys=keys.missing,
         secret_files=(*_files_of(secrets, around), *token_files),
         token_files=token_files,
+        issuer_files=issuer_files,
+        unusable_keys=keys.of_files,
     )
 
 
@@ -385,20 +396,69 @@ def _variables_of_entries(config: NodeConfig, places: Places, around: Surroundin
     return variables
 
 
-def _resolve_tokens(config: NodeConfig, places: Places, around: Surroundings, refused: Problems) -> NodeConfig:
+@dataclass(slots=True)
+class _KeyProblems:
+    """Why keys of issuers and secrets of tokens cannot be used.
+
+    Args:
+        written: the configuration with its references. source: the name of its file.
+        refused: gets the problems that have nothing to do with a key file.
+    """
+
+    written: NodeConfig
+    places: Places
+    source: str
+    refused: Problems
+    of_files: dict[KeyPlace, ConfigProblem] = field(default_factory=dict)
+    missing: dict[str, ConfigProblem] = field(default_factory=dict)
+
+    def add(self, message: str, *entries: KeyPlace) -> None:
+        """Report a problem at the first entry. It makes all of them unusable."""
+        if any(self._reference(entry).startswith("file:") for entry in entries):
+            self.of_files |= dict.fromkeys(entries, self._problem(message, entries[0]))
+        else:
+            self.refused.add(self._mark(entries[0]), message)
+
+    def add_missing(self, message: str, entry: KeyPlace) -> None:
+        self.missing[self._reference(entry)] = self._problem(message, entry)
+
+    def _problem(self, message: str, entry: KeyPlace) -> ConfigProblem:
+        mark = self._mark(entry)
+        return ConfigProblem(message, self.source, mark.line, mark.column)
+
+    def _mark(self, entry: KeyPlace) -> Mark:
+        return self.places.mark(*entry, "secret" if entry[0] == "tokens" else "key")
+
+    def _reference(self, entry: KeyPlace) -> str:
+        section, at = entry
+        return self.written.tokens[at].secret if section == "tokens" else self.written.token_issuers[at].key
+
+
+def _resolve_tokens(config: NodeConfig, around: Surroundings, problems: _KeyProblems) -> NodeConfig:
     """The configuration with the secrets of tokens in place of references. An unusable one is a refusal and becomes empty, for
-    the same reason as in `_resolve_issuers`."""
-    entries, taken = [], other_secrets(config)
+    the same reason as in `_resolve_issuers`.
+
+    A secret that two entries have is unusable for both. Otherwise the clients of one would get the rights of the other.
+    """
+    taken = other_secrets(config)
+    secrets: dict[KeyPlace, str] = {("token_issuers", at): entry.key for at, entry in enumerate(config.token_issuers)}
     for at, entry in enumerate(config.tokens):
+        secret = ""
         try:
             secret = _token_secret(entry.secret, around)
             check_secret(secret, taken)
-            taken[secret] = f"the secret of {quote(entry.name)}"
         except ValueError as error:
-            refused.add(places.mark("tokens", at, "secret"), f"the secret of {quote(entry.name)} cannot be used: {error}")
-            secret = ""
-        entries.append(replace(entry, secret=secret))
-    return replace(config, tokens=tuple(entries))
+            sharing = [place for place, other in secrets.items() if secret and other == secret]
+            problems.add(f"the secret of {quote(entry.name)} cannot be used: {error}", ("tokens", at), *sharing)
+            secrets |= dict.fromkeys(sharing, "")
+        else:
+            taken[secret] = f"the secret of {quote(entry.name)}"
+            secrets["tokens", at] = secret
+    return replace(
+        config,
+        token_issuers=tuple(replace(entry, key=secrets["token_issuers", at]) for at, entry in enumerate(config.token_issuers)),
+        tokens=tuple(replace(entry, secret=secrets.get(("tokens", at), "")) for at, entry in enumerate(config.tokens)),
+    )
 
 
 def _token_secret(reference: str, around: Surroundings) -> str:
@@ -409,26 +469,24 @@ def _token_secret(reference: str, around: Surroundings) -> str:
     return (around.environment[place] if kind == "env" else files.read_secret(around.path(place), is_wrapped=True)).strip()
 
 
-def _resolve_issuers(
-    config: NodeConfig, places: Places, around: Surroundings, refused: Problems, source: str
-) -> tuple[NodeConfig, dict[str, ConfigProblem]]:
-    """The configuration with the keys of issuers in place of references, and `LoadedConfig.missing_keys`.
+def _resolve_issuers(config: NodeConfig, around: Surroundings, problems: _KeyProblems) -> NodeConfig:
+    """The configuration with the keys of issuers in place of references.
 
     An unusable key becomes empty, and leaves the file readable: a config actor that could not read the newest revision after its
     restart would go back to the issuers of the node's start.
     """
-    entries, missing = [], {}
+    entries = []
     for at, entry in enumerate(config.token_issuers):
-        mark, key = places.mark("token_issuers", at, "key"), ""
+        key = ""
         try:
             key = _issuer_key(entry, around)
         except FileNotFoundError as error:
-            effect = f"this entry of {quote(entry.name)} admits nobody: put the key there, then run `majula config reload`"
-            missing[entry.key] = ConfigProblem(f"{error} is missing, so {effect}", source, mark.line, mark.column)
+            effect = f"this entry of {quote(entry.name)} admits nobody: put the key there"
+            problems.add_missing(f"{error} is missing, so {effect}", ("token_issuers", at))
         except ValueError as error:
-            refused.add(mark, str(error))
+            problems.add(str(error), ("token_issuers", at))
         entries.append(replace(entry, key=key))
-    return replace(config, token_issuers=tuple(entries)), missing
+    return replace(config, token_issuers=tuple(entries))
 
 
 def _issuer_key(entry: TokenIssuer, around: Surroundings) -> str:

@@ -37,6 +37,7 @@ with paused_collector():
     from majula.config.load import read_regular_file
     from majula.config.plain import given_values
     from majula.config.schema.signaling_server import ServerNode
+    from majula.config.unusable_keys import key_warnings, without_unusable_keys
     from majula.errors import ConfigError, ConfigProblem, DiskFull, MajulaError
     from majula.identity.boot_epoch import count_boot
     from majula.identity.settings import NODE_CERTIFICATE
@@ -44,7 +45,7 @@ with paused_collector():
     from majula.runner.examples import prepare_example
     from majula.runner.exits import BAD_CONFIG, CANNOT_WRITE, USAGE, WRONG_SYSTEM, NodeExit
     from majula.runner.first_listeners import unbindable
-    from majula.runner.plan import Plan, make_plan
+    from majula.runner.plan import Plan, is_managed_node, make_plan
     from majula.runner.process import forget_variables
     from majula.runner.stored_files import damaged_files, open_to_others, refuse_vanished_certificate, unfit_for_keys
     from majula.runner.volume import take_over
@@ -96,6 +97,8 @@ def main(arguments: list[str] | None = None) -> None:
             file = file.resolve()
             os.chdir(directory)
         loaded = _load(file, is_server=is_server)
+        if is_managed_node(loaded):  # its owner may have no other way to this machine
+            loaded = without_unusable_keys(loaded)
         if loaded.refusals:
             raise ConfigError(problems=loaded.refusals)
         run = _runner_of(loaded.config)
@@ -105,7 +108,7 @@ def main(arguments: list[str] | None = None) -> None:
             raise NodeExit(BAD_CONFIG, "\n".join(damaged))
         plan = make_plan(loaded.config, loaded=loaded, boot_epoch=_count_start(loaded.config))
         with _log_output(loaded.config):
-            warnings = (*loaded.located_warnings, *map(ConfigProblem, repairs))
+            warnings = (*loaded.located_warnings, *key_warnings(loaded), *map(ConfigProblem, repairs))
             code = run(dataclasses.replace(loaded, located_warnings=warnings), plan)
     except ConfigError as error:
         print("\n".join(error.problems) or error.message, file=sys.stderr)

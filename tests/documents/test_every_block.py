@@ -62,7 +62,7 @@ RUN_BY = {
     "docs/guides/tunnels.md": ("documents/test_from_nothing.py", "console python text yaml"),
     "docs/guides/types.md": ("documents/test_guides.py", "python text"),
     "docs/guides/web-services.md": ("documents/test_web_services.py", "console python"),  # and test_django.py its jobs
-    "docs/guides/web-users.md": ("documents/test_web_users.py", "console html python text yaml"),
+    "docs/guides/web-users.md": ("documents/test_web_users.py", "console crontab html python sh text yaml"),
     "docs/guides/webhooks.md": ("documents/test_webhooks.py", "console caddyfile python"),
     "docs/guides/websocket.md": ("documents/test_guides.py", "console python text"),
     "docs/migration.md": ("documents/test_configurations.py", "yaml"),

@@ -81,25 +81,40 @@ async def test_the_guide_to_web_applications_with_users_is_true(home, environmen
         await walk(blocks, here, environment, replace, then=use_page_and_public_key)
 
 
-async def test_the_entry_for_an_identity_provider_admits_its_users_through_a_change_of_keys(home, tmp_path):
-    (block,) = [block for block in document("docs/guides/web-users.md") if block.language == "yaml"]
-    (entry,) = yaml.safe_load(block.text.replace("/etc/majula", str(tmp_path)))["token_issuers"]
+async def test_the_entry_for_an_identity_provider_admits_its_users_through_renewals_by_the_timer(home, tmp_path):
+    block, script, crontab = [
+        block for block in document("docs/guides/web-users.md") if block.language in ("yaml", "sh", "crontab")
+    ]
+    (entry,) = yaml.safe_load(block.text)["token_issuers"]
     old, new = (rsa.generate_private_key(65_537, 2_048) for _ in range(2))
 
-    def save(*keys):
-        members = [jwt.get_algorithm_by_name("RS256").to_jwk(key.public_key(), as_dict=True) for key in keys]
-        (tmp_path / "shop.jwks").write_text(json.dumps({"keys": members}))
+    saved = home.file.with_name("shop.jwks")
+
+    def set_of(*keys):
+        return json.dumps({"keys": [jwt.get_algorithm_by_name("RS256").to_jwk(key.public_key(), as_dict=True) for key in keys]})
+
+    async def renew(response, *, code):
+        async def provider(request):
+            return response
+
+        async with RawTestServer(provider) as server:
+            text = script.text.replace("https://login.example.org", f"http://127.0.0.1:{server.port}")
+            saved.with_name("renew-keys.sh").write_text(text)
+            line = crontab.text.split(maxsplit=5)[5].replace("~/.config/majula", str(saved.parent))
+            return await asyncio.to_thread(home.run, line, code=code)
 
     def tab(key, **options):
         claims = {"iss": entry["issuer"], "aud": ["majula", "account"], "sub": "1", "exp": time.time() + 300, "scope": "openid"}
         return majula.connect(f"ws://127.0.0.1:{home.port}", token=jwt.encode(claims, key, "RS256"), **options)
 
-    save(old)
+    saved.write_text(set_of(old))
     await asyncio.to_thread(home.run, f"majula config apply --set token_issuers='{json.dumps([entry])}'")
     states = []
     async with tab(old, on_state=states.append) as first:
-        save(new, old)
-        await asyncio.to_thread(home.run, "majula config reload")
+        assert "503" in await renew(web.Response(status=503), code=22)
+        assert "not a JWK set" in await renew(web.Response(text="<h1>Log in to this network</h1>"), code=1)
+        assert saved.read_text() == set_of(old)
+        await renew(web.Response(text=set_of(new, old)), code=0)
         async with tab(new) as second:
             for client in (first, second):
                 await client.subscribe("user.1.cart", sync=True)

@@ -27,6 +27,7 @@ from majula.config.channels import has_links
 from majula.config.files import shown
 from majula.config.load import LoadedConfig, Surroundings, read_node_config
 from majula.config.plain import given_values
+from majula.config.unusable_keys import key_warnings, without_unusable_keys
 from majula.datadir import load_file
 from majula.errors import ConfigError
 from majula.identity.certificate import read_certificate
@@ -54,7 +55,7 @@ def check_archive(file: str) -> None:
     try:
         with _temporary_stage() as stage:
             contents = unpack_verified(file, stage)
-            lines, obstacles = _examine(stage, contents)
+            lines, obstacles, unusable_keys = _examine(stage, contents)
     except BadArchive as error:
         raise NodeExit(BAD_ARCHIVE, printable(f"{name} cannot be restored: {error}")) from error
     except OSError as error:
@@ -63,7 +64,7 @@ def check_archive(file: str) -> None:
         reason = f"{name} could not be unpacked in {shown(files.large_temporary_folder())}, so it is not checked"
         raise NodeExit(CANNOT_WRITE, f"{reason}: {error.strerror}. TMPDIR names another folder") from error
     print_fields(lines)
-    lacking = [*contents.manifest.missing, *contents.damage]
+    lacking = [*contents.manifest.missing, *contents.damage, *unusable_keys]
     if obstacles:
         problems = map(printable, (*obstacles, *lacking))
         raise NodeExit(BAD_ARCHIVE, "\n  ".join([f"the node of the archive in {name} would not start:", *problems]))
@@ -90,16 +91,18 @@ def _temporary_stage() -> Iterator[Path]:
             raise
 
 
-def _examine(stage: Path, contents: Contents) -> tuple[list[_Line], list[str]]:
-    """The list of the contents, and the reasons why the node would not start."""
+def _examine(stage: Path, contents: Contents) -> tuple[list[_Line], list[str], list[str]]:
+    """The list of the contents, the reasons why the node would not start, and the keys without which it would."""
     manifest, data = contents.manifest, stage / archive.DATA
     text = (stage / archive.NODE_FILE).read_bytes()
     lines = [*_origin(manifest), *_databases(contents)]
     obstacles = list(damaged_files(data, manifest.node_id, only_fatal=True))
     left_out = list(manifest.left_out)
+    unusable_keys: list[str] = []
     try:
         loaded = _load_config(text, stage, manifest)
-        obstacles += loaded.refusals
+        obstacles += without_unusable_keys(loaded).refusals
+        unusable_keys = [f"a key file: {as_in_archive(warning.message, stage)}" for warning in key_warnings(loaded)]
         given = given_values(text)
         left_out += [f"the shared folder {share['path']}" for share in given.get("files") or ()]
         left_out += [f"the secret {variable}" for variable in archive.secret_variables(given)]
@@ -110,7 +113,7 @@ def _examine(stage: Path, contents: Contents) -> tuple[list[_Line], list[str]]:
         obstacles += error.problems or (error.message,)
     lines += [("file", path) for path in sorted({named.path for named in manifest.named_files})]
     lines += [("without", what) for what in left_out]
-    return lines, [as_in_archive(obstacle, stage) for obstacle in dict.fromkeys(obstacles)]
+    return lines, [as_in_archive(obstacle, stage) for obstacle in dict.fromkeys(obstacles)], unusable_keys
 
 
 # --- what a start reads

@@ -26,6 +26,7 @@ from majula.config.channels import has_links
 from majula.config.fallback import fallback_of
 from majula.config.files import host_name, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
+from majula.config.unusable_keys import without_unusable_keys
 from majula.errors import ConfigError
 from majula.identity.certificate import read_certificate
 from majula.identity.files import load_authority, load_certificates, unfinished_authority
@@ -248,8 +249,8 @@ class OwnNode:
 
     def _read(self, text: bytes) -> NodeConfig:
         loaded = read_node_config(text, shown(self.file), Surroundings.own(directory=self.file.parent))
-        if loaded.refusals:
-            raise ConfigError(problems=loaded.refusals)
+        if refusals := without_unusable_keys(loaded).refusals:
+            raise ConfigError(problems=refusals)
         if not loaded.given.get("data_dir"):  # the default follows the name, and `down` must find it in any case
             raise NodeExit(BAD_CONFIG, f"{self.file} must name its data directory: add `data_dir: {loaded.config.data_dir}`")
         return loaded.config

@@ -48,6 +48,7 @@ from majula.config.plain import given_values
 from majula.config.role_settings import gateway_role, listening_of
 from majula.config.schema.node import NodeConfig
 from majula.config.schema.tunnel import Tunnel
+from majula.config.unusable_keys import with_former_keys, without_unusable_keys
 from majula.config.watched import watched_paths
 from majula.errors import ConfigError, ConfigProblem, Conflict, InvalidRequest, MajulaError, NotFound, Unavailable
 from majula.gateway.capacity import MAX_DESCRIPTORS
@@ -173,6 +174,8 @@ class LiveConfiguration:
         text = self.writer.resume(unstored)
         if is_first:
             self._temporary_file.unlink(missing_ok=True)
+            if self._started.unusable_keys or self._started.missing_keys:
+                self._restore_newest(self._started.text)  # the runner has passed on no reasons
         else:
             if text is not None:
                 self._restore_newest(text)
@@ -187,8 +190,8 @@ class LiveConfiguration:
 
     def _restore_newest(self, text: bytes) -> None:
         try:
-            self.newest = self.read(text)
-            self.file.problems = self.newest.refusals  # the key of an issuer may have become unusable
+            self.newest = without_unusable_keys(self.read(text))
+            self.file.problems = self.newest.refusals  # a private key may have become readable
             self._waiting = self._waiting_for_restart(self.newest.config)
         except ConfigError as error:
             # A secret may be missing, for example. The configuration of the start stays.
@@ -198,17 +201,19 @@ class LiveConfiguration:
     def _with_tokens_of(self, text: bytes) -> LoadedConfig:
         """The configuration of the start with the `tokens` of a text that cannot be read whole. A removed one must stay out."""
         written = given_values(text).get("tokens", [])
+        unusable = {place: problem for place, problem in self._started.unusable_keys.items() if place[0] != "tokens"}
         try:
             section = self.read(msgspec.json.encode({"tokens": written}))
             tokens = section.config.tokens
             token_files = section.token_files
+            unusable |= section.unusable_keys
         except ConfigError:
             written = []
             tokens = ()
             token_files = ()
         config = replace(self._started.config, tokens=tokens)
         given = {**self._started.given, "tokens": written}
-        return dataclasses.replace(self._started, config=config, given=given, token_files=token_files)
+        return dataclasses.replace(self._started, config=config, given=given, token_files=token_files, unusable_keys=unusable)
 
     # --- change
 
@@ -300,7 +305,7 @@ class LiveConfiguration:
             self.writer.check_disk()
             if fallback.noted_text(note) is None:
                 raise Conflict(f"revision {self.revision} is not on disk")
-            if refusals := self.read(text).refusals:  # it raises if a secret is gone
+            if refusals := without_unusable_keys(self.read(text)).refusals:  # it raises if a secret is gone
                 raise ConfigError(problems=refusals)
             if fallback.note_of(file.path) != note:
                 fallback.write_note(file.path, note)
@@ -349,7 +354,7 @@ class LiveConfiguration:
 
     def _apply(self, text: bytes, *, source: Source, who: str, at: float, is_dry: bool, name: str = "") -> Outcome:
         """Run the transaction, or with `is_dry` only its checks. A `name` replaces that of the file in the warnings."""
-        wanted = self.read(text)
+        wanted = with_former_keys(self.read(text), self.newest)
         if source == "file" and not is_dry:
             self.file.watcher.awaited_secrets = wanted.token_files
         proposal = self._propose(wanted)
@@ -369,6 +374,8 @@ class LiveConfiguration:
                 self.newest = wanted
                 self._waiting = waiting
                 self.temporary = self.temporary.beside(self.tunnel)
+        if not is_dry:  # without a new revision too, a key file may have broken or got its former content back
+            self.newest = dataclasses.replace(self.newest, unusable_keys=wanted.unusable_keys)
 
         reachable = reachable_until_restart(active_config(self._running, wanted.config), wanted.config)
         answer = ConfigChangeAnswer(self.revision, items, warnings=tuple(map(str, warnings)), reachable=reachable, dry_run=is_dry)
@@ -439,6 +446,7 @@ class LiveConfiguration:
     def _activate(self) -> dict[Role, bytes]:
         """Watch the secrets of the newest revision and derive the settings of all roles. Return the settings that differ."""
         self.file.watcher.active_secrets = self.newest.token_files
+        self.file.watcher.issuer_files = self.newest.issuer_files
         before = self._settings
         self._settings = self._encode_settings(self.config)
         return self._changed_since(before)

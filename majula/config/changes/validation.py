@@ -28,6 +28,7 @@ from majula.config.files import can_write_in, file_signature, has_members
 from majula.config.load import LoadedConfig
 from majula.config.moving import strands_members
 from majula.config.schema.node import NodeConfig, RaftGroup, Tls
+from majula.config.unusable_keys import key_warnings
 from majula.errors import ConfigError, ConfigProblem
 from majula.messages.base import Role
 from majula.messages.config import Voters, WaitingCounted
@@ -98,7 +99,11 @@ class ChangeValidator:
             *not_in_force(unusable),
             *restart_warnings(waiting, changes),
         ]
-        warnings = [*new_warnings(proposal.former, proposal.wanted), *map(ConfigProblem, messages)]
+        warnings = [
+            *new_warnings(proposal.former, proposal.wanted),
+            *key_warnings(proposal.wanted),
+            *map(ConfigProblem, messages),
+        ]
         if self.closed_roles:  # any other unusable certificate has refused the change
             closed = unusable_certificates(proposal.wanted, self.certificate)
             warnings += [problem._replace(message=f"{problem.message}; its listener stays closed") for problem in closed]

@@ -285,7 +285,10 @@ async def key_of_an_issuer_vanishes_and_returns(stage):
     await client.reload_config()
 
 
-@scene(Expected(findings.KEY_READABLE, "runner", "shop.secret (mode 0644)"))
+@scene(
+    Expected(findings.KEY_READABLE, "runner", "shop.secret (mode 0644)"),
+    Expected(findings.KEY_UNUSABLE, "config", "issuer shop keeps its former key: other users have access"),
+)
 async def secret_of_an_issuer_becomes_readable(stage):
     key, entry = issuer_in(stage.folder)
     await stage.start(stage.node(token_issuers=[entry]))

@@ -111,6 +111,12 @@ def test_missing_part_makes_an_archive_incomplete_and_one_that_was_left_out_does
     assert (code, said.endswith("\n  the store far: it is on JetStream")) == (INCOMPLETE, True)
 
 
+def test_unusable_key_file_makes_an_archive_incomplete_as_its_node_starts_without_it(check):
+    tokens = b"tokens: [{name: app, secret: 'file:app.token', scopes: ['*:*']}]\n"
+    code, said = check(repacked(ENTRIES | {"majula.yaml": CONFIGURATION + tokens}))
+    assert (code, "a key file: the token app admits nobody" in said) == (INCOMPLETE, True), said
+
+
 BAD = {
     "cut or damaged": STORED.read_bytes()[:-20],
     "differs from its manifest": gzip.decompress(STORED.read_bytes()).replace(b"no such photo", b"no such phot0"),
