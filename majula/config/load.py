@@ -37,6 +37,7 @@ from majula.config.tokens import check_secret, check_tokens, other_secrets, warn
 from majula.config.values import name as checked_name
 from majula.config.values import public_key
 from majula.errors import ConfigError, ConfigProblem
+from majula.system import lacks_pidfd
 from majula.system.files import user_id
 from majula.wire.saved_text import decode_saved
 
@@ -179,6 +180,8 @@ def load_node_config(
     around = dataclasses.replace(Surroundings.own(environment, uid, directory), is_server=is_server)
     if path is None:
         built_in = DEFAULT_SERVER_FILE if is_server else DEFAULT_NODE_FILE
+        if not is_server and lacks_pidfd():
+            built_in += "processes: single\n"
         return read_node_config(built_in.encode(), DEFAULT_NAME, around, keeps_name=keeps_name)
     name = files.shown(path)
     loaded = read_node_config(read_file(path) if text is None else text, name, around, keeps_name=keeps_name)

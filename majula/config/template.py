@@ -23,6 +23,7 @@ from majula.config.schema.stores import Store, StoreSchedule
 from majula.config.schema.tokens import DeclaredToken
 from majula.config.schema.tunnel import Tunnel, TunnelExpose, TunnelListen, TunnelRule
 from majula.config.values import GIB, KIB, MIB
+from majula.system import lacks_pidfd
 
 _WIDTH = 110
 _NODE = "node1"
@@ -170,6 +171,8 @@ def first_node_file(*, node_id: str = "", data_dir: str = "", port: int = 18080,
         active["data_dir"] = data_dir
     if token_file:
         active["token"] = f"file:{token_file}"
+    if lacks_pidfd():
+        active["processes"] = "single"
     return _HEAD.format(what="A node of Majula.") + _render(NodeConfig, active).replace(_NODE, node_id or _NODE)
 
 
