@@ -333,6 +333,13 @@ NGINX_FAILING: Final = _declare(
     "nginx is missing, does not start, or refuses its configuration.",
     "Install nginx, or remove the cause that the text names.",
 )
+NGINX_OUTDATED: Final = _declare(
+    "nginx_outdated",
+    "problem",
+    "nginx or one of its libraries was replaced or removed, and the installed one fails its test. The former program serves on, "
+    "without the update. After a restart the sites would be down.",
+    "Repair the installation of nginx, and the node hands over to it within seconds.",
+)
 NGINX_AS_ROOT: Final = _declare(
     "nginx_as_root",
     "warning",

@@ -10,12 +10,14 @@ import signal
 import socket
 import subprocess
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 import psutil
 
 from majula.actors.io.loopback import Endpoint
+from majula.actors.proxy import program_files
 from majula.actors.proxy.access_log import AccessLog
 from majula.errors import Unavailable
 from majula.proxy.installation import NO_NGINX, find_nginx
@@ -38,12 +40,12 @@ _QUIET_LOOKS = 3  # a visitor who has just connected has so long to begin a requ
 class Nginx:
     """One master with its workers, in a process group of their own.
 
-    A master inherits sockets only at its start. So a socket that opens later needs a new master, and the former one finishes its
-    connections beside it, as the former workers do after a reload.
+    A master inherits sockets and loads its code only at its start. So a socket that opens later needs a new master, and so does
+    an update. The former master finishes its connections beside it, as the former workers do after a reload.
 
     Args:
         sockets: listening; nginx inherits them, so no restart refuses a connection. The caller may change the list.
-        has_ended: is set when the master ends.
+        has_ended: is set when a master ends.
     """
 
     def __init__(self, run_dir: Path, sockets: list[socket.socket], has_ended: asyncio.Event) -> None:
@@ -51,7 +53,7 @@ class Nginx:
         self._sockets, self._has_ended = sockets, has_ended
         self._loop = asyncio.get_running_loop()
         self._master: subprocess.Popen[bytes] | None = None
-        self._former: list[subprocess.Popen[bytes]] = []  # fewer than the addresses
+        self._former: list[subprocess.Popen[bytes]] = []  # each ends within an hour
         self.served: list[socket.socket] = []
         """The sockets that the master has inherited."""
         self._is_gone = asyncio.Event()
@@ -63,6 +65,11 @@ class Nginx:
         self._test_s = 0.0
         self.is_in_doubt = False
         """Whether nginx was given another configuration since `text`, which it may still take."""
+        self._loaded: program_files.Signatures = {}
+        self.is_update_due = False
+        """Whether the next `apply` replaces the master by the installed program."""
+        self.update_problem = ""
+        """Why the installed program cannot replace the master. Meanwhile the master's own program tests configurations."""
 
     @property
     def master_pids(self) -> list[int]:
@@ -82,10 +89,35 @@ class Nginx:
                 if (group := os.getpgid(pid)) in groups and self.folder.samefile(f"/proc/{pid}/cwd"):
                     os.killpg(group, signal.SIGKILL)
 
+    def keep_pid_file(self) -> None:
+        """Write the file for `end_predecessor` again, if the master before an update has removed it at its end. It blocks."""
+        with contextlib.suppress(OSError):  # a full disk: the next round tries again
+            if (master := self._master) is not None and not any(self.folder.glob(f"{PID_FILE}*")):
+                write_file(self.folder / PID_FILE, f"{master.pid}\n".encode())
+
+    async def look_for_update(self) -> bool:
+        """Return whether the program or a library of the master was replaced since its start."""
+        self.is_update_due = False
+        if self._master is not None and await asyncio.to_thread(program_files.is_outdated, self._loaded):
+            return True
+        self.update_problem = ""
+        return False
+
+    async def try_update(self, text: str) -> None:
+        """Test a configuration with the installed program, and set `is_update_due` or `update_problem`."""
+        async with self._testing:
+            try:
+                problem = await asyncio.to_thread(self._test, text, _installed_program)
+            except Unavailable as error:
+                problem = error.message
+            self._tested = "" if problem else text
+            self.is_update_due = not problem
+            self.update_problem = problem if self._master is not None else ""
+
     async def test(self, text: str) -> str:
         """What `nginx -t` has against a configuration; empty: nothing. Raises Unavailable."""
         async with self._testing:
-            problem = "" if text == self._tested else await asyncio.to_thread(self._test, text)
+            problem = "" if text == self._tested else await asyncio.to_thread(self._test, text, self._program)
             self._tested = "" if problem else text
             return problem
 
@@ -93,15 +125,14 @@ class Nginx:
         """Start or reload. When this returns, every new connection gets this configuration. Raises Unavailable."""
         if problem := await self.test(text):
             raise Unavailable(problem)
+        if self.update_problem and self.served != self._sockets:
+            raise Unavailable(self.update_problem)
         try:
-            command, workers = await asyncio.to_thread(self._prepare, text)
+            workers = await asyncio.to_thread(self._prepare, text)
             self.is_in_doubt = True
-            if self._master is None or self.served != self._sockets:
+            if self._master is None or self.served != self._sockets or self.is_update_due:
                 async with self._testing:  # a test binds the socket for a moment
-                    await self._retire()
-                    await asyncio.to_thread(self._revision_socket.unlink, missing_ok=True)
-                    self._start(command)
-                    await self._until_applied(revision, workers)
+                    await self._replace_master(revision, workers)
             else:
                 os.kill(self._master.pid, signal.SIGHUP)
                 await self._until_applied(revision, workers)
@@ -164,18 +195,20 @@ class Nginx:
     def installed_version(self) -> tuple[int, ...]:
         """The version of the installed nginx. Empty: unknown; `test` says why. It blocks."""
         try:
-            return _version(self._command(_FILE)[0])
+            return _version(_installed_program())
         except (Unavailable, OSError, subprocess.TimeoutExpired):
             return ()
 
-    def _command(self, file: str) -> list[str]:
-        program = find_nginx()
-        if program is None:
-            raise Unavailable(NO_NGINX)
+    def _program(self) -> str:
+        """The program that would get the next configuration. The kernel still has that of the master, although it is deleted."""
+        master = self._master
+        return f"/proc/{master.pid}/exe" if master is not None and self.update_problem else _installed_program()
+
+    def _command(self, program: str, file: str) -> list[str]:
         return [program, "-e", ERROR_LOG, "-p", f"{self.folder}/", "-c", file]
 
-    def _test(self, text: str) -> str:
-        command = self._command(_TRIED)
+    def _test(self, text: str, find_program: Callable[[], str]) -> str:
+        command = self._command(find_program(), _TRIED)
         try:
             _check_version(command[0])
             self.folder.mkdir(mode=0o700, exist_ok=True)
@@ -190,14 +223,25 @@ class Nginx:
         lines = done.stderr.decode(errors="replace").splitlines() or ["nginx -t has failed"]
         return next((line for line in lines if "[emerg]" in line), lines[-1]) if done.returncode else ""
 
-    def _prepare(self, text: str) -> tuple[list[str], list[psutil.Process]]:
-        """Write the file. Returns the command, and the present workers."""
+    def _prepare(self, text: str) -> list[psutil.Process]:
+        """Write the file. Returns the present workers."""
         write_file(self.folder / _FILE, text.encode())
         (self.folder / ERROR_LOG).write_bytes(b"")
         with contextlib.suppress(psutil.Error):  # it has just ended
             if (master := self._master) is not None:
-                return self._command(_FILE), psutil.Process(master.pid).children()
-        return self._command(_FILE), []
+                return psutil.Process(master.pid).children()
+        return []
+
+    async def _replace_master(self, revision: str, workers: list[psutil.Process]) -> None:
+        program = await asyncio.to_thread(_installed_program)
+        signature = await asyncio.to_thread(program_files.signature_of, program)  # first, so that no update goes unnoticed
+        await self._retire()
+        await asyncio.to_thread(self._revision_socket.unlink, missing_ok=True)
+        pid = self._start(self._command(program, _FILE))
+        self._loaded = signature
+        self.is_update_due = False
+        await self._until_applied(revision, workers)
+        self._loaded = {**await asyncio.to_thread(program_files.loaded_by, pid), **signature}
 
     async def _retire(self) -> None:
         """Let a running master finish its connections. New ones wait in the sockets for its successor."""
@@ -210,8 +254,8 @@ class Nginx:
             while master in self._former and await asyncio.to_thread(self._revision_socket.exists):  # noqa: ASYNC110
                 await asyncio.sleep(_POLL_S)
 
-    def _start(self, command: list[str]) -> None:
-        """Start the master.
+    def _start(self, command: list[str]) -> int:
+        """Start the master, and return its pid.
 
         Do not call it in a thread: the kernel would send the signal for the end of the parent when that thread ends.
         """
@@ -233,6 +277,7 @@ class Nginx:
         self.served = list(self._sockets)
         watched = linux.watch_child(self._master.pid)
         self._loop.add_reader(watched, self._ended, self._master, watched)
+        return self._master.pid
 
     def _ended(self, master: subprocess.Popen[bytes], watched: int) -> None:
         self._loop.remove_reader(watched)
@@ -241,10 +286,10 @@ class Nginx:
         master.poll()
         if master in self._former:
             self._former.remove(master)
-            return
-        self._master, self.text, self.served = None, "", []
-        self.kill()  # a former master would remove the pid file of the next one
-        self._is_gone.set()
+        else:
+            self._master, self.text, self.served = None, "", []
+            self.update_problem = ""
+            self._is_gone.set()
         self._has_ended.set()
 
     async def _until_applied(self, revision: str, workers: list[psutil.Process]) -> None:
@@ -285,6 +330,12 @@ def _has_requests(master_pid: int, ports: set[int], awaited: set[Endpoint] | Non
 def _kill_group(master_pid: int) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.killpg(master_pid, signal.SIGKILL)
+
+
+def _installed_program() -> str:
+    if (program := find_nginx()) is None:
+        raise Unavailable(NO_NGINX)
+    return program
 
 
 def _run(*command: str) -> subprocess.CompletedProcess[bytes]:

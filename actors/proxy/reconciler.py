@@ -1,7 +1,7 @@
 """This part of the proxy manager makes nginx serve the stored entries.
 
 One task works in rounds. Each round renders the configuration, and starts or reloads nginx if it does not run with that text.
-So changes that come together share a reload, and the same task restarts an nginx that has ended.
+So changes that come together share a reload, and the same task restarts an nginx that has ended or was updated.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from majula.proxy.settings import ProxySettings
 
 # Two rounds, and so two reloads, begin at least this far apart.
 _MIN_INTERVAL_S = 0.2
-# Without any change, a round runs after this time, to read the certificates and to look for a missing nginx.
+# Without any change, a round runs after this time, to read the certificates and to look for a missing or updated nginx.
 _IDLE_INTERVAL_S = 5.0
 
 
@@ -147,6 +147,8 @@ class NginxReconciler:
     def findings(self) -> Iterator[Finding]:
         if self.problem:
             yield findings.NGINX_FAILING(self.problem)
+        if problem := self.nginx.update_problem:
+            yield findings.NGINX_OUTDATED(f"nginx was updated or removed, but the former program goes on serving: {problem}")
         if self.nginx.is_running and self._machine.is_root:
             yield findings.NGINX_AS_ROOT("the workers of nginx run as root, so a fault in nginx gives a visitor the machine")
         if self._authorities.problem and _any_needs_authorities(self._store.entries):
@@ -178,6 +180,7 @@ class NginxReconciler:
         except Unavailable as error:
             problem = error.message
 
+        await asyncio.to_thread(self.nginx.keep_pid_file)
         if not self.nginx.is_running:
             self._maybe_served.clear()
         if problem and problem != self.problem:
@@ -188,15 +191,13 @@ class NginxReconciler:
     async def _apply(self, entries: Entries) -> None:
         """Make nginx serve these entries, or raise Unavailable."""
         await self._prepare_files(entries)
-        if not self.nginx.text:  # A running master stays at its version when the program is upgraded.
-            version = await asyncio.to_thread(self.nginx.installed_version)
-            self._machine = replace(self._machine, nginx_version=version)
+        await self._choose_program(entries)
         await self._open_ports(entries)
 
         machine = self._machine  # `validate` may replace it during the awaits below.
         rendered = await asyncio.to_thread(self._render, entries, machine)
         await self._targets.issue_permit()
-        if rendered.text == self.nginx.text and not self.nginx.is_in_doubt:
+        if rendered.text == self.nginx.text and not self.nginx.is_in_doubt and not self.nginx.is_update_due:
             self._maybe_served = set(entries.proxies)
             return
 
@@ -205,8 +206,20 @@ class NginxReconciler:
             async with self._store.changing:
                 await asyncio.to_thread(self._authorities.remove_old_copies, machine.ca_file)
 
+    async def _choose_program(self, entries: Entries) -> None:
+        """Render for the installed nginx if none runs, or if it is an update that takes these entries."""
+        is_outdated = await self.nginx.look_for_update()
+        if self.nginx.text and not is_outdated:
+            return
+        version = await asyncio.to_thread(self.nginx.installed_version)
+        if is_outdated:
+            rendered = await asyncio.to_thread(self._render, entries, replace(self._machine, nginx_version=version))
+            await self.nginx.try_update(rendered.text)
+        if not self.nginx.update_problem:
+            self._machine = replace(self._machine, nginx_version=version)
+
     async def _start_or_reload(self, entries: Entries, rendered: _Rendered) -> None:
-        was_running = bool(self.nginx.text)
+        is_reload = bool(self.nginx.text) and not self.nginx.is_update_due
 
         # The sockets of new targets must be open before nginx uses them.
         await self._targets.open()
@@ -216,7 +229,7 @@ class NginxReconciler:
             await self.nginx.apply(rendered.text, rendered.revision)
         self._maybe_served = set(entries.proxies)
 
-        if was_running:
+        if is_reload:
             self._actor.event("proxy.reloaded", revision=rendered.revision)
         else:
             self._actor.event("proxy.started", revision=rendered.revision)

@@ -101,6 +101,23 @@ async def nginx_ends_and_its_installation_is_broken(stage):
     program.symlink_to(nginx())
 
 
+@scene(Expected(findings.NGINX_OUTDATED, ROLE, "not binary compatible"))
+async def nginx_is_replaced_by_a_broken_one(stage):
+    program = stage.folder / "bin" / "nginx"
+    program.parent.mkdir()
+    program.symlink_to(nginx())
+    await start(stage, environment={"PATH": f"{program.parent}:{os.environ['PATH']}"})
+    await stage.watched.until_said("proxy.started")
+    yield
+    broken = program.with_name("broken")
+    broken.write_text("#!/bin/sh\necho 'nginx: [emerg] module is not binary compatible' >&2\nexit 1\n")
+    broken.chmod(0o755)
+    broken.replace(program)
+    yield
+    broken.symlink_to(nginx())
+    broken.replace(program)
+
+
 @scene(Expected(findings.NGINX_AS_ROOT, ROLE, "the workers of nginx run as root"))
 async def root_enables_the_proxy(stage):
     nginx()
