@@ -50,7 +50,9 @@ for nginx, put this into the server block of each host:
     location / {{
         proxy_pass http://{upstream};
         proxy_http_version 1.1;
-        proxy_set_header Host $http_host;
+        set $visited_host $http_host;
+        if ($visited_host = "") {{ set $visited_host $host; }}  # HTTP/3
+        proxy_set_header Host $visited_host;
         proxy_set_header X-Forwarded-For $remote_addr;
         proxy_set_header X-Forwarded-Proto $scheme;
         proxy_set_header Upgrade $http_upgrade;

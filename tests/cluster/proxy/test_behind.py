@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import json
 import shutil
 import socket
+import ssl
 import textwrap
 
 import aiohttp
@@ -76,6 +78,21 @@ async def test_service_gets_the_visitors_address_and_scheme(tmp_path, front):
         async with visitor("127.0.0.9") as session, session.ws_connect(f"{url}/ws", server_hostname="photos.test") as echo:
             await echo.send_str("hello")
             assert await echo.receive_str() == "hello"
+
+
+async def test_recipe_for_nginx_keeps_the_visitors_port_and_needs_no_header_host(tmp_path):
+    """By HTTP/3 nginx has the host only in `$host`, as it has for a request that names it in its first line."""
+
+    async def host_at_service(head):
+        reader, writer = await asyncio.open_connection("127.0.0.1", https, ssl=unverified)
+        with contextlib.closing(writer):
+            writer.write(f"{head}\r\n\r\n".encode())
+            return json.loads((await reader.read()).partition(b"\r\n\r\n")[2])["Host"]
+
+    (https,), unverified = free_ports(1), ssl._create_unverified_context()
+    async with Service() as service, running(nginx(tmp_path, https, service.port), tmp_path, https):
+        assert await host_at_service("GET / HTTP/1.0\r\nHost: photos.test:8443") == "photos.test:8443"
+        assert await host_at_service("GET https://photos.test/ HTTP/1.0") == "photos.test"
 
 
 async def test_only_the_named_address_is_trusted_and_only_until_direct(tmp_path):
