@@ -1,10 +1,11 @@
-"""Take over a data directory on a volume, whose mount may have changed the modes of its files. All functions block.
+"""Take over a data directory on a volume, whose files may have other modes or dates than the node gave them. All functions block.
 
 With `fsGroup`, Kubernetes gives a group of the pod access to every file of a volume, by default at each start of the pod.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -32,10 +33,11 @@ _OF_DATA_DIR: Final = (
 what it has. A change of `authority/stamp-*` would count as a restore."""
 
 _OF_DBPATH: Final = ("raft.sqlite3*",)
+_LEVELS: Final = 4  # as in `data_dir/raft/group/file`
 
 
 def take_over(loaded: LoadedConfig) -> tuple[str, ...]:
-    """Make the node's files private again. Returns one line for the log if that was necessary.
+    """Make the node's files private again, and repair their dates. Returns a line for the log for each that was necessary.
 
     Raises:
         NodeExit: the data directory is that of another user (BAD_CONFIG).
@@ -43,10 +45,43 @@ def take_over(loaded: LoadedConfig) -> tuple[str, ...]:
     config = loaded.config
     data_dir = Path(config.data_dir)
     _refuse_other_owner(data_dir, has_key=has_links(config) or isinstance(config, ServerNode))
-    paths = [*map(Path, watched_paths(config, loaded.secret_files).keys), *_below(data_dir, _OF_DATA_DIR)]
-    paths += _below(Path(config.run_dir), (LOCK,))
+    return (*_repair_dates(loaded), *_repair_modes(loaded))
+
+
+def _own_paths(loaded: LoadedConfig) -> list[Path]:
+    config = loaded.config
+    paths = [*_below(Path(config.data_dir), _OF_DATA_DIR), *_below(Path(config.run_dir), (LOCK,))]
     for group in config.raft:
         paths += _below(Path(group.dbpath), _OF_DBPATH)
+    return paths
+
+
+def _repair_dates(loaded: LoadedConfig) -> tuple[str, ...]:
+    """Where `time_t` has 32 bits, `stat` fails for a file dated after 2038, as a machine with a wrong clock may have left it."""
+    repaired: set[Path] = set()
+    for _ in range(_LEVELS):  # such a folder hides its files
+        late = [path for path in (loaded.path, *_own_paths(loaded)) if path is not None and _is_too_late(path)]
+        if not late:
+            break
+        for path in late:
+            with suppress(OSError):  # whoever needs the file says why it cannot be read
+                os.utime(path)
+                repaired.add(path)
+    if not repaired:
+        return ()
+    return (f"gave today's date to {len(repaired)} of the node's files, because this system cannot read dates after 2038",)
+
+
+def _is_too_late(path: Path) -> bool:
+    try:
+        os.stat(path)
+    except OSError as error:
+        return error.errno == errno.EOVERFLOW
+    return False
+
+
+def _repair_modes(loaded: LoadedConfig) -> tuple[str, ...]:
+    paths = [*map(Path, watched_paths(loaded.config, loaded.secret_files).keys), *_own_paths(loaded)]
     count = _make_private(path for path in paths if not os.path.isdir(path))
     if not count:
         return ()  # then a folder's mode is the operator's choice
@@ -63,8 +98,13 @@ def _below(folder: Path, patterns: Iterable[str]) -> Iterator[Path]:
     folder = Path(os.path.realpath(folder))
     yield folder
     for pattern in patterns:
-        with suppress(OSError):  # whoever needs the folder says why it cannot be read
-            yield from (path for path in folder.glob(pattern) if Path(os.path.realpath(path)) == path)
+        found: list[Path] = []
+        try:
+            found += folder.glob(pattern)
+        except OSError as error:  # whoever needs the folder says why it cannot be read
+            if error.errno == errno.EOVERFLOW:
+                found.append(Path(error.filename))
+        yield from (path for path in found if Path(os.path.realpath(path)) == path)
 
 
 def _make_private(paths: Iterable[Path]) -> int:

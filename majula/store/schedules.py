@@ -8,7 +8,6 @@ clock that is set back repeats jobs. So a schedule follows the clock in both dir
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from hashlib import blake2s
 from typing import Final, Protocol
 
@@ -95,7 +94,14 @@ def _latest_due(times: DueTimes, first_due: int, now: int) -> int:
     """It is the first second whose next due time is still to come. Years may have passed, so this does not count them through."""
     if times.next_after(first_due) > now:
         return first_due
-    return first_due + bisect_right(range(first_due, now), now, key=times.next_after)
+    low, high = first_due, now
+    while low < high:  # not by `bisect`: on a 32-bit system, its indices span only 68 years
+        middle = (low + high) // 2
+        if times.next_after(middle) > now:
+            high = middle
+        else:
+            low = middle + 1
+    return low
 
 
 def _run_with(state: ScheduleState, due: int) -> Run | None:

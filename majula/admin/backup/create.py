@@ -152,7 +152,7 @@ def _node_file(given: str | None) -> Path:
     if given is not None:
         return Path(given).absolute()
     for file in (folders.node_file(), Path(folders.FILE_NAME).absolute()):
-        if file.exists():
+        if os.access(file, os.F_OK):  # not by `stat`, which a 32-bit system may refuse for a date after 2038
             return file
     raise NodeExit(USAGE, "this user has no node of `majula up` or `join`: name the file of another node with --config")
 
