@@ -13,7 +13,7 @@ STOPPED = "stopped"
 try:
     import setproctitle
 except ImportError:
-    setproctitle = None  # type: ignore[assignment]  # Windows does not get it
+    setproctitle = None  # type: ignore[assignment]  # Windows and 32-bit systems do not get it
 
 _title = ""
 

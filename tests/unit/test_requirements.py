@@ -50,6 +50,22 @@ def test_windows_on_arm_needs_no_setproctitle() -> None:
     assert "setproctitle" in allowed().keys() - allowed("win32", "ARM64").keys()
 
 
+@pytest.mark.parametrize("machine", ["i686", "i386", "x86", "armv6l", "armv7l", "armv8l", "arm", "s390x", "mips", ""])
+def test_uvloop_and_setproctitle_are_not_required_where_they_have_no_wheel(machine: str) -> None:
+    assert allowed().keys() - allowed("linux", machine).keys() == {"uvloop", "setproctitle"}
+
+
+@pytest.mark.parametrize("where", ["linux x86_64", "linux aarch64", "darwin x86_64", "darwin arm64"])
+def test_uvloop_and_setproctitle_are_required_where_they_have_wheels(where: str) -> None:
+    assert {"uvloop", "setproctitle"} <= allowed(*where.split()).keys()
+
+
+def test_each_line_that_installs_with_uv_compiles_bytecode() -> None:
+    pages = [REPOSITORY / "README.md", *REPOSITORY.glob("docs/**/*.md")]
+    lines = [line for page in pages for line in re.findall(r"uv tool install [^`\n]+", page.read_text(encoding="utf-8"))]
+    assert lines and [line for line in lines if "--compile-bytecode" not in line] == []
+
+
 def test_thespian_is_capped_at_the_minor_version_that_is_tested() -> None:
     major, minor = map(int, metadata.version("thespian").split(".")[:2])
     assert f"{major}.{minor + 1}.0" not in allowed()["thespian"]
