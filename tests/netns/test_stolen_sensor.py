@@ -34,6 +34,27 @@ with majula.sync.connect() as client:
     client.run_until_stopped()
 """
 
+# Greets each connection.
+SERVICE = """
+import socket
+listener = socket.create_server(("127.0.0.1", 3000))
+print("ready", flush=True)
+while True:
+    with listener.accept()[0] as connection:
+        connection.sendall(b"hello")
+"""
+
+# Prints the greeting, or why there is none.
+VISITOR = """
+import socket, majula.sync
+try:
+    with majula.sync.connect() as client, client.tunnel("vps", 3000) as address:
+        print(socket.create_connection(address.split(":")).makefile().read())
+except (OSError, majula.MajulaError) as error:
+    print(error)
+print("ready", flush=True)
+"""
+
 
 def rights_and_removal() -> tuple[list[Block], list[Block]]:
     blocks = document(GUIDE)
@@ -153,6 +174,17 @@ def test_its_store_readings_gets_no_reading_and_does_not_stop_the_real_one(site:
     site.set_interval("sensor-1", 0.5)
     server.until_printed("sensor-1 reading …", after=server.mark(), count=6)  # a conflict begins after a second
     assert thief.run("majula store peek readings --json") == ""
+
+
+def test_it_reaches_what_the_server_offers_to_all_until_the_nodes_are_named(site: Site, thief: Machine) -> None:
+    server = site.machines["vps"]
+    start(server, SERVICE)
+    server.run("majula expose 3000 && mkdir shared && echo hello >shared/note && majula share shared")
+    assert start(thief, VISITOR).lines[0] == "hello"
+    thief.run("majula cp vps:note .")
+    server.run("majula expose 3000 --to laptop --yes && majula share shared --remove && majula share shared --to laptop")
+    assert start(thief, VISITOR).lines[0] != "hello"
+    thief.run("majula cp vps:note again", succeeds=False)
 
 
 def test_invite_of_the_image_admits_no_name_that_is_taken_or_has_other_rights(site: Site, thief: Machine) -> None:
