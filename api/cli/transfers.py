@@ -15,6 +15,7 @@ from shutil import get_terminal_size
 from typing import TYPE_CHECKING, Any
 
 import click
+from msgspec.structs import replace
 
 from majula.api.cli.exits import FAILED, exit_code, print_error, unfinished
 from majula.api.cli.help_page import Command
@@ -26,7 +27,7 @@ from majula.system.files import quoted
 from majula.system.folders import has_drive, matching_paths, with_home, with_slashes
 from majula.system.terminal import is_terminal
 from majula.transfer import operations as transfer
-from majula.transfer.operations import FileLine, TransferLine
+from majula.transfer.operations import NO_TIMES, FileLine, TransferLine
 
 if TYPE_CHECKING:
     from majula.api.sdk import Client, State, Transfer
@@ -191,6 +192,7 @@ async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], 
     code = 0
     waiting = deque(starts)
     started: deque[tuple[TransferLine, Transfer]] = deque()
+    warned: set[str] = set()
 
     def on_state(state: State) -> None:
         if started and state.name == "disconnected":
@@ -205,7 +207,7 @@ async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], 
                         copy = waiting[0](client)
                         started.append((await copy.start(), copy))
                     else:
-                        await _follow(options, started[0][1])
+                        await _follow(options, started[0][1], warned)
                 except MajulaError as error:
                     print_error(error)
                     code = code or (FAILED if isinstance(error, Cancelled) else exit_code(error))
@@ -220,7 +222,7 @@ async def _follow_all(options: NodeOptions, starts: Sequence[Callable[[Client], 
     return code
 
 
-async def _follow(options: NodeOptions, copy: Transfer) -> None:
+async def _follow(options: NodeOptions, copy: Transfer, warned: set[str]) -> None:
     has_bar = is_terminal(sys.stderr) and not options.as_json
     reason = ""  # of the last wait: each is told once
     line: TransferLine | None = None
@@ -238,13 +240,28 @@ async def _follow(options: NodeOptions, copy: Transfer) -> None:
     except Incomplete as error:
         if line is None or options.as_json:  # the start itself has answered so
             raise
-        _print_result(line)
+        _print_result(_warn_of_times(line, warned))
         raise Incomplete(f"the copy {'would be' if line.dry_run else 'is'} incomplete: see above", **error.detail) from None
     finally:
         if has_bar:
             draw(_ERASE, err=True)
     if line is not None and not options.as_json:
-        _print_result(line)
+        _print_result(_warn_of_times(line, warned))
+
+
+def _warn_of_times(line: TransferLine, warned: set[str]) -> TransferLine:
+    """Warn of lost times once for all sources. Returns the line without that omission, as no file is missing for it.
+
+    Args:
+        warned: the reasons that were printed; it adds to them.
+    """
+    lost = next((one for one in line.omissions if not one.is_error and one.reason.startswith(NO_TIMES)), None)
+    if lost is None:
+        return line
+    if lost.reason not in warned:
+        warned.add(lost.reason)
+        _note(printable(f"warning: {lost.path}: {lost.reason}"))
+    return replace(line, omissions=tuple(one for one in line.omissions if one is not lost), left_out=line.left_out - 1)
 
 
 def _print_result(line: TransferLine) -> None:

@@ -44,6 +44,9 @@ RUNS_NODES: Final = sys.platform in ("linux", "darwin", "win32")
 FULL_DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """A write fails with one of these at the limit of the disk, of a quota, or of a file's size."""
 
+REFUSED_ATTRIBUTE_ERRORS: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS)
+"""A disk refuses an owner, a mode or a time with one of these. FAT does, and a mount that shows all files as another user's."""
+
 
 def lacks_pidfd() -> bool:
     """Whether this is a Linux on which only the layout `single` runs, although the default is another one."""

@@ -9,7 +9,7 @@ Read in this order:
 - `protocol`: what the two ends say. `job`: a transfer at the node that was asked, and when it tries again.
 - `sending`, `receiving`: the two ends. They use the disk, through the modules below.
 - `listing`, `exclusions`: what the sender offers. `planning`, `writing`: what the receiver has to do, and how it does it.
-- `attributes`: modes, times and outward links.
+- `attributes`: modes, times and outward links. `comparing`: whether a file is there, on a disk that refuses times.
 - `folders`: opens paths without following links. `partial`: an incomplete file with its journal. `targets`: who writes where.
 
 All calls to the disk that differ between systems are those of `majula.system.folders`.

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 from typing import Final
 
+from majula.system import REFUSED_ATTRIBUTE_ERRORS
 from majula.transfer.protocol import Entry
 
 _SECOND_NS: Final = 10**9
@@ -26,6 +28,18 @@ def has_time(found: os.stat_result, entry: Entry) -> bool:
 def is_copy(found: os.stat_result, entry: Entry) -> bool:
     """Whether it is a file with the entry's size and time."""
     return stat.S_ISREG(found.st_mode) and found.st_size == entry.size and has_time(found, entry)
+
+
+def may_be_time_of_arrival(found: os.stat_result) -> bool:
+    """Whether a coarse clock shows the time at which the file was written. The source may have changed within that tick."""
+    return not found.st_mtime_ns % 10**7 and abs(found.st_ctime_ns - found.st_mtime_ns) <= _FAT_TICK_NS
+
+
+def refusal_of_time(error: OSError | OverflowError) -> str:
+    """Why a time was not set, if the copy is good without it. Empty: the error has another cause."""
+    if isinstance(error, OverflowError) or error.errno in (errno.EOVERFLOW, errno.ERANGE):
+        return "a time is out of its range, which ends in 2038 on a 32-bit system"
+    return str(error.strerror) if error.errno in REFUSED_ATTRIBUTE_ERRORS else ""
 
 
 def exact_mode(entry: Entry) -> int:

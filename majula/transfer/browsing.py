@@ -133,8 +133,15 @@ def _names_after(folder: int, after: bytes) -> Iterator[bytes]:
 def _line(place: Place, folder: int, names: Names) -> FileLine | None:
     """The line of one entry of a folder; None: it is gone, or no other node may know of it."""
     name = names[-1]
-    found = status_of(folder, name)
-    if found is None or name.endswith((PARTIAL, JOURNAL)) or is_own(place, names, found):
+    if name.endswith((PARTIAL, JOURNAL)):
+        return None
+    try:
+        found = status_of(folder, name)
+    except OSError as error:
+        if error.errno != errno.EOVERFLOW:  # a time after 2038, on a 32-bit system
+            raise
+        return None if is_own(place, names, None) else FileLine(_text(name), "other", 0, 0, "")
+    if found is None or is_own(place, names, found):
         return None
     mode, modified = stat.S_IMODE(found.st_mode), _modified(found)
     if stat.S_ISDIR(found.st_mode):

@@ -38,7 +38,7 @@ _ERRORS: Final[dict[int | None, type[MajulaError]]] = {
     **dict.fromkeys(FULL_DISK_ERRORS, DiskFull),
     errno.EFBIG: InvalidRequest,  # free space would not help this file
     **dict.fromkeys((errno.EACCES, errno.EPERM, errno.EROFS), PermissionDenied),
-    **dict.fromkeys((errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL), InvalidRequest),
+    **dict.fromkeys((errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL, errno.EOVERFLOW), InvalidRequest),
     **dict.fromkeys((errno.EMFILE, errno.ENFILE, errno.ENOMEM), Overloaded),
 }
 
@@ -83,18 +83,25 @@ class Tree:
         while waiting:
             with contextlib.suppress(PermissionError, FileNotFoundError, InvalidRequest):
                 for path, found in self.children(waiting.pop()):
+                    if found is None:
+                        continue
                     if stat.S_ISDIR(found.st_mode):
                         waiting.append(path)
                     yield path, found
 
-    def children(self, names: Names) -> Iterator[tuple[Names, os.stat_result]]:
-        """What is in a folder, with its path from the root."""
+    def children(self, names: Names) -> Iterator[tuple[Names, os.stat_result | None]]:
+        """What is in a folder, with its path from the root. None: a 32-bit Python cannot hold the status, as after 2038."""
         if len(names) >= MOST_LEVELS:
             raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
         with closing(os.dup(self.folder(names))) as folder:  # the caller may ask for other folders meanwhile
             for name in names_in(folder):
-                if found := status_of(folder, name):
-                    yield (*names, name), found
+                try:
+                    if found := status_of(folder, name):
+                        yield (*names, name), found
+                except OSError as error:
+                    if error.errno != errno.EOVERFLOW:
+                        raise
+                    yield (*names, name), None
 
     def free_bytes(self, names: Names) -> int:
         """The free bytes of the disk on which this folder is, or would be."""
@@ -143,6 +150,11 @@ def open_plain(folder: int, name: bytes, flags: int, *, may_be_linked: bool = Fa
 def not_plain(names: Names) -> InvalidRequest:
     """The refusal of a link or a special file."""
     return InvalidRequest(f"a link or a special file is neither copied nor replaced: {shown(names)}")
+
+
+def target_exists(names: Names) -> Conflict:
+    """The refusal to replace a file or link."""
+    return Conflict(f"the target exists, and overwrite is not given: {shown(names)}")
 
 
 def check_not_database(names: Names, found: os.stat_result) -> None:
@@ -242,6 +254,8 @@ def cause_of(error: OSError | MajulaError) -> str:
     """The words for a report or a refusal."""
     if isinstance(error, MajulaError):
         return error.message
+    if error.errno == errno.EOVERFLOW:
+        return "its status is too large for a 32-bit system (if its time is after 2038, `touch` it)"
     return "a link or a file is in the way" if error.errno in (errno.ENOTDIR, errno.ELOOP) else str(error.strerror)
 
 

@@ -82,7 +82,9 @@ class Listing:
             known = len(self.files), len(self.others), len(waiting)
             try:
                 for names, found in self._tree.children(folder):
-                    if self._add(names, found):
+                    if found is None:
+                        self._lacks_status(names)
+                    elif self._add(names, found):
                         waiting.append((names, found))
                     if len(self.files) > MOST_FILES or len(self.others) + len(waiting) > MOST_OTHERS:
                         raise LimitReached(
@@ -134,6 +136,12 @@ class Listing:
         self.files.append(
             Entry(self._path(names), found.st_size, found.st_mtime_ns, bool(mode & stat.S_IXUSR), mode, hole_bytes=holes)
         )
+
+    def _lacks_status(self, names: Names) -> None:
+        """Leave out a path of unknown kind, unless a pattern excludes it as one kind or the other."""
+        below = names[len(self._source.names) :]
+        if not any(self._exclusions.excludes(below, is_folder=is_folder) for is_folder in (False, True)):
+            self._cannot_read(names, OSError(errno.EOVERFLOW, os.strerror(errno.EOVERFLOW)))
 
     def _cannot_read(self, names: Names, error: OSError | InvalidRequest) -> None:
         if stops_all(error) or not self._can_report:  # a node of 0.1.0 would call the rest `done`

@@ -20,6 +20,9 @@ State = Literal["queued", "running", "waiting", "done", "failed", "cancelled"]
 
 FINAL: tuple[State, ...] = ("done", "failed", "cancelled")
 
+NO_TIMES = "the target does not keep modification times"
+"""How the reason of that omission begins. A transfer has at most one, and it is no error."""
+
 
 class TransferStartRequest(msgspec.Struct, frozen=True):
     """A request for the operation `transfers.start`. direction: `upload` copies to the other node. peer: the other node.

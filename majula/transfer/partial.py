@@ -259,7 +259,7 @@ class PartialFile:
         raise WrongDigest(f"block {number} of the partial file was damaged on the disk: {shown((self.name,))}", block=block)
 
     def complete(self) -> None:
-        """Set its time."""
+        """Set its time. Also raises OverflowError."""
         set_file_time(self._data, self._entry.modified_ns)
 
     def discard(self) -> None:

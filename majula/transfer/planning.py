@@ -1,4 +1,7 @@
-"""What a receiver has to do: it compares the sender's list with its disk, and changes nothing but earlier partial files."""
+"""What a receiver has to do: it compares the sender's list with its disk, and changes nothing but earlier partial files.
+
+Size and time tell whether the target has a file already. On a disk that refuses times, size and content do.
+"""
 
 from __future__ import annotations
 
@@ -7,16 +10,34 @@ import os
 import stat
 from collections import Counter
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, Literal
 
 from msgspec import Struct
 
 from majula.errors import Conflict, InvalidRequest
 from majula.system import NAME
-from majula.system.folders import HAS_LINKS, folded, name_problem, read_link, stored_bytes
-from majula.transfer.attributes import exact_mode, has_time, is_copy, points_outward
+from majula.system.folders import (
+    HAS_LINKS,
+    folded,
+    name_problem,
+    read_link,
+    set_folder_time,
+    status_of_open,
+    stored_bytes,
+)
+from majula.transfer.attributes import exact_mode, has_time, is_copy, may_be_time_of_arrival, points_outward, refusal_of_time
 from majula.transfer.exclusions import Exclusions
-from majula.transfer.folders import Tree, cause_of, check_not_database, check_not_own, not_plain, stops_all
+from majula.transfer.folders import (
+    Tree,
+    cause_of,
+    check_not_database,
+    check_not_own,
+    is_plain,
+    not_plain,
+    stops_all,
+    target_exists,
+)
+from majula.transfer.operations import NO_TIMES
 from majula.transfer.partial import recover
 from majula.transfer.protocol import BLOCK_BYTES, SKIP, VERSION, Change, Entry, Offer, Options, Progress, Request
 from majula.transfer.settings import MOST_LEVELS, Names, Place, checked, shown
@@ -40,6 +61,8 @@ class Step(Struct, gc=False):
     """Bytes that need not be sent. `SKIP`: it is there, apart from mode and time."""
     is_same: bool = False
     """The content is there, but cannot get its mode in place."""
+    is_compared: bool = False
+    """Only the content can tell whether the file is there. So its bytes are sent, and compared instead of written."""
 
 
 class Plan:
@@ -57,6 +80,8 @@ class Plan:
         self._missing: set[Names] = set()  # folders
         self._twins: set[Names] = set()
         self._spellings: dict[Names, set[bytes]] = {}
+        self._folders_with_times: set[Names] = set()
+        self._has_named_times = False
         # Whose flag counts is decided here: the other node cannot allow itself outward links.
         self._allows_outward = place.outward_links
         if request.action == "send":
@@ -111,6 +136,16 @@ class Plan:
         except (OSError, Conflict, InvalidRequest) as error:
             self.give_up(step, error)
 
+    @contextlib.contextmanager
+    def setting_time(self, step: Step) -> Iterator[None]:
+        """Go on if the disk refuses the time that the block sets."""
+        try:
+            yield
+        except (OSError, OverflowError) as error:
+            if not (cause := refusal_of_time(error)):
+                raise
+            self._name_lost_times(step, cause)
+
     def is_in_omitted_folder(self, step: Step) -> bool:
         """Whether a step lies in an omitted folder. Ask for folders before their contents: the answer is passed down."""
         if step.names[:-1] in self._omitted and step.entry.kind == "folder":
@@ -138,7 +173,7 @@ class Plan:
             return
         _check_kind(step, found)
         if not self.request.overwrite and not step.is_same:
-            raise Conflict(f"the target exists, and overwrite is not given: {shown(step.names)}")
+            raise target_exists(step.names)
 
     def needs_mode(self, step: Step) -> bool:
         """Whether what is there differs from the exact mode."""
@@ -149,7 +184,7 @@ class Plan:
     def changes(self) -> Iterator[Change]:
         for step in (*self.folders, *self.files, *self.links):
             entry, path = step.entry, self.offer.path_of(step.entry)
-            if step.found is None or step.offset != SKIP:
+            if step.found is None or (step.offset != SKIP and not step.is_compared):
                 yield Change(path, entry.kind, "create" if step.found is None else "replace", entry.size)
             elif self.needs_mode(step) or (self.offer.version >= VERSION and not has_time(step.found, entry)):
                 yield Change(path, entry.kind, "update")
@@ -178,9 +213,10 @@ class Plan:
         created = [step for step in (*self.folders, *self.links) if step.found is None]
         peak = grown = LEAST_BYTES * len(created)
         for batch in batches:
-            grown += sum(_added_bytes(step, on_disk=on_disk) for step in batch)
+            written = [step for step in batch if not step.is_compared]
+            grown += sum(_added_bytes(step, on_disk=on_disk) for step in written)
             peak = max(peak, grown)
-            grown -= sum(_freed_bytes(step.found, on_disk=on_disk) for step in batch if step.found is not None)
+            grown -= sum(_freed_bytes(step.found, on_disk=on_disk) for step in written if step.found is not None)
         return peak
 
     def _look(self, step: Step) -> bool:
@@ -250,10 +286,14 @@ class Plan:
             self.progress.leave_out(self.offer.path_of(entry), "setuid and setgid of a file are never copied", is_error=False)
         # A resumed transfer may have broken off between its last rename and `Done`.
         may_skip = self.offer.is_folder or request.is_resumed or (self.is_exact and not request.overwrite)
-        if existing is not None and may_skip and is_copy(existing, entry):
+        if existing is not None and may_skip and is_copy(existing, entry) and self._trusts_time(step, existing):
             # A new mode would also be that of the file's other names, which may lie outside the share.
             step.is_same = self.needs_mode(step) and existing.st_nlink > 1 and not self.place.is_trusted
             step.offset = 0 if step.is_same else SKIP
+        elif existing is not None and may_skip and self._must_compare(step, existing):
+            step.is_compared = True
+            self.files.append(step)
+            return
         elif not self._may_replace(step):
             return
         parent, name = step.names[:-1], step.names[-1]
@@ -265,6 +305,43 @@ class Plan:
                 self.give_up(step, error)
                 return
         self.files.append(step)
+
+    def _trusts_time(self, step: Step, existing: os.stat_result) -> bool:
+        """Whether a time that equals the source's was set by a copy, and is not equal by chance."""
+        if may_be_time_of_arrival(existing) and step.names[:-1] not in self._folders_with_times:
+            if self._try_time(step, existing) == "refused":
+                return False
+            self._folders_with_times.add(step.names[:-1])
+        return True
+
+    def _must_compare(self, step: Step, existing: os.stat_result) -> bool:
+        """Whether the file may be an earlier copy that has not got its time. With `overwrite` it is simply replaced."""
+        if self.request.overwrite or existing.st_size != step.entry.size:
+            return False
+        # The result would tell about a hard link from outside the share.
+        return is_plain(existing, may_be_linked=self.place.is_trusted) and self._try_time(step, existing) != "kept"
+
+    def _try_time(self, step: Step, existing: os.stat_result) -> Literal["kept", "ignored", "refused"]:
+        """What the disk does with the time of a file. Its folder gets that time for a moment, so that no file is touched."""
+        folder = self.tree.folder(step.names[:-1])
+        before = status_of_open(folder)
+        try:
+            set_folder_time(folder, step.entry.modified_ns)
+            is_kept = has_time(status_of_open(folder), step.entry)
+            set_folder_time(folder, before.st_mtime_ns)
+        except (OSError, OverflowError) as error:
+            cause = refusal_of_time(error)
+            is_foreign_folder = isinstance(error, PermissionError) and before.st_uid != existing.st_uid
+            if not cause or is_foreign_folder:  # that says nothing about the disk
+                return "kept"
+            self._name_lost_times(step, cause)
+            return "refused"
+        return "kept" if is_kept else "ignored"
+
+    def _name_lost_times(self, step: Step, cause: str) -> None:
+        if not self._has_named_times:
+            self._has_named_times = True
+            self.progress.leave_out(self.offer.path_of(step.entry), f"{NO_TIMES}: {cause}", is_error=False)
 
 
 def _added_bytes(step: Step, *, on_disk: bool) -> int:

@@ -12,6 +12,7 @@ from blake3 import blake3
 from msgspec import Struct
 
 from majula.errors import Conflict, InvalidRequest, ProtocolError
+from majula.system import REFUSED_ATTRIBUTE_ERRORS
 from majula.system.folders import (
     BulkSync,
     can_read,
@@ -21,12 +22,14 @@ from majula.system.folders import (
     read_umask,
     rename,
     set_folder_time,
+    set_link_time,
     set_mode,
     status_of_open,
     sync_folder,
 )
 from majula.transfer.attributes import exact_mode, has_time, replacing_mode
-from majula.transfer.folders import cause_of, closing, status_of, stops_all
+from majula.transfer.comparing import ComparedFile
+from majula.transfer.folders import cause_of, closing, open_plain, status_of, stops_all
 from majula.transfer.partial import BackgroundSync, PartialFile, hidden_names, remove
 from majula.transfer.planning import Plan, Step
 from majula.transfer.protocol import (
@@ -42,6 +45,8 @@ from majula.transfer.protocol import (
     expect_any,
 )
 from majula.transfer.settings import Names, shown
+
+_Sink = PartialFile | ComparedFile
 
 
 class _Batch(Struct):
@@ -120,8 +125,7 @@ class Writer:
             mode = stat.S_IMODE(step.found.st_mode)
             working = exact_mode(entry) | stat.S_IRWXU if plan.is_exact else mode | stat.S_IRWXU & ~entry.usual_mode
             if working != mode:
-                with contextlib.suppress(PermissionError):  # it is another user's; what fails for that is named later
-                    set_mode(folder, working)
+                _try_folder_mode(folder, working)  # what fails for a refusal is named later
 
     def _receive_batch(self, pipe: Pipe, steps: list[Step]) -> None:
         """Receive its files and begin their sync. Meanwhile the batch before gets its names."""
@@ -132,6 +136,9 @@ class Writer:
                 # A break loses the files that have no names yet. So they wait neither for this whole batch nor for a large file.
                 if self._unnamed is not None and (not self._unnamed.sync.is_alive() or step.entry.size > BLOCK_BYTES):
                     self._name_batch(pipe)
+                if step.is_compared:
+                    self._compare(pipe, step)
+                    continue
                 file = None
                 try:
                     if (parent := step.names[:-1]) not in folders:
@@ -141,6 +148,9 @@ class Writer:
                 except (OSError, InvalidRequest) as error:
                     self._plan.give_up(step, error)
                 if self._receive_file(pipe, step, file) and file:
+                    file.verify(pipe)
+                    with self._plan.setting_time(step):
+                        file.complete()
                     whole.append((step, file))
                 elif file:
                     file.discard()
@@ -149,6 +159,19 @@ class Writer:
             sync.start()
             stack.callback(sync.join)  # the number of a closed descriptor may soon be that of another file
             self._unnamed = _Batch(whole, folders, sync, stack.pop_all())
+
+    def _compare(self, pipe: Pipe, step: Step) -> None:
+        """Skip a file if the target has its content, and else leave it out."""
+        with contextlib.ExitStack() as stack:
+            file = None
+            with self._plan.trying(step):
+                folder, name = self._tree.folder(step.names[:-1]), step.names[-1]
+                existing = open_plain(folder, name, os.O_RDONLY, may_be_linked=self._plan.place.is_trusted)
+                file = ComparedFile(stack.enter_context(closing(existing)), step.names)
+            if self._receive_file(pipe, step, file):
+                step.offset = SKIP
+                self._progress.files += 1
+                self._progress.skipped += 1
 
     def _name_batch(self, pipe: Pipe) -> None:
         """If a batch has no names yet, wait for its sync and give them."""
@@ -166,7 +189,7 @@ class Writer:
                     file.discard()
             self._unsynced.update(batch.folders)
 
-    def _receive_file(self, pipe: Pipe, step: Step, file: PartialFile | None) -> bool:
+    def _receive_file(self, pipe: Pipe, step: Step, file: _Sink | None) -> bool:
         """Receive one file; False: it is left out. Without a file, its bytes are only read."""
         entry = step.entry
         for at in range(step.offset, entry.size, BLOCK_BYTES):
@@ -194,12 +217,9 @@ class Writer:
             self._progress.move(size)
         if isinstance(last := expect_any(pipe, Unchanged, Dropped), Dropped):
             return self._dropped(step, last, file)
-        if file:
-            file.verify(pipe)
-            file.complete()
         return file is not None
 
-    def _write(self, step: Step, file: PartialFile | None, content: bytes | int) -> PartialFile | None:
+    def _write(self, step: Step, file: _Sink | None, content: bytes | int) -> _Sink | None:
         """Append a piece, or a hole of this size, and return the file.
 
         None: the file is left out, as one that is too large for this file system.
@@ -211,12 +231,12 @@ class Writer:
                 file.append_hole(content)
             else:
                 file.append(content)
-        except OSError as error:
+        except (OSError, Conflict) as error:
             self._plan.give_up(step, error)
             return None
         return file
 
-    def _dropped(self, step: Step, message: Dropped, file: PartialFile | None) -> bool:
+    def _dropped(self, step: Step, message: Dropped, file: _Sink | None) -> bool:
         if not step.entry.path:
             raise ProtocolError("the other node has dropped the only file")
         if file:  # else it is named already
@@ -250,7 +270,9 @@ class Writer:
             self._plan.check_replaceable(step, found)
         hidden, _ = hidden_names(name)
         remove(folder, hidden)
-        make_link(folder, hidden, step.entry.link, step.entry.modified_ns)
+        make_link(folder, hidden, step.entry.link)
+        with self._plan.setting_time(step):
+            set_link_time(folder, hidden, step.entry.modified_ns)
         rename(folder, hidden, name)
         self._unsynced.add(step.names[:-1])
 
@@ -278,12 +300,16 @@ class Writer:
                 wanted = stat.S_IMODE(step.found.st_mode)
             if not has_time(found, entry):
                 self._unsynced.add(step.names)
-                set_folder_time(folder, entry.modified_ns)
+                with plan.setting_time(step):
+                    set_folder_time(folder, entry.modified_ns)
             if wanted != mode:
                 if plan.place.own.is_way(step.names):
                     raise Conflict("the node's own files are in it")
                 self._unsynced.add(step.names)
-                _set_exact_mode(folder, wanted)
+                if plan.is_exact:
+                    _set_exact_mode(folder, wanted)
+                else:
+                    _try_folder_mode(folder, wanted)
         except (OSError, Conflict) as error:
             if stops_all(error):
                 raise
@@ -303,6 +329,15 @@ class Writer:
             if not self._bulk.sync(self._tree.folder(folders[0]), len(folders)):
                 for names in folders:
                     sync_folder(self._tree.folder(names))
+
+
+def _try_folder_mode(folder: int, mode: int) -> None:
+    """Set a mode, unless the disk has none or the folder is another user's."""
+    try:
+        set_mode(folder, mode)
+    except OSError as error:
+        if error.errno not in REFUSED_ATTRIBUTE_ERRORS:
+            raise
 
 
 def _set_exact_mode(descriptor: int, mode: int) -> None:

@@ -12,6 +12,8 @@ import time
 from functools import cache
 from typing import Any, Final
 
+from majula.system.folders.posix import probe_umask
+
 ROOT_ALIASES: Final[tuple[str, ...]] = ()
 """Folders below which the system shows the paths of `/` once more."""
 
@@ -51,7 +53,13 @@ def set_mode(descriptor: int, mode: int) -> None:
 def read_umask() -> int:
     """The umask of this process. `os.umask` would change it for a moment, also for other threads."""
     with open("/proc/self/status", "rb") as status:
-        return next((int(line.split()[1], 8) for line in status if line.startswith(b"Umask:")), 0o077)
+        for line in status:
+            if line.startswith(b"Umask:"):
+                return int(line.split()[1], 8)
+    try:
+        return probe_umask()  # the line is there since Linux 4.7
+    except OSError:  # no temporary folder can be made
+        return 0o077
 
 
 def is_hole(file: int, offset: int, end: int) -> bool:

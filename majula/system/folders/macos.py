@@ -10,7 +10,7 @@ import os
 from typing import Final
 
 from majula.system.files import sync
-from majula.system.folders.posix import open_file
+from majula.system.folders.posix import open_file, probe_umask
 
 # `/Users` and others are firmlinks into this volume, which `realpath` does not show.
 ROOT_ALIASES: Final[tuple[str, ...]] = ("/System/Volumes/Data",)
@@ -33,12 +33,7 @@ def set_mode(descriptor: int, mode: int) -> None:
 
 
 def read_umask() -> int:
-    """The umask, from the mode of a new folder."""
-    import tempfile  # noqa: PLC0415 - clients do not need it
-
-    with tempfile.TemporaryDirectory(prefix="majula-") as private:
-        os.mkdir(probe := os.path.join(private, "probe"), 0o777)
-        return ~os.stat(probe).st_mode & 0o777
+    return probe_umask()
 
 
 def start_sync(file: int) -> None:

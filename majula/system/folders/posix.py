@@ -6,11 +6,12 @@ import sys
 
 assert sys.platform != "win32"
 
-import errno
 import os
 import time
 from collections.abc import Iterator
 from typing import Final
+
+from majula.system import REFUSED_ATTRIBUTE_ERRORS
 
 HAS_SHARES: Final = True
 """Whether other nodes may name paths here."""
@@ -18,7 +19,6 @@ HAS_SHARES: Final = True
 HAS_LINKS: Final = True
 """Whether symbolic links are copied."""
 
-_REFUSED: Final = (errno.EPERM, errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)  # by a disk without owners or modes, such as FAT
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND
 _SECTOR_BYTES: Final = 512  # the unit of `st_blocks`
 
@@ -55,6 +55,15 @@ def split_root(path: str) -> tuple[str, str]:
 
 def make_folder(parent: int, name: bytes, mode: int = 0o777) -> None:
     os.mkdir(name, mode, dir_fd=parent)
+
+
+def probe_umask() -> int:
+    """The umask, from the mode of a new folder."""
+    import tempfile  # noqa: PLC0415 - clients do not need it
+
+    with tempfile.TemporaryDirectory(prefix="majula-") as private:
+        os.mkdir(probe := os.path.join(private, "probe"), 0o777)
+        return ~os.stat(probe).st_mode & 0o777
 
 
 def names_in(folder: int) -> Iterator[bytes]:
@@ -98,8 +107,11 @@ def read_link(folder: int, name: bytes) -> bytes:
     return os.readlink(name, dir_fd=folder)
 
 
-def make_link(folder: int, name: bytes, target: bytes, modified_ns: int) -> None:
+def make_link(folder: int, name: bytes, target: bytes) -> None:
     os.symlink(target, name, dir_fd=folder)
+
+
+def set_link_time(folder: int, name: bytes, modified_ns: int) -> None:
     os.utime(name, ns=(time.time_ns(), modified_ns), dir_fd=folder, follow_symlinks=False)
 
 
@@ -128,6 +140,7 @@ def set_size(file: int, size: int) -> None:
 
 
 def set_file_time(file: int, modified_ns: int) -> None:
+    """Like the other functions that set a time, it raises OverflowError on a 32-bit Python for one after 2038."""
     os.utime(file, ns=(time.time_ns(), modified_ns))
 
 
@@ -140,7 +153,7 @@ def try_mode(file: int, mode: int) -> None:
     try:
         os.fchmod(file, mode)
     except OSError as error:
-        if error.errno not in _REFUSED:
+        if error.errno not in REFUSED_ATTRIBUTE_ERRORS:
             raise
 
 
@@ -153,7 +166,7 @@ def take_owner(file: int, replaced: os.stat_result) -> bool:
         try:
             os.fchown(file, user, replaced.st_gid)
         except OSError as error:
-            if error.errno not in _REFUSED:
+            if error.errno not in REFUSED_ATTRIBUTE_ERRORS:
                 raise
         else:
             return True

@@ -221,7 +221,11 @@ def read_link(folder: int, name: bytes) -> bytes:
     raise OSError(errno.EINVAL, _NO_LINKS, name.decode(errors="replace"))
 
 
-def make_link(folder: int, name: bytes, target: bytes, modified_ns: int) -> None:
+def make_link(folder: int, name: bytes, target: bytes) -> None:
+    raise OSError(errno.EINVAL, _NO_LINKS, name.decode(errors="replace"))
+
+
+def set_link_time(folder: int, name: bytes, modified_ns: int) -> None:
     raise OSError(errno.EINVAL, _NO_LINKS, name.decode(errors="replace"))
 
 

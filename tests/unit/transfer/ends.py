@@ -3,14 +3,19 @@
 import contextlib
 import os
 import random
+import stat
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
 from queue import SimpleQueue
 
 import pytest
 
 from majula.errors import ConnectionLost, MajulaError
+from majula.transfer.browsing import ask_for_page, serve_page
 from majula.transfer.folders import refusal_of, shared_place
-from majula.transfer.protocol import BLOCK_BYTES, PIECE_BYTES, Options, Progress, Request, error_of, put, reason_of
+from majula.transfer.operations import FilesRequest
+from majula.transfer.protocol import BLOCK_BYTES, PIECE_BYTES, Options, Progress, Request, error_of, expect, put, reason_of
 from majula.transfer.receiving import receive
 from majula.transfer.sending import send
 from majula.transfer.settings import Share, TransferSettings
@@ -123,3 +128,50 @@ def at_block(wanted, action):
 def files_in(folder):
     """Contents by path, of hidden files too."""
     return {os.path.relpath(path, folder): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def make(folder, *paths):
+    """`a/` is a folder, `a>b` a link, and a file has its path as content."""
+    for path in paths:
+        name, _, link = path.partition(">")
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        if link:
+            (folder / name).symlink_to(link)
+        elif name.endswith("/"):
+            (folder / name).mkdir()
+        else:
+            (folder / name).write_text(name)
+
+
+def picture(top):
+    """Mode, time and content of everything, by path."""
+    paths = [top, *(Path(folder, name) for folder, folders, files in os.walk(top) for name in folders + files)]
+    return {
+        os.path.relpath(path, top): (
+            path.lstat().st_mode,
+            path.lstat().st_mtime_ns,
+            os.readlink(path) if path.is_symlink() else path.is_file() and hash(path.read_bytes()),
+        )
+        for path in paths
+    }
+
+
+def mode_of(path):
+    return stat.S_IMODE(path.lstat().st_mode)
+
+
+def errors_of(progress):
+    return {one.path: one.reason for one in progress.omissions if one.is_error}
+
+
+def page(shares, path="", *, own_paths=(), **paging):
+    there, back = SimpleQueue(), SimpleQueue()
+    serving = MemoryPipe(there, back)
+
+    def serve():
+        with serving.resetting():
+            serve_page(serving, expect(serving, Request).path, "a", settings(*shares), partial(shared_place, own_paths=own_paths))
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(serve)
+        return ask_for_page(MemoryPipe(back, there), FilesRequest("b", path, **paging))

@@ -1,33 +1,18 @@
 """What a node shows of its shares."""
 
 import os
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from queue import SimpleQueue
 
 import pytest
 
 from majula.errors import InvalidRequest, NotBuilt, NotFound, ProtocolError
-from majula.transfer.browsing import ask_for_page, serve_page
-from majula.transfer.folders import shared_place
+from majula.transfer.browsing import ask_for_page
 from majula.transfer.operations import FilesRequest
 from majula.transfer.partial import hidden_names
-from majula.transfer.protocol import Request, expect, reason_of
+from majula.transfer.protocol import reason_of
 from majula.transfer.settings import Share
-from tests.unit.transfer.ends import MemoryPipe, settings
-
-
-def page(shares, path="", *, own_paths=(), **paging):
-    there, back = SimpleQueue(), SimpleQueue()
-    serving = MemoryPipe(there, back)
-
-    def serve():
-        with serving.resetting():
-            serve_page(serving, expect(serving, Request).path, "a", settings(*shares), partial(shared_place, own_paths=own_paths))
-
-    with ThreadPoolExecutor(1) as pool:
-        pool.submit(serve)
-        return ask_for_page(MemoryPipe(back, there), FilesRequest("b", path, **paging))
+from tests.unit.transfer.ends import MemoryPipe, page
 
 
 def all_names(shares, path, limit):

@@ -7,7 +7,6 @@ import random
 import stat
 import subprocess
 import venv
-from pathlib import Path
 
 import pytest
 
@@ -28,7 +27,7 @@ from majula.transfer.protocol import (
     Unchanged,
 )
 from majula.transfer.settings import Share
-from tests.unit.transfer.ends import FILM, MemoryPipe, at_block, files_in
+from tests.unit.transfer.ends import FILM, MemoryPipe, at_block, errors_of, files_in, make, mode_of, picture
 
 EXACT = Options(perms=True)
 
@@ -38,40 +37,6 @@ def usual_umask():
     former = os.umask(0o022)
     yield
     os.umask(former)
-
-
-def make(folder, *paths):
-    """`a/` is a folder, `a>b` a link, and a file has its path as content."""
-    for path in paths:
-        name, _, link = path.partition(">")
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        if link:
-            (folder / name).symlink_to(link)
-        elif name.endswith("/"):
-            (folder / name).mkdir()
-        else:
-            (folder / name).write_text(name)
-
-
-def picture(top):
-    """Mode, time and content of everything, by path."""
-    paths = [top, *(Path(folder, name) for folder, folders, files in os.walk(top) for name in folders + files)]
-    return {
-        os.path.relpath(path, top): (
-            path.lstat().st_mode,
-            path.lstat().st_mtime_ns,
-            os.readlink(path) if path.is_symlink() else path.is_file() and hash(path.read_bytes()),
-        )
-        for path in paths
-    }
-
-
-def mode_of(path):
-    return stat.S_IMODE(path.lstat().st_mode)
-
-
-def errors_of(progress):
-    return {one.path: one.reason for one in progress.omissions if one.is_error}
 
 
 def test_empty_folders_links_and_times_arrive_and_a_second_copy_changes_nothing(ends):
