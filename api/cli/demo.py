@@ -167,6 +167,7 @@ def _configurations(home: int, laptop: int, link: int) -> dict[str, dict[str, An
         "token": secrets.token_hex(32),
         "log": {"level": "warning", "format": "console"},
         "raft": [{"group": _GROUP, "peers": ["home", "laptop"]}],
+        **({"processes": "single"} if system.lacks_pidfd() else {}),
     }
     server = {"type": "server", "listen_addr": f"127.0.0.1:{link}"}
     client = {"type": "client", "remote_addr": f"127.0.0.1:{link}"}
@@ -269,7 +270,8 @@ async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None
     killed = await home.pid_of(role)
     os.kill(killed, programs.KILL)
     restarted = await home.pid_of(role, other_than=killed)
-    what = f"kill -9 {killed}, the actor {role}" if system.CAN_FORK_ROLES else f"killed pid {killed}, the process with all actors"
+    is_single = not system.CAN_FORK_ROLES or system.lacks_pidfd()
+    what = f"killed pid {killed}, the process with all actors" if is_single else f"kill -9 {killed}, the actor {role}"
     echo(f"crash    {what} of home: it is back as pid {restarted}")
     entry = None
     while entry is None:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import shutil
 import signal
 import tempfile
@@ -22,7 +23,7 @@ from majula.config.rundir import MAX_RUN_DIR_BYTES
 from majula.errors import InvalidRequest, MajulaError, Unavailable
 from majula.roles import SUPERVISORS
 from majula.runner.plain_lines import text_of
-from majula.system import CAN_FORK_ROLES, NAME, RUNS_NODES, needs_linux
+from majula.system import CAN_FORK_ROLES, NAME, RUNS_NODES, lacks_pidfd, needs_linux
 from majula.system.programs import child_command
 from majula.testing.processes import descendants, free_ports, is_alive, send
 
@@ -37,6 +38,7 @@ _ATTEMPTS = 5
 _KEPT_LINES = 100_000
 _SHOWN_LINES = 40
 _SAMPLE_RUN_DIR = "majula-test-12345678/run"
+_LAYOUT_KEY = re.compile(r"""^["']?processes["']? *:""", re.MULTILINE)  # not parsed: a test may give invalid YAML
 
 
 class Node:
@@ -309,8 +311,10 @@ class Node:
         self.ports = free_ports(self._gateways)
         more = f", {self._entry}" if self._entry else ""
         servers = "".join(f"  - {{port: {port}{more}}}\n" for port in self.ports)
+        needs_layout = lacks_pidfd() and not _LAYOUT_KEY.search(self._extra)
+        layout = "processes: single\n" if needs_layout else ""
         self.config.write_text(
-            f"node_id: '{self.node_id}'\ndata_dir: {self.data_dir}\nrun_dir: {self.run_dir}\n"
+            f"node_id: '{self.node_id}'\ndata_dir: {self.data_dir}\nrun_dir: {self.run_dir}\n{layout}"
             f"log: {{format: json}}\nmajula_servers:\n{servers}{self._extra}\n",
             encoding="utf-8",
         )

@@ -29,6 +29,7 @@ REAL_STARTS = (
     "tests/cluster/clients/test_cut_off_commands.py",
     "tests/cluster/store/test_command_workers.py",
     "tests/cluster/machine/test_machine.py",
+    "tests/cluster/machine/test_nas.py",
     "tests/cluster/node/test_node_cli.py",
     "tests/cluster/node/test_node_lifecycle.py",
     "tests/cluster/machine/test_restart.py",

@@ -40,7 +40,7 @@ from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLET
 from majula.runner.lock import DirectoryLock
 from majula.runner.stored_files import damaged_files, open_to_others, unfit_for_keys
 from majula.storage import UNCHANGED, make_file, sync_directory, write_file
-from majula.system import CAN_FORK_ROLES, files
+from majula.system import CAN_FORK_ROLES, files, lacks_pidfd
 from majula.system.terminal import held_interrupts
 from majula.wire.backup import read_backup
 
@@ -218,6 +218,8 @@ def _change_of_folders(given: dict[str, Any], manifest: Manifest) -> Change:
     has_other_paths = not Path(manifest.directory).is_absolute()  # one of the two machines has Windows
     if "processes" in given and not CAN_FORK_ROLES:
         change["processes"] = None
+    if lacks_pidfd():
+        change["processes"] = "single"
     if _meaning(str(given.get("data_dir", ""))) != folders.data_dir():
         change["data_dir"] = str(folders.data_dir())
     if "run_dir" in given and (has_other_paths or not _can_be_made(given["run_dir"])):
