@@ -13,13 +13,14 @@ class Inbound:
         window: how many bytes may be received and not read.
     """
 
-    __slots__ = ("due_read", "due_received", "has_gap", "is_ended", "limit", "path_bytes", "read", "received")
+    __slots__ = ("_credit", "due_read", "due_received", "has_gap", "is_ended", "limit", "path_bytes", "read", "received")
 
     def __init__(self, window: int) -> None:
         self.received = self.read = 0
         """Bytes that have arrived, and those that the program has taken. An END counts as one more byte that has arrived."""
         self.limit = window
-        """How far the other end may send."""
+        """How far the other end was ever allowed to send."""
+        self._credit = window  # how far it may send now
         self.is_ended = self.has_gap = False
         self.path_bytes = 0
         """The bytes that move in one round trip, as the last DATA has said."""
@@ -71,13 +72,19 @@ class Inbound:
         self.is_ended = True
         return True
 
+    def withdraw_credit(self) -> None:
+        """Bytes were dropped for lack of room. The next ACK asks the sender to wait until the program has read."""
+        self._credit = self.received
+        self.has_gap = True
+
     def news(self, window: int) -> tuple[int, int, bool]:
         """The fields of an ACK: received, limit, has_gap. window: how many bytes may be received and not read, from now on."""
-        self.limit = max(self.limit, self.read + window)
+        self._credit = max(self._credit, self.read + window)
+        self.limit = max(self.limit, self._credit)
         step = _step(window)
-        self.due_received, self.due_read = self.received + step, self.limit - window + step
+        self.due_received, self.due_read = self.received + step, self._credit - window + step
         has_gap, self.has_gap = self.has_gap, False
-        return self.received, self.limit, has_gap
+        return self.received, self._credit, has_gap
 
 
 def _step(window: int) -> int:

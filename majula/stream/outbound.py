@@ -188,8 +188,8 @@ class Outbound:
     # --- from the other end
 
     def acknowledge(self, received: int, limit: int, flight: Flight, now: float, *, has_gap: bool) -> None:
-        """Take in an ACK. `received` is not above `sent`."""
-        self.credit = max(self.credit, limit)
+        """Take in an ACK. `received` is not above `sent`. One that reports a gap may withdraw credit."""
+        self.credit = limit if has_gap and received >= self.acked else max(self.credit, limit)
         if received > self.acked:
             if received >= self._sampled_to and self._sampled_at < inf:
                 self._rtt.sample(now - self._sampled_at)
@@ -212,7 +212,8 @@ class Outbound:
             if received >= self._lane_end:
                 self.lane, self._lane_end = BULK, _ENDLESS
             self.retry_at = inf
-        if has_gap and self.acked >= self._recovered_at and self.cursor > self.acked:
+        is_beyond_credit = min(self.cursor, self.written) > self.credit
+        if has_gap and (self.acked >= self._recovered_at or is_beyond_credit) and self.cursor > self.acked:
             self.repeat()
         self.arm(now)
 

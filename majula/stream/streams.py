@@ -461,7 +461,10 @@ class Streams:
             return
         size = len(data) - skip
         if self.unread_bytes >= self.limits.total_bytes and inbound.unread >= TURN_BYTES:
-            return  # no room: the other end repeats it later
+            # With its credit, the sender would repeat these bytes in vain, and they would take the path from all other streams.
+            inbound.withdraw_credit()
+            self._owe(stream, now)
+            return
         inbound.received += size
         inbound.path_bytes = header.path_bytes
         self.unread_bytes += size

@@ -68,6 +68,7 @@ class Ack(Header, frozen=True, array_like=True, tag=47):
     """All bytes before `received` have arrived.
 
     limit: the credit, as in OPEN, raised while the program reads. has_gap: later bytes have arrived and were dropped.
+    With `has_gap`, a lower `limit` withdraws credit. A sender that ignores this may still send up to the highest limit.
     """
 
     stream: Count

@@ -94,3 +94,17 @@ def test_windows_shrink_when_the_path_gets_slow():
     path.queued_bytes = 0
     assert path.rate_during(2) > 0.9e6
     assert path.queued_bytes < 0.5e6
+
+
+def test_stalled_readers_beyond_the_total_leave_the_path_to_one_that_reads_and_go_on_later():
+    path = Path(5e6, 0.02, StreamLimits(total_bytes=8 * MIB), streams=100)
+    path.stalled.update(path.b.requested[1:])
+    path.rate_during(5)
+    assert path.rate_during(2) > 1e6  # it has 64 KiB in each round trip
+    assert path.b.streams.unread_bytes < 8 * MIB + 100 * 2 * len(PIECE)
+
+    for stream in path.stalled:
+        stream.consume(stream.inbound.unread, path.now)
+    path.stalled.clear()
+    path.rate_during(4)
+    assert all(path.read.values())
