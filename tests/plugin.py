@@ -43,6 +43,7 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
 os.environ.pop("NOTIFY_SOCKET", None)  # if a service runs the tests, their nodes must not speak for it
+os.environ.setdefault("MAJULA_MEMORY_MIB", "8192")  # the usual budgets and layout, also on a small machine
 
 node.PATIENCE_S = PATIENCE_S
 

@@ -16,7 +16,8 @@ from majula.gateway.load import SAMPLE_S
 from majula.gateway.switch import Switch
 from majula.messages import auth
 from majula.rates import next_tick
-from majula.system.process import container_bytes, resident_bytes
+from majula.system.memory import container_bytes
+from majula.system.process import resident_bytes
 
 # Seconds between two reports of used tokens. The container's memory limit is read again at the same interval.
 _TOKEN_REPORT_S = 30.0

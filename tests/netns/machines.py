@@ -90,6 +90,7 @@ class Machine:
         enter = ["nsenter", f"--target={self.init}", "--net", "--mount", "--uts", "--pid"]
         user = [] if as_root else [f"--setuid={_UID}", f"--setgid={_UID}"]
         environment = {"HOME": HOME, "XDG_RUNTIME_DIR": _RUNTIME, **variables_for_shell(None if as_root else self._fork_server)}
+        environment["MAJULA_MEMORY_MIB"] = "8192"
         process = subprocess.Popen(
             [*enter, *user, "sh", "-c", f"cd && {line}"],
             env=environment,

@@ -21,8 +21,6 @@ from majula.system import linux
 
 assert sys.platform == "linux"
 
-_NO_LIMIT_BYTES: Final = 1 << 62  # version 1 of the control groups writes 2^63 less a page
-
 _M_ARENA_MAX: Final = -8  # malloc.h
 _M_TRIM_THRESHOLD: Final = -1  # malloc.h
 _M_MMAP_THRESHOLD: Final = -3
@@ -125,40 +123,6 @@ def share_heap() -> None:
     """Let all threads allocate from one heap. By default glibc gives each its own, which stays as large as it once was."""
     if mallopt := getattr(_libc, "mallopt", None):
         mallopt(_M_ARENA_MAX, 1)
-
-
-def container_bytes(root: Path = Path("/")) -> int:
-    """The smallest memory limit of this process's control group (version 1 or 2) and of those around it; 0: there is none.
-
-    Args:
-        root: the root of the file system; tests give another.
-    """
-    try:
-        groups = (root / "proc/self/cgroup").read_text().splitlines()
-        mounts = (root / "proc/self/mountinfo").read_text().splitlines()
-    except OSError:
-        return 0
-    limits: list[int] = []
-    for mount in mounts:
-        # "36 25 0:31 /part /sys/fs/cgroup rw - cgroup2 cgroup rw": `part` of the tree of groups is mounted there (proc(5)).
-        place, _, kind = mount.partition(" - ")
-        _, _, _, part, point, *_ = place.split(" ")
-        file = {"cgroup2": "memory.max", "cgroup": "memory.limit_in_bytes"}.get(kind.split(" ")[0])
-        if file is None:
-            continue
-        wanted_controllers = "" if file == "memory.max" else "memory"  # the line of version 2 names none (cgroups(7))
-        for group in groups:
-            _, controllers, path = group.split(":", 2)
-            if controllers != wanted_controllers:
-                continue
-            top = root / point.lstrip("/")
-            # Within a container, the path may begin above what is mounted: then the mount itself is the process's group.
-            inner = os.path.relpath(path, part)
-            levels = [top] if inner.startswith("..") else [top / inner, *(top / inner).parents]
-            for level in levels:
-                with suppress(OSError, ValueError):  # not there, or "max"
-                    limits.append(int((level / file).read_text()))
-    return min((limit for limit in limits if limit < _NO_LIMIT_BYTES), default=0)
 
 
 def resident_bytes(pid: int = 0) -> int:

@@ -39,11 +39,6 @@ def share_heap() -> None:
     """Do nothing: only glibc must be told to share its heap."""
 
 
-def container_bytes() -> int:
-    """Return 0: there are no control groups."""
-    return 0
-
-
 def resident_bytes(pid: int = 0) -> int:
     import psutil  # noqa: PLC0415 - clients do not need it
 

@@ -32,7 +32,7 @@ class Home:
         watch_log(folder / "state" / STATE_LOG)
         (self.port,) = free_ports(1)
         self.variables = {f"XDG_{name.upper()}_HOME": str(folder / name) for name in ("config", "data", "state")}
-        self.variables |= {"MAJULA_RUN_ROOT": str(folder / "r"), "PORT": str(self.port)}
+        self.variables |= {"MAJULA_RUN_ROOT": str(folder / "r"), "PORT": str(self.port), "MAJULA_MEMORY_MIB": "8192"}
         self.variables |= variables_for_shell(own_server())
 
     @property
