@@ -14,11 +14,12 @@ from typing import cast
 
 from majula.api.packages.publications import is_publication
 from majula.gateway.fanout import SharedFrame
+from majula.system.memory import budget
 from majula.wire.frames import FOLLOWED_TYPE, TYPE_AT
 
 # Both bounds leave room for a client's whole queue, which is written in parts of 64 KiB.
 _MAX_WRITES = 128
-_MAX_BYTES = 16 << 20
+_MAX_BYTES = budget(16 << 20)
 
 
 def render_each_once(frames: list[bytes], encoding: Hashable, render: Callable[[list[bytes]], list[bytes]]) -> list[bytes]:

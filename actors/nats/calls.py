@@ -28,6 +28,7 @@ from majula.errors import (
 )
 from majula.nats import envelopes, subjects
 from majula.nats.settings import BridgeSettings
+from majula.system.memory import budget
 from majula.topics.names import matches
 from majula.wire.headers import check_name
 from majula.wire.values import Encoded
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
 OPEN_CALLS = 4_096
 """The most open calls in each direction. Further ones get `overloaded`."""
 
-_OPEN_BYTES = 64 << 20  # of the requests that are being served
+_OPEN_BYTES = budget(64 << 20)  # of the requests that are being served
 
 
 class OutgoingCalls:

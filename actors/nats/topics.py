@@ -18,6 +18,7 @@ from majula.nats import envelopes
 from majula.nats.order import LATE, Numbering, Order
 from majula.nats.settings import BridgeSettings
 from majula.nats.subjects import check_import, check_subject, queue_group
+from majula.system.memory import budget
 from majula.wire.reserved import NATS
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 AWAY_BYTES = 2 << 20
 """Exports that wait while there is no connection."""
 
-_BURST_BYTES = 32 << 20  # with a connection: of exports, and of each import
+_BURST_BYTES = budget(32 << 20)  # with a connection: of exports, and of each import
 _BURST_MESSAGES = 262_144
 _TURN = 256  # messages after which the sender lets the event loop read and write
 

@@ -23,6 +23,7 @@ from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.tables import Tables
 from majula.system import clock
+from majula.system.memory import budget
 
 T = TypeVar("T")
 
@@ -30,7 +31,7 @@ _TIDY_S: Final = 1.0
 _DEFER_S: Final = 30.0
 _STALLED_S: Final = 10.0
 # What may wait for the disk.
-_WAITING_BYTES: Final = 64 << 20
+_WAITING_BYTES: Final = budget(64 << 20)
 _WAITING_REQUESTS: Final = 16_384
 _MAX_SEARCHES: Final = 2  # for a topic or for failing jobs in one commit, which appends share
 

@@ -22,6 +22,7 @@ from majula.gateway.exchange import Exchange
 from majula.gateway.operations import FetchRequest, GiveUpRequest
 from majula.gateway.transport import GatewayContext
 from majula.rpc.operations import CallLine
+from majula.system.memory import budget
 from majula.wire.headers import JSON, AnyHeader, Call, Cancel, Encoding, Error, Fault, Result
 from majula.wire.outcomes import ENDINGS
 from majula.wire.values import refusal_detail
@@ -35,7 +36,7 @@ _CALLS = 4_096
 _CALLS_OF_ONE = 1_024
 # Size of all kept results, which the last one may exceed. Beyond it new calls are refused, and results of calls under way are
 # dropped, until kept ones are a minute old.
-_RESULT_BYTES = 64 << 20
+_RESULT_BYTES = budget(64 << 20)
 
 
 def fault_error(fault: Fault, encoding: Encoding = JSON, body: bytes = b"") -> MajulaError:

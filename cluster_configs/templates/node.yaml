@@ -114,11 +114,13 @@ majula_servers:
 ##   second. 0: never. Milliseconds, or duration with a unit, 0 to 60000.
 #  loop_lag_ms: 1000
 ##   A gateway refuses new clients and requests (503) while its process uses more memory than this, or than three
-##   quarters of the container's limit. 0: never. Size, 0 to 1024 GiB.
+##   quarters of the container's limit. 0: never. Size, 0 to 1024 GiB. Default: 2 GiB; less on a machine with at
+##   most 2 GiB of memory.
 #  memory_bytes: 2 GiB
 ##   Limits of the queue to a client that reads slowly.
 #  slow_consumer:
-##     Most bytes in the queue. Size, 64 KiB to 1 GiB.
+##     Most bytes in the queue. Size, 64 KiB to 1 GiB. Default: 4 MiB; less on a machine with at most 2 GiB of
+##     memory.
 #    limit_bytes: 4 MiB
 ##     Most messages in the queue. Whole number, 1 to 10000000.
 #    limit_messages: 65536
@@ -368,9 +370,10 @@ majula_servers:
 ##   open yet and a running request of a proxy wait only 30 s. Duration, 1 to 86400.
 #  no_path_s: 900s
 ##   Most bytes under way in each direction of a connection. Its window begins at 1 MiB and follows the path.
-##   Size, 64 KiB to 64 MiB.
+##   Size, 64 KiB to 64 MiB. Default: 16 MiB; less on a machine with at most 2 GiB of memory.
 #  window_bytes: 16 MiB
-##   Likewise, of all connections together. Size, 1 MiB to 64 GiB.
+##   Likewise, of all connections together. Size, 1 MiB to 64 GiB. Default: 256 MiB; less on a machine with at
+##   most 2 GiB of memory.
 #  total_bytes: 256 MiB
 ##   Most connections at the same time. Whole number, 1 to 1000000.
 #  connections: 10000
@@ -443,7 +446,7 @@ majula_servers:
 ##   Buffer of an upload by HTTP/2, which moves at most this in a round trip. Size, 64 KiB to 64 MiB.
 #  upload_buffer_bytes: 640 KiB
 ##   Most such buffers of one address; 8 times as many in all. Further uploads are slower. Whole number, 1 to
-##   65535.
+##   65535. Default: 16; less on a machine with at most 2 GiB of memory.
 #  visitor_uploads: 16
 
 ## Raft groups of which this node is a member.

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from msgspec import Struct, inspect
 
+from majula.config.budgets import fitted_to_memory
 from majula.config.document import Located, Mark, Problems, number_in, quote
 from majula.config.plain import plain_values
 from majula.config.schema.node import NodeConfig
@@ -61,13 +62,14 @@ _PATHS = ("optional_path", "path", "unix_listener")  # readers of paths, see `va
 def decode_node(
     tree: Located, problems: Problems, places: Places, checks: Mapping[type, Check], locate: Locate
 ) -> NodeConfig | None:
-    """The configuration in the tree, with absolute paths. Do not use it if a problem was reported.
+    """The configuration in the tree, with absolute paths and this machine's budgets. Do not use it if a problem was reported.
 
     To find as many problems as possible in one run, an invalid value counts as its default, and a list with an invalid entry as
     empty. None: a required key is missing or invalid.
     """
     _inherit_limits(tree)
-    return decode(NodeConfig, tree, problems, places, checks, locate=locate)
+    config = decode(NodeConfig, tree, problems, places, checks, locate=locate)
+    return None if config is None else fitted_to_memory(config, places.is_given)
 
 
 def decode(

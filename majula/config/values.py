@@ -47,6 +47,11 @@ Applies = Literal["at_once", "to_new", "restart"]
 """When a changed key takes effect: at once; at once, but only for new connections and transfers; after a restart of the node."""
 
 
+def by_memory(usual: str) -> str:
+    """The shown default of a key that `budgets` fits to the machine."""
+    return f"{usual}; less on a machine with at most 2 GiB of memory"
+
+
 def meta(
     description: str,
     kind: str | None = None,

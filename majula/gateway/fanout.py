@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
+from majula.system.memory import budget
 from majula.topics.interest import Audience, Interests
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ _BACKPRESSURE_BYTES = 256 << 10
 # They also wait if it would fill this part of a client's queue, so that a client that reads loses nothing.
 _QUEUE_PART = 4
 # A round is full at this much memory, or at the size of a client's queue if that is more.
-_MAX_ROUND_BYTES = 32 << 20
+_MAX_ROUND_BYTES = budget(32 << 20)
 _FRAME_OVERHEAD_BYTES = 512
 # An outbox that lacks room for a whole bundle takes its frames one by one, so bundles are short.
 _MAX_BUNDLE_FRAMES = 256

@@ -8,13 +8,14 @@ from msgspec.structs import replace
 
 from majula.errors import TooLarge
 from majula.gateway.fanout import SharedFrame
+from majula.system.memory import budget
 from majula.topics.retained import RetainedCopy
 from majula.topics.versions import VersionClock
 from majula.wire.frames import encode_frame, encode_run, last_of_run, split_frame
 from majula.wire.headers import OUTDATED, RETAINED, UNKNOWN_VERSION, Publish
 
 # Beyond this size of the cache, a stored value's frame is made for each session.
-MAX_CACHED_BYTES = 16 << 20
+MAX_CACHED_BYTES = budget(16 << 20)
 # What an entry of the cache takes beside its frame.
 _ENTRY_BYTES = 768
 

@@ -17,6 +17,7 @@ from majula.raft.progress import Progress, reached
 from majula.raft.reads import Reads
 from majula.raft.spares import Spares
 from majula.raft.syncs import FASTER
+from majula.system.memory import budget
 
 # Entries in one message.
 MESSAGE_BYTES = 256 << 10
@@ -24,7 +25,7 @@ MESSAGE_BYTES = 256 << 10
 COMMIT_S = 0.02
 LEARNERS_MAX = 64
 # Followers whose disks stall still answer heartbeats, so the leader stays, and its log would grow without limit.
-UNCOMMITTED_BYTES = 128 << 20
+UNCOMMITTED_BYTES = budget(128 << 20)
 
 _match = attrgetter("match")
 _heard_at = attrgetter("heard_at")

@@ -6,12 +6,13 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from majula.raft.messages import ENTRIES_MAX, Entry
+from majula.system.memory import budget
 
 # What an entry takes beside its data, roughly.
 ENTRY_BYTES = 64
 # Entries that are kept for members that are behind. One that lacks earlier ones gets a snapshot.
 KEEP_ENTRIES = 50_000
-KEEP_BYTES = 32 << 20
+KEEP_BYTES = budget(32 << 20)
 # While a member gets a snapshot, this much is kept for it.
 HOLD_BYTES = 128 << 20
 

@@ -19,7 +19,7 @@ from majula.config.schema.signaling import Public, SignalingClient
 from majula.config.schema.stores import Store
 from majula.config.schema.tokens import DeclaredToken
 from majula.config.schema.tunnel import Tunnel
-from majula.config.values import GIB, KIB, MIB, meta, split_address
+from majula.config.values import GIB, KIB, MIB, by_memory, meta, split_address
 from majula.gateway.settings import CATCH_UP_S
 from majula.identity.settings import NODE_S
 from majula.link.settings import DEAD_AFTER_S
@@ -30,7 +30,9 @@ from majula.wire.sizes import MAX_MESSAGE_BYTES
 class SlowConsumer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Limits of the queue to a client that reads more slowly than its messages arrive."""
 
-    limit_bytes: Annotated[int, meta("Most bytes in the queue.", "size", ge=64 * KIB, le=1 * GIB)] = 4 * MIB
+    limit_bytes: Annotated[int, meta("Most bytes in the queue.", "size", ge=64 * KIB, le=1 * GIB, shown=by_memory("4 MiB"))] = (
+        4 * MIB
+    )
     limit_messages: Annotated[int, meta("Most messages in the queue.", ge=1, le=10_000_000)] = 65_536
     age_s: Annotated[float, meta("Longest time that a message may wait in the queue.", "duration", ge=0.1, le=3600)] = 10.0
     policy: Annotated[
@@ -136,6 +138,7 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             "size",
             ge=0,
             le=1_024 * GIB,
+            shown=by_memory("2 GiB"),
         ),
     ] = 2 * GIB
     slow_consumer: Annotated[SlowConsumer, meta("Limits of the queue to a client that reads slowly.", applies="to_new")] = (

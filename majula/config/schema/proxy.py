@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from majula.config.values import KIB, MIB, meta
+from majula.config.values import KIB, MIB, by_memory, meta
 
 
 class ProxyCertificate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -61,7 +61,13 @@ class ProxyOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         int, meta("Buffer of an upload by HTTP/2, which moves at most this in a round trip.", "size", ge=64 * KIB, le=64 * MIB)
     ] = 640 * KIB
     visitor_uploads: Annotated[
-        int, meta("Most such buffers of one address; 8 times as many in all. Further uploads are slower.", ge=1, le=65_535)
+        int,
+        meta(
+            "Most such buffers of one address; 8 times as many in all. Further uploads are slower.",
+            ge=1,
+            le=65_535,
+            shown=by_memory("16"),
+        ),
     ] = 16
 
     @property

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Struct
 
-from majula.config.values import GIB, KIB, MIB, meta
+from majula.config.values import GIB, KIB, MIB, by_memory, meta
 from majula.tunnel.settings import NO_PATH_S
 
 
@@ -100,8 +100,11 @@ class Tunnel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             "size",
             ge=64 * KIB,
             le=64 * MIB,
+            shown=by_memory("16 MiB"),
         ),
     ] = 16 * MIB
-    total_bytes: Annotated[int, meta("Likewise, of all connections together.", "size", ge=1 * MIB, le=64 * GIB)] = 256 * MIB
+    total_bytes: Annotated[
+        int, meta("Likewise, of all connections together.", "size", ge=1 * MIB, le=64 * GIB, shown=by_memory("256 MiB"))
+    ] = 256 * MIB
     connections: Annotated[int, meta("Most connections at the same time.", ge=1, le=1_000_000)] = 10_000
     connect_s: Annotated[float, meta("Longest time until a service accepts a connection.", "duration", ge=0.1, le=600)] = 10.0

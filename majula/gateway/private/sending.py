@@ -31,6 +31,7 @@ from majula.gateway.permissions import how_to_allow
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.messages.base import Role
+from majula.system.memory import budget
 from majula.wire.frames import encode_frame
 from majula.wire.headers import JSON, MSGPACK, Ack, Encoding, Error, Receipt, Reply, Request, Send, check_name
 from majula.wire.sizes import too_large
@@ -40,8 +41,9 @@ _UNKNOWN_S = 1.5
 # After a gateway's start, the links of its node may be on their way for so long.
 _LINKING_S = 5.0
 _FLOWS = 16_384
-# Bytes under way of one client; all clients together have 64 MiB.
-_SOURCE_BYTES = 16 << 20
+# Bytes under way of one client, and of all.
+_SOURCE_BYTES = budget(16 << 20)
+_TOTAL_BYTES = budget(64 << 20)
 _WAIT_LIMIT_S = 60.0
 # Requests that wait for an outcome, of all clients and of one.
 _WAITING = 16_384
@@ -166,7 +168,8 @@ class Sending:
         self._chores = chores
         self._random = random
         self._limits = limits
-        self._sender = Sender(random=random, limits=FlowLimits(flows=_FLOWS, unknown_s=_UNKNOWN_S), via=role)
+        flow_limits = FlowLimits(flows=_FLOWS, total_bytes=_TOTAL_BYTES, unknown_s=_UNKNOWN_S)
+        self._sender = Sender(random=random, limits=flow_limits, via=role)
         self._held: dict[str, int] = {}  # bytes under way, by source
         self._waiting: list[tuple[float, int, _Waiting]] = []
         self._waits = 0

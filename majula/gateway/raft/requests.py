@@ -63,6 +63,7 @@ from majula.raft.values import answer_to_json, check_page, put_as_write, result_
 from majula.raft.view import Groups, GroupView
 from majula.rpc.operations import Service
 from majula.rpc.pending import NUMBERS, PendingCall, PendingCalls
+from majula.system.memory import budget
 from majula.wire.calls import AWAY_S
 from majula.wire.deadlines import cancel_ask_frame, make_stamp, request_limit_s
 from majula.wire.frames import encode_frame
@@ -84,7 +85,7 @@ _SEARCH_S: Final = 0.5
 # Late requests fill the queue to a node only so far, as congestion may be what delays them.
 _LATE_BYTES: Final = 256 << 10
 # Parameters of all requests under way. They are kept to send them again.
-_KEPT_BYTES: Final = 64 << 20
+_KEPT_BYTES: Final = budget(64 << 20)
 
 FUNCTIONS: Final = {"put": raft.PUT, "get": raft.GET, "delete": raft.DELETE}
 """The functions of the provider `raft`, for programs of the Go API."""
@@ -216,7 +217,7 @@ class GroupRequests:
         if address.ttl_s is not None and operation is raft.PUT:
             asked.operation = raft.WRITE.name
             body = put_as_write(body)
-        if self._kept_bytes + len(body) > _KEPT_BYTES:
+        if self._kept_bytes + min(len(body), _KEPT_BYTES // 2) > _KEPT_BYTES:  # a request may be larger than the budget
             raise Overloaded("too many requests to Raft groups are under way", retry_after_s=1.0)
         asked.parameters = body
         asked.began_at = now
