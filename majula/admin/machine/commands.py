@@ -20,7 +20,7 @@ import msgspec
 
 from majula.admin import uplink
 from majula.admin.joining import JoinFailed, fetch_certificates, read_invite
-from majula.admin.machine import address_change, background, machine_file
+from majula.admin.machine import address_change, background, first_layout, machine_file
 from majula.admin.machine.own_node import Options, OwnNode
 from majula.admin.machine.restart import stop
 from majula.admin.machine.service import Service
@@ -57,6 +57,8 @@ def run(arguments: list[str]) -> int:
         raise NodeExit(USAGE, "use `majula up`, `join`, `restart` or `down`") from None
     if options.compact and not CAN_FORK_ROLES:
         raise NodeExit(WRONG_SYSTEM, f"{needs_linux('--compact')}: leave it out, and the node runs in one process")
+    if options.compact and (problem := first_layout.kernel_problem()):
+        raise NodeExit(WRONG_SYSTEM, f"--compact cannot run here, so use --single: {problem}")
     try:
         with _command_lock():
             command(options)
@@ -91,6 +93,7 @@ def up(options: Options) -> None:
         awaited = address_change.move_running(node, _as_public(node, node.stored, options.public))
         node = OwnNode(options)  # its file may have the address now
         text = _as_public(node, node.text_with(options.name), options.public)
+    text = _with_first_layout(node, text, options)
     node.apply(text, partial(init_authority, node.data_dir, config.node_id, secrets.token_bytes, time.time()) if founds else None)
     if not options.foreground:
         _say_link(node)
@@ -113,6 +116,14 @@ def restart(options: Options) -> None:
     address_change.refuse_edited_address(node)
     node.apply(node.stored, restarts=True)
     _say_link(node)
+
+
+def _with_first_layout(node: OwnNode, text: bytes, options: Options) -> bytes:
+    """Choose `processes: single` for a new node if its machine calls for that, and say so."""
+    if node.stored or options.compact or options.single or not (reason := first_layout.reason_for_single()):
+        return text
+    print(reason, flush=True)
+    return machine_file.as_single(text)
 
 
 def _say_link(node: OwnNode) -> None:
@@ -159,7 +170,7 @@ def join(options: Options) -> None:
             text = machine_file.with_signaling_peer(text, issuer_node_of(certificate))
             store_keys = partial(store_certificates, node.data_dir, certificate, root)
     uplink.keep_proxy(node.config)
-    node.apply(text, store_keys)
+    node.apply(_with_first_layout(node, text, options), store_keys)
     if options.foreground:
         node.become()
     is_linked, words = _link(node, JOIN_LINK_S)
