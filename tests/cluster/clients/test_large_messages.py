@@ -17,9 +17,11 @@ import pytest_asyncio
 import majula
 import majula.sync
 from majula.errors import RemoteError, TooLarge
+from majula.system.memory import VARIABLE
 from majula.testing import Node
 from majula.wire.sizes import SHARED_BYTES, STORE_ENVELOPE_BYTES
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
+from tests.cluster.rigs.pair import linked
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -182,6 +184,18 @@ async def test_a_message_of_the_default_limit_passes_every_transport_and_one_mor
                 await check_limit(ends, MIB)
                 await ends.result("\x01" * (MIB - 5))  # six times as long as JSON
         assert_undisturbed(node)
+
+
+@pytest.mark.parametrize("limit", [MIB, 4 * MIB, pytest.param(64 * MIB, marks=pytest.mark.long)])
+async def test_a_message_of_the_limit_passes_the_smallest_budgets_to_and_from_a_large_node(limit: int) -> None:
+    extra = f"processes: single\nlimits: {{message_bytes: {limit}, memory_bytes: 0}}\n{STORE}"
+    tiny = Node(node_id="tiny", extra=extra, environment={VARIABLE: "256"})
+    large = Node(node_id="large", extra=extra.removesuffix(STORE))
+    async with linked(tiny, large):
+        for sender, receiver, transport in ((tiny, large, "native"), (large, tiny, "json"), (tiny, tiny, "http")):
+            async with ends_at(sender, receiver, transport) as ends:
+                for way in ends.ways():
+                    await way(payload_of(limit))
 
 
 async def test_a_result_over_the_limit_is_too_large_and_still_the_remote_error_of_earlier_releases(small) -> None:
