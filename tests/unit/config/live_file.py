@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from majula.config.changes.live import LiveConfiguration, Outcome
+from majula.config.actor import config_settings
+from majula.config.changes.live import LiveConfiguration, Outcome, open_live
 from majula.config.changes.revisions import RevisionStore
 from majula.config.load import LoadedConfig, Surroundings, read_node_config
 from majula.config.operations import ConfigChangeRequest
+from majula.config.tokens import declared_of
 from majula.errors import DiskFull
 
 TEXT = """\
@@ -58,3 +60,17 @@ class Place:
 
     def change(self, change: dict[str, object] | None = None, **fields: object) -> Outcome:
         return self.live.change(ConfigChangeRequest(change=change, **fields), who="tok-1", at=2.0)  # type: ignore[arg-type] # by name
+
+
+def running(loaded: LoadedConfig, *, is_first: bool = True) -> LiveConfiguration:
+    live = open_live(config_settings(loaded), "n1", lambda cert_file, key_file: "")
+    live.begin(is_first=is_first, at=1.0)
+    return live
+
+
+def admitted(live: LiveConfiguration) -> dict[str, str]:
+    return {token.name: token.digest for token in declared_of(live.config)}
+
+
+def is_noticed(live: LiveConfiguration) -> bool:
+    return [live.file.watcher.have_secrets_changed() for _ in range(3)] == [False, True, False]

@@ -10,17 +10,16 @@ import pytest
 from majula.admin.backup.archive import stand_ins
 from majula.admin.backup.create import named_files
 from majula.auth.tokens import digest_of
-from majula.config.actor import config_settings
 from majula.config.changes.history import show_revision
-from majula.config.changes.live import LiveConfiguration, open_live
 from majula.config.changes.narrowing import only_withdraws
-from majula.config.load import LoadedConfig, Surroundings, read_node_config
+from majula.config.load import Surroundings, read_node_config
 from majula.config.operations import ConfigChangeRequest, ConfigShowRequest
 from majula.config.plain import given_values
 from majula.config.tokens import MOST_TOKENS, declared_of
 from majula.config.unusable_keys import key_warnings
 from majula.errors import ConfigError
 from tests.unit.config.files import Files
+from tests.unit.config.live_file import admitted, is_noticed, running
 from tests.unit.system.access import set_mode
 
 HEX, BASE64 = "c4a4e7" + "5b1e09d3" * 7, "c4n4ry+Zt7LmPw2Rb8/YcNf4kV3xq5Jd0GaHq3Vd8Kx="
@@ -34,20 +33,6 @@ def entry(name: str = "app", secret: str = "env:APP_TOKEN", **changed: Any) -> d
 def text(*entries: dict[str, Any]) -> str:
     """The first secret is at 4:16."""
     return HEAD + "tokens:\n" + ("".join(f"  - {json.dumps(one)}\n" for one in entries) or "  []\n")
-
-
-def running(loaded: LoadedConfig, *, is_first: bool = True) -> LiveConfiguration:
-    live = open_live(config_settings(loaded), "n1", lambda cert_file, key_file: "")
-    live.begin(is_first=is_first, at=1.0)
-    return live
-
-
-def admitted(live: LiveConfiguration) -> dict[str, str]:
-    return {token.name: token.digest for token in declared_of(live.config)}
-
-
-def is_noticed(live: LiveConfiguration) -> bool:
-    return [live.file.watcher.have_secrets_changed() for _ in range(3)] == [False, True, False]
 
 
 @pytest.fixture(autouse=True)

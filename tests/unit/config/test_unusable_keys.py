@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from majula.auth.tokens import digest_of
 from majula.config.checks.check import check_file
 from majula.config.document import MAX_PROBLEMS
 from majula.config.fallback import fallback_of
@@ -15,8 +19,16 @@ from majula.config.operations import ConfigChangeRequest
 from majula.config.unusable_keys import key_findings, without_unusable_keys
 from majula.errors import ConfigError
 from tests.unit.config.files import NAME
-from tests.unit.config.test_issuers import HEAD, OTHER, PEM, SECRET, entry
-from tests.unit.config.test_tokens import BASE64, HEX, admitted, digest_of, is_noticed, running
+from tests.unit.config.live_file import admitted, is_noticed, running
+
+HEAD = "node_id: n1\nmajula_servers: [{port: 18080, auth: token}]\n"
+SECRET, OTHER, APP, WEB = (hashlib.sha256(bytes(size)).hexdigest() for size in range(4))
+PEM = Ed25519PrivateKey.generate().public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+
+
+def entry(key, **changed):
+    return {"key": key, "name": "shop", "algorithm": "HS256", "scopes": ["call:cart.*"]} | changed
+
 
 SHOP = entry("file:shop.pem", algorithm="EdDSA")
 BROKEN = {
@@ -52,8 +64,8 @@ def found(live, *, is_managed_node=True):
 def key_files(files, monkeypatch):
     monkeypatch.chdir(files.directory)
     files.secret("shop.pem", PEM)
-    files.secret("app.token", HEX)
-    files.secret("web.token", BASE64)
+    files.secret("app.token", APP)
+    files.secret("web.token", WEB)
 
 
 # --- at a start
@@ -73,14 +85,14 @@ def test_start_goes_without_broken_files_until_they_are_mended(files, content):
     assert change(live, tokens={"web": None}).revision == 2
 
     files.secret("shop.pem", PEM)
-    files.secret("app.token", HEX)
+    files.secret("app.token", APP)
     live.reload(who="", at=3.0)
     assert (keys(live), list(admitted(live)), found(live)) == ([PEM], ["app"], {})
 
 
 def test_secret_that_others_can_read_is_not_loaded_and_the_finding_says_so(files):
     files.secret("shop.secret", SECRET, mode=0o644)
-    files.secret("app.token", HEX, mode=0o644)
+    files.secret("app.token", APP, mode=0o644)
     live = running(files.load(text([entry("file:shop.secret")])))
     assert (keys(live), list(admitted(live))) == ([], ["web"])
     assert ["admits nobody" in one and "other users have access" in one for one in found(live).values()] == [True, True]
@@ -105,7 +117,7 @@ def test_file_that_is_unfit_for_one_entry_still_serves_another(files):
 
 
 def test_secret_of_two_entries_admits_nobody(files):
-    files.secret("app.token", BASE64)
+    files.secret("app.token", WEB)
     files.secret("shop.secret", SECRET)
     files.secret("own.token", SECRET)
     live = running(files.load(text([entry("file:shop.secret")], ["app", "web", "own"])))
@@ -135,7 +147,7 @@ def test_broken_files_block_no_withdrawal_also_of_their_own_entries(files):
     files.secret("shop.pem", "")
     (files.directory / "web.token").unlink()
     answer = change(live, token_issuers={"0": None}, tokens={"app": None})
-    assert (keys(live), admitted(live), len(answer.warnings)) == ([PEM], {"web": digest_of(BASE64)}, 2)
+    assert (keys(live), admitted(live), len(answer.warnings)) == ([PEM], {"web": digest_of(WEB)}, 2)
     change(live, token_issuers={"0": {"scopes": ["call:cart.add"]}})
     assert [(one.key, one.scopes) for one in issuers_of(live.config)] == [(PEM, ("call:cart.add",))]
     assert change(live, token_issuers=None, tokens=None).warnings == ()
@@ -168,16 +180,16 @@ def test_dry_run_leaves_no_finding(files):
 
 def test_secret_that_is_copied_over_another_gives_its_clients_no_new_rights(files):
     live = running(files.load(text()))
-    files.secret("app.token", BASE64)
+    files.secret("app.token", WEB)
     live.reload(who="", at=2.0)
-    assert admitted(live) == {"app": digest_of(HEX), "web": digest_of(BASE64)}
+    assert admitted(live) == {"app": digest_of(APP), "web": digest_of(WEB)}
 
 
 def test_former_secret_is_not_kept_if_another_entry_has_got_it(files):
     live = running(files.load(text()))
     (files.directory / "app.token").replace(files.directory / "web.token")
     live.reload(who="", at=2.0)
-    assert admitted(live) == {"web": digest_of(HEX)}
+    assert admitted(live) == {"web": digest_of(APP)}
 
 
 def test_former_secret_of_a_token_is_not_kept_if_an_issuer_has_got_it(files):
@@ -185,7 +197,7 @@ def test_former_secret_of_a_token_is_not_kept_if_an_issuer_has_got_it(files):
     live = running(files.load(text([entry("file:shop.secret")])))
     (files.directory / "app.token").replace(files.directory / "shop.secret")
     live.reload(who="", at=2.0)
-    assert (keys(live), list(admitted(live))) == ([HEX], ["web"])
+    assert (keys(live), list(admitted(live))) == ([APP], ["web"])
 
 
 def test_deleted_file_of_an_issuer_causes_no_reload(files):
