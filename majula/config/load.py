@@ -13,6 +13,7 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
+from majula.auth.tokens import Secret
 from majula.config import files, rundir
 from majula.config.channels import channel_name
 from majula.config.checks import rules
@@ -451,7 +452,7 @@ def _resolve_tokens(config: NodeConfig, around: Surroundings, problems: _KeyProb
             secret = _token_secret(entry.secret, around)
             check_secret(secret, taken)
         except ValueError as error:
-            sharing = [place for place, other in secrets.items() if secret and other == secret]
+            sharing = [place for place, other in secrets.items() if secret and Secret(other) == Secret(secret)]
             problems.add(f"the secret of {quote(entry.name)} cannot be used: {error}", ("tokens", at), *sharing)
             secrets |= dict.fromkeys(sharing, "")
         else:

@@ -105,7 +105,7 @@ def _key(config: NodeConfig, place: KeyPlace) -> str:
 def _with_key(config: NodeConfig, place: KeyPlace, key: str) -> NodeConfig:
     """Give an entry its former key, unless that has got another use meanwhile. Only issuers may share one."""
     section, at = place
-    if any(token.secret == key for token in config.tokens):
+    if key in {token.secret for token in config.tokens}:
         return config
     if section == "token_issuers":
         issuers = list(config.token_issuers)
