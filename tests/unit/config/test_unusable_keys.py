@@ -116,6 +116,21 @@ def test_file_that_is_unfit_for_one_entry_still_serves_another(files):
     assert (keys(live), list(found(live))) == ([PEM], [("issuer_no_key", "old")])
 
 
+def test_key_of_a_file_that_is_unfit_for_a_later_entry_is_passed_on_to_the_config_actor(files):
+    loaded = files.load(text([SHOP, entry("file:shop.pem", algorithm="RS256", name="old")]))
+    assert loaded.secrets()["file:shop.pem"] == PEM.strip()
+
+
+def test_missing_file_of_an_issuer_is_a_finding(files):
+    (files.directory / "shop.pem").unlink()
+    assert list(found(running(files.load(text())))) == [("issuer_no_key", "shop")]
+
+
+def test_finding_names_the_reason_if_only_the_file_of_an_issuer_is_broken(files):
+    files.secret("shop.pem", "")
+    assert "shop.pem is empty" in found(running(files.load(text())))["issuer_no_key", "shop"]
+
+
 def test_secret_of_two_entries_admits_nobody(files):
     files.secret("app.token", WEB)
     files.secret("shop.secret", SECRET)
@@ -198,6 +213,15 @@ def test_former_secret_of_a_token_is_not_kept_if_an_issuer_has_got_it(files):
     (files.directory / "app.token").replace(files.directory / "shop.secret")
     live.reload(who="", at=2.0)
     assert (keys(live), list(admitted(live))) == ([APP], ["web"])
+
+
+def test_restarted_actor_that_cannot_read_the_whole_revision_still_names_a_broken_secret(files):
+    files.secret("mesh.token", OTHER)
+    loaded = files.load(text() + "token: file:mesh.token\n")
+    running(loaded)
+    (files.directory / "mesh.token").unlink()
+    files.secret("app.token", APP, mode=0o644)
+    assert "other users have access" in found(running(loaded, is_first=False))["key_unusable", "app"]
 
 
 def test_deleted_file_of_an_issuer_causes_no_reload(files):

@@ -108,3 +108,35 @@ def test_stalled_readers_beyond_the_total_leave_the_path_to_one_that_reads_and_g
     path.stalled.clear()
     path.rate_during(4)
     assert all(path.read.values())
+
+
+def test_lack_of_room_withdraws_the_credit_at_once_and_reading_brings_it_back():
+    pair = Pair(StreamLimits(total_bytes=2 * len(PIECE), is_bulk=True))
+    mine, theirs = pair.open()
+    pair.b.is_reading = False
+    for _ in range(2):
+        mine.write(PIECE, pair.now)
+        pair.run(1)
+    mine.write(b"short", pair.now)  # it asks for no ACK
+    pair.settle()
+    assert (mine.outbound.credit, mine.way_bytes) == (2 * len(PIECE), 0)
+
+    theirs.consume(theirs.inbound.unread, pair.now)
+    pair.settle()
+    assert pair.b.received[theirs] == 2 * PIECE + b"short"
+
+
+def test_withdrawal_takes_back_bytes_that_were_repeated_already():
+    pair = Pair(StreamLimits(total_bytes=2 * len(PIECE), is_bulk=True))
+    mine, _ = pair.open()
+    pair.b.is_reading = False
+    for _ in range(2):
+        mine.write(PIECE, pair.now)
+        pair.run(1)
+    pair.passes = lambda _: False
+    mine.write(b"lost", pair.now)
+    pair.settle()
+    pair.passes = lambda _: True
+    pair.join("other")
+    pair.settle()
+    assert (mine.outbound.credit, mine.way_bytes) == (2 * len(PIECE), 0)

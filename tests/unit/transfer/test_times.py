@@ -112,6 +112,28 @@ def test_change_of_the_last_byte_is_named_and_arrives_with_overwrite(ends, photo
     assert not ends.copy("a", "a", overwrite=True).errors and files_in(ends.target / "a") == files_in(photos)
 
 
+def test_bytes_where_the_source_has_a_hole_are_a_difference(ends, photos, refused_times):
+    ends.copy("a", "a")
+    with (ends.target / "a/sparse").open("r+b") as file:
+        file.write(b"!")
+    assert list(errors_of(ends.copy("a", "a"))) == ["a/sparse"]
+
+
+def test_repeated_copy_to_an_ordinary_disk_sets_no_time(ends, photos, monkeypatch):
+    ends.copy("a", "a")
+    given = []
+    monkeypatch.setattr(os, "utime", lambda *arguments, **_: given.append(arguments))
+    assert (ends.copy("a", "a").skipped, given) == (5, [])
+
+
+def test_refused_mode_of_a_folder_is_an_error_with_perms(ends, photos, monkeypatch):
+    ends.copy("a", "a")
+    (photos / "empty").chmod(0o500)
+    for call in ("chmod", "fchmod"):
+        monkeypatch.setattr(os, call, failing(errno.EPERM))
+    assert list(errors_of(ends.copy("a", "a", options=Options(perms=True)))) == ["a/empty"]
+
+
 def test_other_size_still_refuses_the_whole_copy(ends, photos, refused_times):
     ends.copy("a", "a")
     (photos / "one").write_text("longer now")
