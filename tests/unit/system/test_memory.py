@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import runpy
 from pathlib import Path
 
 import pytest
 
+from majula.system import memory
 from majula.system.memory import VARIABLE, budget, container_bytes, machine_bytes, usable_bytes
 
 V1 = "4:memory:{0}\n0::/\n"
@@ -95,6 +97,13 @@ def test_memory_is_known_without_meminfo(tmp_path: Path) -> None:
 def test_system_is_asked_unless_the_variable_has_a_number(monkeypatch, given: str) -> None:
     monkeypatch.setenv(VARIABLE, given)
     assert usable_bytes() == min(machine_bytes(), container_bytes() or machine_bytes())
+
+
+def test_limit_of_the_container_counts_if_the_machine_has_more(monkeypatch) -> None:
+    monkeypatch.delenv(VARIABLE)
+    usable = runpy.run_path(memory.__file__)["usable_bytes"]  # a new copy, because the module measures only once
+    monkeypatch.setitem(usable.__globals__, "container_bytes", lambda: 64 << 20)
+    assert usable() == 64 << 20
 
 
 @pytest.mark.parametrize(
