@@ -74,7 +74,7 @@ RUNNING = 8
 _UNFINISHED, _FINISHED = 900, 100  # transfers that are kept
 _SERVED, _SERVED_OF_NODE = 64, 2 * RUNNING  # threads for other nodes
 # All windows shrink when half of the total is unread: one disk that hangs must stay below that.
-_LIMITS = StreamLimits(window_bytes=budget(16 << 20), total_bytes=budget(48 << 20), is_bulk=True)
+_LIMITS = StreamLimits(window_bytes=budget(16 << 20), total_bytes=budget(48 << 20), first_bytes=budget(1 << 20), is_bulk=True)
 _PROGRESS_S = 0.2
 _RETRY_S = 5.0
 _SWEEP_S = 600.0

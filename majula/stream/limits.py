@@ -8,7 +8,7 @@ TURN_BYTES = 64 << 10
 """What may be under way in any case: to a node whose path is not measured yet, and of a stream after a loss."""
 
 FIRST_WINDOW_BYTES = 1 << 20
-"""The window of a stream whose path holds next to nothing, or whose reader stands still."""
+"""The usual `first_bytes`."""
 
 REQUEST_BYTES = 4_096
 """The longest request of an OPEN."""
@@ -20,6 +20,7 @@ class StreamLimits(msgspec.Struct, frozen=True):
     streams: streams at once, with all nodes.
     window_bytes: the largest window of one stream and direction. So much is under way at most, or received but not read.
     total_bytes: the bound on all windows together. Beyond it a stream still has 64 KiB, so that others cannot stall it.
+    first_bytes: the window of a stream whose path holds next to nothing, or whose reader stands still.
     hop_bytes: the most bytes on the way to one next hop, beyond what the paths hold. This waits in links, whose mark is 4 MiB.
     without_path_s: a stream whose node is unreachable for so long is reset.
     silent_s: a stream is reset if the node is reachable and the other role says nothing for so long.
@@ -35,7 +36,8 @@ class StreamLimits(msgspec.Struct, frozen=True):
     silent_s: float = 20.0
     patient_s: float = 0.0
     is_bulk: bool = False
+    first_bytes: int = FIRST_WINDOW_BYTES
 
     def window(self, path_bytes: int) -> int:
         """The window of a stream that moves so much in one round trip. It leaves room to double that in the next one."""
-        return min(FIRST_WINDOW_BYTES + 2 * path_bytes, self.window_bytes)
+        return min(self.first_bytes + 2 * path_bytes, self.window_bytes)

@@ -8,10 +8,12 @@ import msgspec
 
 from majula.auth.remote_policy import RemoteRule
 from majula.stream import StreamLimits
+from majula.stream.limits import FIRST_WINDOW_BYTES, TURN_BYTES
 
 NO_PATH_S: Final = 900.0
 """The default of `no_path_s`. TCP on Linux gives up after about as long, so a login outlives what it would without a tunnel."""
 _BRIEF_S: Final = 30.0  # instead of that default, where somebody waits who could try again
+_CROWD: Final = 256  # connections whose first windows fit into `total_bytes`
 
 Protocol = Literal["tcp", "udp"]
 """What a tunnel carries."""
@@ -106,6 +108,8 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
             streams=self.connections,
             window_bytes=self.window_bytes,
             total_bytes=self.total_bytes,
+            # The total must hold the windows of a crowd that does not read: an older node sends all that it was once allowed to.
+            first_bytes=min(max(self.total_bytes // _CROWD, TURN_BYTES), FIRST_WINDOW_BYTES),
             without_path_s=_BRIEF_S if self.no_path_s == NO_PATH_S else self.no_path_s,
             patient_s=self.no_path_s,
         )

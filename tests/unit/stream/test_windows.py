@@ -5,6 +5,8 @@ from collections import deque
 import pytest
 
 from majula.stream import Received, StreamLimits
+from majula.stream.inbound import Inbound
+from majula.tunnel.settings import TunnelSettings
 from tests.unit.stream.pair import Pair
 
 MIB = 1 << 20
@@ -140,3 +142,19 @@ def test_withdrawal_takes_back_bytes_that_were_repeated_already():
     pair.join("other")
     pair.settle()
     assert (mine.outbound.credit, mine.way_bytes) == (2 * len(PIECE), 0)
+
+
+@pytest.mark.slow
+def test_small_total_holds_the_windows_of_a_stalled_crowd_whose_sender_knows_no_withdrawal(monkeypatch):
+    monkeypatch.setattr(Inbound, "withdraw_credit", lambda self: None)
+    path = Path(20e6, 0.02, TunnelSettings(node_id="b", boot_epoch=1, total_bytes=16 * MIB).stream_limits, streams=100)
+    path.stalled.update(path.b.requested[1:])
+    path.rate_during(3)
+    assert path.rate_during(1) > 1e6
+
+
+@pytest.mark.slow
+def test_smallest_first_window_grows_to_fill_a_distant_path():
+    path = Path(5e6, 0.1, TunnelSettings(node_id="b", boot_epoch=1, total_bytes=16 * MIB).stream_limits)
+    path.rate_during(5)
+    assert path.rate_during(2) > 0.9 * 5e6
