@@ -24,14 +24,13 @@ from majula.gateway.chores import Chores
 from majula.gateway.mesh.egress import MeshEgress
 from majula.gateway.mesh.peers import RemoteGateway
 from majula.gateway.mesh.remote_clock import TOLERANCE_S
-from majula.system.memory import budget
 from majula.wire.calls import HOLD, stream_verb
 from majula.wire.deadlines import Clock, read_stamp
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Call
 from majula.wire.mesh import Ask
 
-MAX_WAITING_BYTES: Final = budget(32 << 20)
+MAX_WAITING_BYTES: Final = 32 << 20
 """Of the waiting calls of all senders. It is twice what a link holds for a stalled neighbour."""
 MAX_DOUBT_S: Final = 2.0
 """A call begins in doubt after this time and a round trip at the latest."""

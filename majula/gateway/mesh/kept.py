@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 from majula.gateway.mesh.peers import RemoteGateway, among
 from majula.system.memory import budget
 
-MAX_KEPT_BYTES: Final = budget(32 << 20)
-"""A link takes 4 to 12 MiB for a stalled neighbour. The other targets have their shares too."""
+MAX_KEPT_BYTES: Final = max(budget(32 << 20), 16 << 20)
+"""A link takes 4 to 12 MiB for a stalled neighbour, on every machine. The other targets have their shares too."""
 KEPT_S: Final = 20.0
 """A frame is *recent* for this time, and at most twice as long. A link that has been silent for longer has usually ended."""
 # The memory of a kept frame beside its bytes.
