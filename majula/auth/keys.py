@@ -67,6 +67,8 @@ def _public_key(algorithm: Algorithm, text: str) -> PublicKey:
         raise ValueError(
             "this is a private key, which only the issuer needs: `openssl pkey -in FILE -pubout` prints the public one"
         )
+    if text.lstrip().startswith("<"):
+        raise ValueError("this is HTML or XML, perhaps an error page: save the issuer's public key, a certificate, or a JWK set")
     key = _parse_public_key(text.encode("utf-8", "surrogateescape"))
     if key is None:
         raise ValueError(

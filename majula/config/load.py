@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 import os
 import re
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
@@ -418,10 +418,13 @@ class _KeyProblems:
 
     def add(self, message: str, *entries: KeyPlace) -> None:
         """Report a problem at the first entry. It makes all of them unusable."""
-        if any(self._reference(entry).startswith("file:") for entry in entries):
+        if self.has_file(entries[0]):
             self.of_files |= dict.fromkeys(entries, self._problem(message, entries[0]))
         else:
             self.refused.add(self._mark(entries[0]), message)
+
+    def has_file(self, entry: KeyPlace) -> bool:
+        return self._reference(entry).startswith("file:")
 
     def add_missing(self, message: str, entry: KeyPlace) -> None:
         self.missing[self._reference(entry)] = self._problem(message, entry)
@@ -442,17 +445,20 @@ def _resolve_tokens(config: NodeConfig, around: Surroundings, problems: _KeyProb
     """The configuration with the secrets of tokens in place of references. An unusable one is a refusal and becomes empty, for
     the same reason as in `_resolve_issuers`.
 
-    A secret that two entries have is unusable for both. Otherwise the clients of one would get the rights of the other.
+    A secret that two files have is unusable in both, as either may be the wrong one. Otherwise the clients of one entry would get
+    the rights of the other. Variables go first, so a file cannot take the secret of one.
     """
     taken = other_secrets(config)
     secrets: dict[KeyPlace, str] = {("token_issuers", at): entry.key for at, entry in enumerate(config.token_issuers)}
-    for at, entry in enumerate(config.tokens):
+    for at, entry in sorted(enumerate(config.tokens), key=lambda pair: problems.has_file(("tokens", pair[0]))):
         secret = ""
         try:
             secret = _token_secret(entry.secret, around)
-            check_secret(secret, taken)
+            with _naming_file(entry.secret, around):
+                check_secret(secret, taken)
         except ValueError as error:
             sharing = [place for place, other in secrets.items() if secret and Secret(other) == Secret(secret)]
+            sharing = list(filter(problems.has_file, sharing))
             problems.add(f"the secret of {quote(entry.name)} cannot be used: {error}", ("tokens", at), *sharing)
             secrets |= dict.fromkeys(sharing, "")
         else:
@@ -510,8 +516,20 @@ def _issuer_key(entry: TokenIssuer, around: Surroundings) -> str:
             return ""
     elif _MISSPELLED_REFERENCE.fullmatch(key) or os.path.isfile(around.directory / key):
         raise ValueError("this looks like the place of a key, and would itself be the secret: write file:PATH or env:NAME")
-    check_key(entry.algorithm, key)
+    with _naming_file(entry.key, around):
+        check_key(entry.algorithm, key)
     return key
+
+
+@contextmanager
+def _naming_file(reference: str, around: Surroundings) -> Iterator[None]:
+    """Put the path of `file:PATH` before the text of a ValueError about the file's content."""
+    try:
+        yield
+    except ValueError as error:
+        if not reference.startswith("file:"):
+            raise
+        raise ValueError(f"{files.shown(around.path(reference.removeprefix('file:')))}: {error}") from None
 
 
 def _read_key(path: Path, *, is_secret: bool) -> str:

@@ -21,8 +21,6 @@ from majula.findings import Finding
 
 def with_former_keys(wanted: LoadedConfig, former: LoadedConfig) -> LoadedConfig:
     """`wanted` without the refusals about key files that `former` names too. Their entries get the keys that they have there."""
-    if not wanted.unusable_keys:
-        return wanted
     known: dict[tuple[str, ...], str] = {}
     for place in _places(former.config):
         known[_source(former, place)] = _key(former.config, place)

@@ -196,24 +196,28 @@ class LiveConfiguration:
         except ConfigError as error:
             # A secret may be missing, for example. The configuration of the start stays.
             self.file.problems = error.problems
-            self.newest = self._with_tokens_of(text)
+            self.newest = self._with_admissions_of(text)
 
-    def _with_tokens_of(self, text: bytes) -> LoadedConfig:
-        """The configuration of the start with the `tokens` of a text that cannot be read whole. A removed one must stay out."""
-        written = given_values(text).get("tokens", [])
-        unusable = {place: problem for place, problem in self._started.unusable_keys.items() if place[0] != "tokens"}
+    def _with_admissions_of(self, text: bytes) -> LoadedConfig:
+        """The configuration of the start with the tokens and issuers of a text that cannot be read whole.
+
+        A removed entry must stay out. So if these sections cannot be read either, it has no entries.
+        """
+        values = given_values(text)
+        written = {key: values.get(key, []) for key in ("tokens", "token_issuers")}
         try:
-            section = self.read(msgspec.json.encode({"tokens": written}))
-            tokens = section.config.tokens
-            token_files = section.token_files
-            unusable |= section.unusable_keys
+            part = self.read(msgspec.json.encode(written))
         except ConfigError:
-            written = []
-            tokens = ()
-            token_files = ()
-        config = replace(self._started.config, tokens=tokens)
-        given = {**self._started.given, "tokens": written}
-        return dataclasses.replace(self._started, config=config, given=given, token_files=token_files, unusable_keys=unusable)
+            written = {key: [] for key in written}
+            part = LoadedConfig(replace(self._started.config, tokens=(), token_issuers=()), (), self._started.source)
+        return dataclasses.replace(
+            self._started,
+            config=replace(self._started.config, tokens=part.config.tokens, token_issuers=part.config.token_issuers),
+            given=self._started.given | written,
+            token_files=part.token_files,
+            issuer_files=part.issuer_files,
+            unusable_keys=part.unusable_keys,
+        )
 
     # --- change
 

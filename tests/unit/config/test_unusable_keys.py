@@ -139,7 +139,30 @@ def test_secret_of_two_entries_admits_nobody(files):
     assert (keys(live), admitted(live), len(found(live))) == ([], {}, 4)
 
 
+def test_file_with_the_secret_of_a_variable_costs_only_its_own_token(files):
+    files.environment["OPS"] = APP
+    tokens = [token("app"), token("ops") | {"secret": "env:OPS"}, token("web")]
+    live = running(files.load(HEAD + f"tokens: {json.dumps(tokens)}"))
+    change(live, tokens={"web": None})
+    assert (admitted(live), list(found(live))) == ({"ops": digest_of(APP)}, [("key_unusable", "app")])
+
+
+def test_problem_names_the_file_and_knows_an_error_page(files):
+    files.secret("shop.pem", BROKEN["page"])
+    files.secret("app.token", "short")
+    page, short = files.refusals(text())
+    assert "shop.pem: this is HTML" in page and "app.token: " in short
+
+
 # --- while the node runs
+
+
+def test_removed_issuer_stays_out_if_a_restarted_config_actor_cannot_read_the_revision(files):
+    mesh_token = files.secret("mesh.token", OTHER)
+    loaded = files.load(text([entry(SECRET, name="old"), SHOP]) + "token: file:mesh.token")
+    change(running(loaded), token_issuers={"0": None})
+    mesh_token.unlink()
+    assert keys(running(loaded, is_first=False)) == [PEM]
 
 
 @pytest.mark.parametrize("content", BROKEN.values(), ids=BROKEN)
