@@ -69,7 +69,7 @@ class Nginx:
         self.is_update_due = False
         """Whether the next `apply` replaces the master by the installed program."""
         self.update_problem = ""
-        """Why the installed program cannot replace the master. Meanwhile the master's own program tests configurations."""
+        """Why the installed program cannot replace the master. Meanwhile the master's own program tests new entries."""
 
     @property
     def master_pids(self) -> list[int]:
@@ -80,8 +80,7 @@ class Nginx:
         """End what a former manager has left. It blocks."""
         with contextlib.suppress(OSError):  # a full disk: `test` tries again, and says so
             self.folder.mkdir(mode=0o700, exist_ok=True)
-        written = (read_file(file).strip() for file in self.folder.glob(f"{PID_FILE}*"))
-        groups = {int(text) for text in written if text.isdigit()}
+        groups = self._written_pids()
         if not groups:
             return
         for pid in psutil.pids():
@@ -92,7 +91,7 @@ class Nginx:
     def keep_pid_file(self) -> None:
         """Write the file for `end_predecessor` again, if the master before an update has removed it at its end. It blocks."""
         with contextlib.suppress(OSError):  # a full disk: the next round tries again
-            if (master := self._master) is not None and not any(self.folder.glob(f"{PID_FILE}*")):
+            if (master := self._master) is not None and master.pid not in self._written_pids():
                 write_file(self.folder / PID_FILE, f"{master.pid}\n".encode())
 
     async def look_for_update(self) -> bool:
@@ -123,10 +122,9 @@ class Nginx:
 
     async def apply(self, text: str, revision: str) -> None:
         """Start or reload. When this returns, every new connection gets this configuration. Raises Unavailable."""
-        if problem := await self.test(text):
+        # After a broken update no program may be able to run a test. The master still refuses what it cannot take.
+        if not self.update_problem and (problem := await self.test(text)):
             raise Unavailable(problem)
-        if self.update_problem and self.served != self._sockets:
-            raise Unavailable(self.update_problem)
         try:
             workers = await asyncio.to_thread(self._prepare, text)
             self.is_in_doubt = True
@@ -199,6 +197,10 @@ class Nginx:
         except (Unavailable, OSError, subprocess.TimeoutExpired):
             return ()
 
+    def _written_pids(self) -> set[int]:
+        written = (read_file(file).strip() for file in self.folder.glob(f"{PID_FILE}*"))
+        return {int(text) for text in written if text.isdigit()}
+
     def _program(self) -> str:
         """The program that would get the next configuration. The kernel still has that of the master, although it is deleted."""
         master = self._master
@@ -220,7 +222,7 @@ class Nginx:
             self._test_s = time.monotonic() - began_at
         except (OSError, subprocess.TimeoutExpired) as error:
             raise Unavailable(f"the configuration of nginx cannot be tried: {error}") from None
-        lines = done.stderr.decode(errors="replace").splitlines() or ["nginx -t has failed"]
+        lines = done.stderr.decode(errors="replace").splitlines() or [f"{command[0]} -t has failed with status {done.returncode}"]
         return next((line for line in lines if "[emerg]" in line), lines[-1]) if done.returncode else ""
 
     def _prepare(self, text: str) -> list[psutil.Process]:

@@ -148,7 +148,9 @@ class NginxReconciler:
         if self.problem:
             yield findings.NGINX_FAILING(self.problem)
         if problem := self.nginx.update_problem:
-            yield findings.NGINX_OUTDATED(f"nginx was updated or removed, but the former program goes on serving: {problem}")
+            yield findings.NGINX_OUTDATED(
+                f"the former nginx serves on after an update, and a restart would end the sites: {problem}"
+            )
         if self.nginx.is_running and self._machine.is_root:
             yield findings.NGINX_AS_ROOT("the workers of nginx run as root, so a fault in nginx gives a visitor the machine")
         if self._authorities.problem and _any_needs_authorities(self._store.entries):
@@ -244,6 +246,8 @@ class NginxReconciler:
 
     async def _open_ports(self, entries: Entries) -> None:
         """Take the sockets that have become free. If a failure of nginx has closed them, it must pass its test first."""
+        if self.nginx.update_problem:  # Only a new master could serve them.
+            return
         if self.ports.closed and self.ports.obstacle:
             rendered = await asyncio.to_thread(self._render, entries, self._machine)
             async with self._closing_ports_on_failure():

@@ -5,6 +5,7 @@ import contextlib
 import os
 import re
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 
@@ -26,8 +27,9 @@ class Site:
     """A node that publishes `shop.test` by a copy of nginx."""
 
     @contextlib.asynccontextmanager
-    async def running(self):
-        extra = f"proxy: {{http: '127.0.0.1:{self.port}'}}\ntunnel: {{expose: [{{address: 127.0.0.1, ports: [1024-65535]}}]}}"
+    async def running(self, more=""):
+        extra = f"proxy: {{http: '127.0.0.1:{self.port}'{more}}}\n"
+        extra += "tunnel: {expose: [{address: 127.0.0.1, ports: [1024-65535]}]}"
         async with (
             Service() as self.service,
             Node(extra=extra, environment={"PATH": f"{self.program.parent}:{os.environ['PATH']}"}) as self.node,
@@ -123,3 +125,30 @@ async def test_update_of_a_library_counts_too(tmp_path):
         await site.publish("news")
         await until(lambda: site.master() not in (None, former))
         assert str(library) in [one.path for one in psutil.Process(site.master()).memory_maps()]
+
+
+async def test_removal_is_in_force_although_no_nginx_can_start_and_a_port_has_become_free(tmp_path):
+    site = Site(tmp_path)
+    with socket.create_server(("127.0.0.1", 0)) as stranger:
+        async with site.running(f", https: '127.0.0.1:{stranger.getsockname()[1]}'"):
+            await site.publish("gone")
+            site.install(BROKEN)
+            (obstacle := site.node.run_dir / "nginx/tried.conf").unlink()
+            obstacle.mkdir()  # as with a missing library, the former program cannot run a test either
+            await site.client.remove_proxy("shop", timeout_s=PATIENCE_S)
+            assert [await site.is_served(name) for name in ("shop", "gone")] == [False, True]
+
+            obstacle.rmdir()
+            former = site.master()
+            stranger.close()
+            await site.publish("blog")
+            assert (await site.is_served("blog"), site.master()) == (True, former)
+
+
+async def test_pid_file_that_a_test_has_left_empty_is_written_again(tmp_path):
+    site = Site(tmp_path)
+    async with site.running():
+        master = site.master()
+        (site.node.run_dir / "nginx/nginx.pid").write_text("")
+        await site.publish("blog")
+        assert site.master() == master
