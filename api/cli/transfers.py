@@ -260,7 +260,7 @@ def _warn_of_times(line: TransferLine, warned: set[str]) -> TransferLine:
         return line
     if lost.reason not in warned:
         warned.add(lost.reason)
-        _note(printable(f"warning: {lost.path}: {lost.reason}"))
+        _note(printable(f"warning: {lost.reason}; the first is {lost.path}"))
     return replace(line, omissions=tuple(one for one in line.omissions if one is not lost), left_out=line.left_out - 1)
 
 

@@ -49,7 +49,7 @@ with paused_collector():
     from majula.runner.process import forget_variables
     from majula.runner.stored_files import damaged_files, open_to_others, refuse_vanished_certificate, unfit_for_keys
     from majula.runner.volume import take_over
-    from majula.system import files, process, terminal
+    from majula.system import files, memory, process, terminal
 
 _USAGE = """\
 usage: python -m majula.runner [CONFIG]
@@ -108,7 +108,8 @@ def main(arguments: list[str] | None = None) -> None:
             raise NodeExit(BAD_CONFIG, "\n".join(damaged))
         plan = make_plan(loaded.config, loaded=loaded, boot_epoch=_count_start(loaded.config))
         with _log_output(loaded.config):
-            warnings = (*loaded.located_warnings, *key_warnings(loaded), *map(ConfigProblem, repairs))
+            notes = (*repairs, *memory.variable_warnings())
+            warnings = (*loaded.located_warnings, *key_warnings(loaded), *map(ConfigProblem, notes))
             code = run(dataclasses.replace(loaded, located_warnings=warnings), plan)
     except ConfigError as error:
         print("\n".join(error.problems) or error.message, file=sys.stderr)

@@ -16,6 +16,7 @@ VARIABLE: Final = "MAJULA_MEMORY_MIB"
 
 # The system reports a little less than a machine is sold with, and not the same at each boot. Steps give both the same budgets.
 _HALVING_BYTES: Final = (2 << 30, 1 << 30, 512 << 20, 256 << 20)
+_MIB: Final = re.compile("[1-9][0-9]{0,8}")
 _NO_LIMIT_BYTES: Final = 1 << 62  # version 1 of the control groups writes 2^63 less a page
 
 
@@ -25,7 +26,13 @@ def usable_bytes() -> int:
     It is read once, so all roles that a node forks agree on it.
     """
     given = os.environ.get(VARIABLE, "")
-    return int(given) << 20 if re.fullmatch("[1-9][0-9]{0,8}", given) else _measured_bytes()
+    return int(given) << 20 if _MIB.fullmatch(given) else _measured_bytes()
+
+
+def variable_warnings() -> list[str]:
+    """A sentence if `VARIABLE` is set, but does not count."""
+    given = os.environ.get(VARIABLE, "")
+    return [f"{VARIABLE} is ignored, as it is not a whole number such as 512"] if given and not _MIB.fullmatch(given) else []
 
 
 def is_at_most(limit_bytes: int) -> bool:

@@ -426,7 +426,9 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {"host": "its host", "reason": "the reason, as text", "retry": "the time of the next order, RFC 3339"},
     ),
     "proxy.reloaded": EventType("info", "nginx has a new configuration.", {"revision": "a hash of it"}),
-    "proxy.started": EventType("info", "nginx was started, started again or updated.", {"revision": "a hash of its configuration"}),
+    "proxy.started": EventType(
+        "info", "nginx was started, started again or updated.", {"revision": "a hash of its configuration"}
+    ),
     "proxy.target_down": EventType(
         "warning", "A target has failed two checks, and gets no requests.", {**_TARGET, "reason": "the reason, as text"}
     ),

@@ -97,6 +97,7 @@ def test_memory_is_known_without_meminfo(tmp_path: Path) -> None:
 def test_system_is_asked_unless_the_variable_has_a_number(monkeypatch, given: str) -> None:
     monkeypatch.setenv(VARIABLE, given)
     assert usable_bytes() == min(machine_bytes(), container_bytes() or machine_bytes())
+    assert len(memory.variable_warnings()) == bool(given)
 
 
 def test_limit_of_the_container_counts_if_the_machine_has_more(monkeypatch) -> None:

@@ -42,8 +42,9 @@ def stop(pid, *, kill_after_s=None, patience_s=PATIENCE_S):
 def test_paused_program_is_stopped_and_counts_as_ended_before_it_is_reaped():
     with subprocess.Popen(["cat"], **PIPES) as child:
         child.send_signal(signal.SIGSTOP)
-        assert stop(child.pid)
-        assert child.wait() == -signal.SIGTERM
+        has_ended = stop(child.pid)
+        child.kill()  # a paused one would keep this test waiting
+        assert (has_ended, child.wait()) == (True, -signal.SIGTERM)
     assert stop(child.pid)
 
 
