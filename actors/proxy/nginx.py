@@ -148,7 +148,7 @@ class Nginx:
         return self._master is not None
 
     async def finish(self, followed: set[Endpoint], *, others_until: float) -> None:
-        """Let it finish the requests under way.
+        """Let it finish the requests under way, also those of former masters.
 
         nginx itself also waits for visitors who have sent nothing, and for the members that reach the signaling server by it.
 
@@ -158,9 +158,8 @@ class Nginx:
         """
         if self._master is None:
             return
-        pid = self._master.pid
         ports = {sock.getsockname()[1] for sock in self.served}
-        os.kill(pid, signal.SIGQUIT)
+        os.kill(self._master.pid, signal.SIGQUIT)
         quiet_looks = 0
         while quiet_looks < _QUIET_LOOKS:
             with contextlib.suppress(TimeoutError):
@@ -169,7 +168,8 @@ class Nginx:
                 return
             # The quiet looks are part of the others' time.
             awaited = followed if self._loop.time() + _QUIET_LOOKS * _LOOK_S >= others_until else None
-            quiet_looks = 0 if await asyncio.to_thread(_has_requests, pid, ports, awaited) else quiet_looks + 1
+            has_requests = partial(_has_requests, ports=ports, awaited=awaited)
+            quiet_looks = 0 if await asyncio.to_thread(any, map(has_requests, self.master_pids)) else quiet_looks + 1
 
     def kill(self) -> None:
         """End all its processes. The workers of a dead master would go on serving."""
@@ -291,6 +291,7 @@ class Nginx:
         else:
             self._master, self.text, self.served = None, "", []
             self.update_problem = ""
+        if not self.master_pids:
             self._is_gone.set()
         self._has_ended.set()
 

@@ -15,7 +15,7 @@ import pytest
 
 from majula.testing import Node, free_ports
 from majula.testing.processes import is_alive
-from tests.cluster.rigs.proxy_rig import Service
+from tests.cluster.rigs.proxy_rig import RawService, Service, read_status, visitor
 from tests.patience import PATIENCE_S, until
 
 pytestmark = [pytest.mark.compact, pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
@@ -85,6 +85,24 @@ async def test_update_takes_over_while_websockets_stay_with_the_former_program(t
         await until(lambda: not is_alive(former) and site.master() == updated)  # the former master has removed the file
         await site.publish("blog")
         assert (await site.is_served("blog"), site.master(), await site.problems()) == (True, updated, [])
+
+
+async def test_stop_after_an_update_waits_for_a_request_that_the_former_program_has(tmp_path):
+    site = Site(tmp_path)
+    async with site.running(), RawService() as slow:
+        await site.client.change_config({"drain_s": 3_600})
+        await site.client.set_proxy("slow", "slow.test", slow.url, timeout_s=PATIENCE_S)
+        async with visitor(site.port, "slow.test", "/held") as (reader, _):
+            await until(lambda: slow.seen["GET", "/held"])
+            events = len(site.node.events)
+            site.install()
+            await site.node.until_said("proxy.started", after=events)
+            updated = site.master()
+            site.node.process.terminate()
+            await until(lambda: not psutil.pid_exists(updated))
+            slow.release.set()
+            assert await read_status(reader) == "200"
+        assert await site.node.ended() == 0
 
 
 async def test_former_program_serves_on_and_takes_changes_while_the_update_fails_its_test(tmp_path):
