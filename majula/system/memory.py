@@ -69,7 +69,7 @@ def machine_bytes(root: Path = Path("/")) -> int:
 
 
 def container_bytes(root: Path = Path("/")) -> int:
-    """The smallest memory limit of this process's control group (version 1 or 2) and of those around it; 0: there is none.
+    """The smallest memory limit of this process's control group (version 1 or 2) and of those around it; 0: no limit.
 
     Args:
         root: the root of the file system; tests give another.

@@ -44,7 +44,7 @@ while True:
         connection.sendall(b"hello")
 """
 
-# Prints the greeting, or why there is none.
+# Prints the greeting, or the error.
 VISITOR = """
 import socket, majula.sync
 try:
