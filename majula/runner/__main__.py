@@ -49,7 +49,7 @@ with paused_collector():
     from majula.runner.process import forget_variables
     from majula.runner.stored_files import damaged_files, open_to_others, refuse_vanished_certificate, unfit_for_keys
     from majula.runner.volume import take_over
-    from majula.system import files, memory, process, terminal
+    from majula.system import files, memory, pidfd_problem, process, terminal
 
 _USAGE = """\
 usage: python -m majula.runner [CONFIG]
@@ -174,8 +174,7 @@ def _runner_of(config: NodeConfig) -> Callable[[LoadedConfig, Plan], int]:
 
             return run_watched
         from majula.runner.forked_node import run_forked  # noqa: PLC0415
-        from majula.system.linux import kernel_problem  # type: ignore[attr-defined, unused-ignore]  # noqa: PLC0415
-    if problem := kernel_problem():
+    if problem := pidfd_problem():
         raise NodeExit(WRONG_SYSTEM, f"{problem}; or set `processes: single`")
     return run_forked
 

@@ -48,14 +48,18 @@ REFUSED_ATTRIBUTE_ERRORS: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errn
 """A disk refuses an owner, a mode or a time with one of these. FAT does, and a mount that shows all files as another user's."""
 
 
-def lacks_pidfd() -> bool:
-    """Whether this is a Linux on which only the layout `single` runs, although the default is another one."""
+def pidfd_problem() -> str:
+    """Why this Linux runs only the layout `single`. It is empty if all layouts run, and on other systems."""
     if sys.platform == "linux":
         from majula.system.linux import kernel_problem  # noqa: PLC0415 - it loads ctypes
 
-        return bool(kernel_problem())
+        return kernel_problem()
     else:
-        return False
+        return ""
+
+
+def lacks_pidfd() -> bool:
+    return bool(pidfd_problem())
 
 
 def needs_linux(part: str) -> str:

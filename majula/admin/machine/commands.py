@@ -38,7 +38,7 @@ from majula.identity.keys import fingerprint
 from majula.operations import rfc3339
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, WRONG_SYSTEM, NodeExit, unusable
 from majula.storage import DISK_FAULTS, read_file
-from majula.system import CAN_FORK_ROLES, files, needs_linux, programs
+from majula.system import CAN_FORK_ROLES, files, needs_linux, pidfd_problem, programs
 
 JOIN_LINK_S = 20.0
 _UP_LINK_S = 3.0
@@ -57,7 +57,7 @@ def run(arguments: list[str]) -> int:
         raise NodeExit(USAGE, "use `majula up`, `join`, `restart` or `down`") from None
     if options.compact and not CAN_FORK_ROLES:
         raise NodeExit(WRONG_SYSTEM, f"{needs_linux('--compact')}: leave it out, and the node runs in one process")
-    if options.compact and (problem := first_layout.kernel_problem()):
+    if options.compact and (problem := pidfd_problem()):
         raise NodeExit(WRONG_SYSTEM, f"--compact cannot run here, so use --single: {problem}")
     try:
         with _command_lock():

@@ -1,10 +1,10 @@
-"""The layout of a new node on a machine that cannot run the usual one, or has no room for it."""
+"""The layout of a new node on a machine with an old kernel or little memory."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from majula.system import CAN_FORK_ROLES, memory
+from majula.system import CAN_FORK_ROLES, memory, pidfd_problem
 
 _SMALL_BYTES: Final = 512 << 20  # an idle public node takes 210 MiB with `processes: separate`
 
@@ -12,19 +12,10 @@ _PRICE: Final = "All roles then share one core, most crashes restart them all, a
 _UNDO: Final = "majula config apply --set processes=separate && majula restart"
 
 
-def kernel_problem() -> str:
-    """Why this kernel of Linux cannot run a node of several processes; empty: it can, or this is another system."""
-    if not CAN_FORK_ROLES:
-        return ""
-    from majula.system import linux  # noqa: PLC0415 - only Linux can import it
-
-    return str(linux.kernel_problem())  # type: ignore[attr-defined, unused-ignore]
-
-
 def reason_for_single() -> str:
     """What to tell the user whose new node gets `processes: single`; empty: the default fits this machine."""
     chosen = "the node runs in one process (`processes: single`)"
-    if problem := kernel_problem():
+    if problem := pidfd_problem():
         return f"{chosen}, the only layout for this kernel: {problem}\n  {_PRICE}."
     if CAN_FORK_ROLES and memory.is_at_most(_SMALL_BYTES):
         reason = f"{chosen}, because it has only {memory.usable_bytes() >> 20} MiB of memory"
