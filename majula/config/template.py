@@ -64,9 +64,9 @@ _KINDS = {
 _HEAD = """\
 ## {what}
 ##
-## Lines with ## explain. Lines with # are settings with their default, or an example if they have none. To change a
-## setting, remove its # and that of the key above it. The node refuses other keys.
-## `majula config check FILE` shows problems of a file and the addresses that it makes reachable.
+## Lines that begin with ## are explanations. Lines that begin with one # are settings, each with its default or, if it
+## has no default, with an example. To change a setting, uncomment it and the keys that enclose it. Unknown keys are errors.
+## `majula config check FILE` shows the problems of a file and the addresses that it makes reachable.
 """
 
 _EXAMPLES: Mapping[type, tuple[Mapping[str, Any], ...]] = {
@@ -159,10 +159,10 @@ def first_node_file(*, node_id: str = "", data_dir: str = "", port: int = 18080,
     """The first file of a node: the template with these settings.
 
     Args:
-        node_id: the node's name; empty: the first start generates one.
-        data_dir: its data directory; empty: the default.
-        port: the gateway's port; its clients need a token.
-        token_file: file with the secret of the mesh; empty: none.
+        node_id: the node's name. If it is empty, the first start generates one.
+        data_dir: the node's data directory. If it is empty, the default applies.
+        port: the gateway's port. Its clients need a token.
+        token_file: the file with the secret of the mesh. If it is empty, no `token` is set.
     """
     active: dict[str, Any] = {"majula_servers": [{"port": port, "auth": "token"}]}
     if node_id:
@@ -250,7 +250,7 @@ def _words(text: str, indent: int) -> Iterator[str]:
 def _said(kind: inspect.Type, extra: Mapping[str, Any], meaning: str) -> str:
     if _struct_of(kind) is not None:
         return meaning
-    words = f"{meaning} {shown_type(kind, dict(extra))[0].upper()}{shown_type(kind, dict(extra))[1:]}."
+    words = f"{meaning} Type: {shown_type(kind, dict(extra))}."
     if extra.get("shown"):
         words += f" Default: {extra['shown']}."
     return words + (" Not active yet." if extra.get("inactive") else "")
@@ -263,7 +263,7 @@ def _default(field: inspect.Field) -> Any:
 
 
 def _struct_of(kind: inspect.Type) -> inspect.StructType | None:
-    """The struct of a value or of its list entries; None: neither."""
+    """The struct of a value or of its list entries, or None if neither is a struct."""
     if isinstance(kind, inspect.StructType):
         return kind
     if isinstance(kind, inspect.VarTupleType):

@@ -12,19 +12,27 @@ from majula.config.values import meta
 class SharedFolder(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A folder that file transfers may use."""
 
-    path: Annotated[str, meta("The folder. Relative paths of transfers start at the first one that their node may use.", "path")]
+    path: Annotated[
+        str,
+        meta("Path of the folder. A relative path in a transfer starts at the first folder that the other node may use.", "path"),
+    ]
     write: Annotated[bool, meta("Whether files may be copied into it.")] = False
     limit_bytes: Annotated[
-        int, meta("Most bytes of all files in it; 0: as many as the disk takes.", "size", ge=0, le=1 << 60)
+        int, meta("Maximum total size of the files in the folder. With 0, only the disk limits it.", "size", ge=0, le=1 << 60)
     ] = 0
     nodes: Annotated[
-        tuple[Annotated[str, meta("", "node_pattern")], ...], meta("Nodes that may use it; `*` matches any text.")
+        tuple[Annotated[str, meta("", "node_pattern")], ...],
+        meta("Node ids that may use the folder. A `*` matches any text.", shown="all"),
     ] = ("*",)
     outward_links: Annotated[
-        bool, meta("Whether symbolic links that point out of the copy may be copied into it. Other programs may follow them.")
+        bool,
+        meta(
+            "Whether a copy into the folder may contain symbolic links that point outside the copied tree. Other programs may"
+            " follow such links."
+        ),
     ] = False
     hard_links: Annotated[
-        bool, meta("Whether files with several hard links may be read. Such a file may have its other name outside the folder.")
+        bool, meta("Whether files with several hard links may be read. Another name of such a file may lie outside the folder.")
     ] = False
 
 

@@ -16,8 +16,9 @@ class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     name: Annotated[
         str,
         meta(
-            "The first level of its users' client ids: 1 to 32 characters of `A-Za-z0-9_-`. Without `issuer`, also the claim"
-            " `iss` of its tokens. Entries may share a name, so that a key can be changed.",
+            "Name of the issuer, which is the first level of its users' client ids. It has 1 to 32 characters of"
+            " `A-Za-z0-9_-`. If `issuer` is not set, the claim `iss` of a token must equal this name. Several entries may share"
+            " a name, so that a key can be rotated.",
             "issuer",
         ),
     ]
@@ -25,16 +26,17 @@ class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     key: Annotated[
         str,
         meta(
-            "For `HS256` the shared secret, of at least 32 bytes; else a public key or certificate in PEM, or a JWK set."
-            " Also `file:PATH` or `env:NAME`. The file of a secret has one line, and only its owner can read it.",
+            "Key that verifies the tokens. For `HS256`, it is the shared secret, of at least 32 bytes. For the other"
+            " algorithms, it is a public key or certificate in PEM, or a JWK set. `file:PATH` and `env:NAME` read it from a"
+            " file or from the environment. The file of a secret must have one line, and be readable only by its owner.",
             "secret",
         ),
     ]
     scopes: Annotated[
         tuple[Annotated[str, meta("", "issuer_scope")], ...],
         meta(
-            "The most that a user may do, with the verbs `publish`, `subscribe`, `call`, `register` and `send`. The level"
-            " `{sub}` stands for the user, and a leading `-` denies."
+            "Upper limit of a user's permissions, as scopes with the verbs `publish`, `subscribe`, `call`, `register` and"
+            " `send`. The level `{sub}` stands for the user. A scope with a leading `-` is a denial."
         ),
     ]
     issuer: Annotated[
@@ -44,21 +46,37 @@ class TokenIssuer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
             shown="none",
         ),
     ] = ""
-    audience: Annotated[str, meta("The claim `aud` of its tokens.")] = "majula"
-    max_lifetime_s: Annotated[float, meta("Longest life of a token.", "duration", ge=1, le=31_536_000)] = 86_400.0
+    audience: Annotated[str, meta("The value that the claim `aud` of a token must have.")] = "majula"
+    max_lifetime_s: Annotated[float, meta("Maximum lifetime of a token.", "duration", ge=1, le=31_536_000)] = 86_400.0
     connections: Annotated[
-        int, meta("Most sessions, event streams and open HTTP requests of one user at one gateway.", ge=1, le=1_000_000)
+        int,
+        meta("Maximum number of sessions, event streams and open HTTP requests of one user at one gateway.", ge=1, le=1_000_000),
     ] = 32
     # A quarter of what a worker runs. Released clients queue four times as many, so their bursts of 1,000 calls succeed.
     pending_calls: Annotated[
-        int, meta("Most calls of one session that run at a time; further ones wait. A stream counts twice.", ge=4, le=1_000_000)
+        int,
+        meta(
+            "Maximum number of calls of one session that run at a time. Further calls wait. A stream counts as two calls.",
+            ge=4,
+            le=1_000_000,
+        ),
     ] = 256
     messages_per_s: Annotated[
         float,
-        meta("Messages, calls and results that one user may send per second at one gateway. 0: no limit.", ge=0, le=10_000_000),
+        meta(
+            "Number of messages, calls and results that one user may send per second at one gateway. With 0, there is no limit.",
+            ge=0,
+            le=10_000_000,
+        ),
     ] = 0.0
     bytes_per_s: Annotated[
-        int, meta("Bytes that one user may send per second at one gateway. 0: no limit.", "size", ge=0, le=64 * GIB)
+        int,
+        meta(
+            "Number of bytes that one user may send per second at one gateway. With 0, there is no limit.",
+            "size",
+            ge=0,
+            le=64 * GIB,
+        ),
     ] = 0
 
     def __repr__(self) -> str:

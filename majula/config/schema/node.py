@@ -30,22 +30,22 @@ from majula.wire.sizes import MAX_MESSAGE_BYTES
 class SlowConsumer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Limits of the queue to a client that reads more slowly than its messages arrive."""
 
-    limit_bytes: Annotated[int, meta("Most bytes in the queue.", "size", ge=64 * KIB, le=1 * GIB, shown=by_memory("4 MiB"))] = (
-        4 * MIB
-    )
-    limit_messages: Annotated[int, meta("Most messages in the queue.", ge=1, le=10_000_000)] = 65_536
+    limit_bytes: Annotated[
+        int, meta("Maximum number of bytes in the queue.", "size", ge=64 * KIB, le=1 * GIB, shown=by_memory("4 MiB"))
+    ] = 4 * MIB
+    limit_messages: Annotated[int, meta("Maximum number of messages in the queue.", ge=1, le=10_000_000)] = 65_536
     age_s: Annotated[float, meta("Longest time that a message may wait in the queue.", "duration", ge=0.1, le=3600)] = 10.0
     policy: Annotated[
         Literal["drop_newest", "disconnect"],
         meta(
-            "At a limit: drop new messages, count them and report the number to the client when it reads again; or close the"
-            " connection.",
+            "Action when the queue reaches a limit. With `drop_newest`, the gateway drops new messages, and reports their"
+            " number to the client when it reads again. With `disconnect`, it closes the connection.",
             applies="at_once",
         ),
     ] = "drop_newest"
     stalled_s: Annotated[
         float,
-        meta("Disconnect a client that reads nothing for this time, under either policy.", "duration", ge=1, le=86_400),
+        meta("Time after which a client that reads nothing is disconnected, under either policy.", "duration", ge=1, le=86_400),
     ] = 60.0
 
 
@@ -55,15 +55,21 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     message_bytes: Annotated[
         int, meta("Largest payload of a message.", "size", ge=1 * KIB, le=MAX_MESSAGE_BYTES, applies="to_new")
     ] = 1 * MIB
-    subscriptions_per_client: Annotated[int, meta("Most subscriptions of one client.", ge=1, le=1_000_000)] = 10_000
-    registrations_per_client: Annotated[int, meta("Most functions that one client provides.", ge=1, le=100_000)] = 1_000
-    pending_calls_per_client: Annotated[int, meta("Most calls of one client that wait for a result.", ge=1, le=1_000_000)] = 4_096
-    connections: Annotated[int, meta("Most connections of one gateway, at all its listeners.", ge=1, le=1_000_000)] = 10_000
+    subscriptions_per_client: Annotated[int, meta("Maximum number of subscriptions of one client.", ge=1, le=1_000_000)] = 10_000
+    registrations_per_client: Annotated[int, meta("Maximum number of functions that one client provides.", ge=1, le=100_000)] = (
+        1_000
+    )
+    pending_calls_per_client: Annotated[
+        int, meta("Maximum number of calls of one client that wait for a result.", ge=1, le=1_000_000)
+    ] = 4_096
+    connections: Annotated[
+        int, meta("Maximum number of connections of one gateway, across all its listeners.", ge=1, le=1_000_000)
+    ] = 10_000
     header_bytes: Annotated[int, meta("Largest header of an HTTP request.", "size", ge=1 * KIB, le=1 * MIB, applies="to_new")] = (
         32 * KIB
     )
     header_s: Annotated[
-        float, meta("Time to receive the whole header of a request.", "duration", ge=0.1, le=600, applies="to_new")
+        float, meta("Timeout for receiving the whole header of a request.", "duration", ge=0.1, le=600, applies="to_new")
     ] = 5.0
     body_stall_s: Annotated[
         float, meta("Longest pause while the body of a request is received.", "duration", ge=0.1, le=600, applies="to_new")
@@ -72,7 +78,7 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     replay_messages: Annotated[
         int,
         meta(
-            "Messages that one flow keeps for replay. Beyond it the sender gets `overloaded`.",
+            "Maximum number of messages that one flow keeps for replay. Beyond it, the sender gets `overloaded`.",
             ge=1,
             le=1_000_000,
             inactive=True,
@@ -80,23 +86,44 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         ),
     ] = 1_024
     replay_bytes: Annotated[
-        int, meta("Bytes that one flow keeps for replay.", "size", ge=4 * KIB, le=1 * GIB, inactive=True, applies="restart")
+        int,
+        meta(
+            "Maximum number of bytes that one flow keeps for replay.",
+            "size",
+            ge=4 * KIB,
+            le=1 * GIB,
+            inactive=True,
+            applies="restart",
+        ),
     ] = 4 * MIB
     retained_bytes: Annotated[
-        int, meta("Most bytes of retained values in the whole node. Only in the node's `limits`.", "size", ge=0, le=4 * GIB)
+        int,
+        meta(
+            "Maximum total size of the retained values of the node. This key is allowed only in the node's `limits`.",
+            "size",
+            ge=0,
+            le=4 * GIB,
+        ),
     ] = 64 * MIB
     messages_per_s: Annotated[
         float,
-        meta("Messages, calls and results that one client may send per second, on average. 0: no limit.", ge=0, le=10_000_000),
+        meta(
+            "Average number of messages, calls and results that one client may send per second. With 0, there is no limit.",
+            ge=0,
+            le=10_000_000,
+        ),
     ] = 0.0
     bytes_per_s: Annotated[
-        int, meta("Bytes that one client may send per second, on average. 0: no limit.", "size", ge=0, le=64 * GIB)
+        int,
+        meta(
+            "Average number of bytes that one client may send per second. With 0, there is no limit.", "size", ge=0, le=64 * GIB
+        ),
     ] = 0
     controls_per_s: Annotated[
         float,
         meta(
-            "Subscriptions, registrations and operations of one client per second, on average, with bursts of twice as many."
-            " 0: no limit.",
+            "Average number of subscriptions, registrations and operations that one client may request per second. A burst may"
+            " have twice as many. With 0, there is no limit.",
             ge=0,
             le=10_000_000,
         ),
@@ -104,8 +131,8 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     node_messages_per_s: Annotated[
         float,
         meta(
-            "As `messages_per_s`, for all clients together. Only in the node's `limits`; each gateway gets an equal share."
-            " 0: no limit.",
+            "Average number of messages, calls and results that all clients together may send per second. Each gateway gets an"
+            " equal share. With 0, there is no limit. This key is allowed only in the node's `limits`.",
             ge=0,
             le=10_000_000,
         ),
@@ -113,8 +140,8 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     node_bytes_per_s: Annotated[
         int,
         meta(
-            "As `bytes_per_s`, for all clients together. Only in the node's `limits`; each gateway gets an equal share."
-            " 0: no limit.",
+            "Average number of bytes that all clients together may send per second. Each gateway gets an equal share. With 0,"
+            " there is no limit. This key is allowed only in the node's `limits`.",
             "size",
             ge=0,
             le=64 * GIB,
@@ -123,8 +150,8 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     loop_lag_ms: Annotated[
         float,
         meta(
-            "A gateway refuses new clients and requests (503) while its event loop has lagged by more than this for a second."
-            " 0: never.",
+            "Maximum lag of a gateway's event loop. While the lag has been higher for a second, the gateway refuses new"
+            " clients and requests with status 503. With 0, there is no limit.",
             "milliseconds",
             ge=0,
             le=60_000,
@@ -133,8 +160,8 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     memory_bytes: Annotated[
         int,
         meta(
-            "A gateway refuses new clients and requests (503) while its process uses more memory than this, or than three"
-            " quarters of the container's limit. 0: never.",
+            "Maximum memory use of a gateway's process. Above it, or above three quarters of the container's limit, the"
+            " gateway refuses new clients and requests with status 503. With 0, it never refuses them because of memory.",
             "size",
             ge=0,
             le=1_024 * GIB,
@@ -149,11 +176,13 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class Tls(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A certificate and its private key."""
 
-    cert_file: Annotated[str, meta("Certificate chain in PEM, this node's certificate first.", "path", applies="to_new")]
+    cert_file: Annotated[
+        str, meta("PEM file with the certificate chain. This node's certificate comes first.", "path", applies="to_new")
+    ]
     key_file: Annotated[
         str,
         meta(
-            "Private key in PEM, without a passphrase. The file must be as private as that of a secret.",
+            "PEM file with the private key, without a passphrase. It needs the same permissions as the file of a secret.",
             "path",
             applies="to_new",
         ),
@@ -161,11 +190,11 @@ class Tls(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class NativePort(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The native port of a gateway: length-prefixed binary frames, the fastest transport of the Python client."""
+    """The native port of a gateway. It carries length-prefixed binary frames, and is the Python client's fastest transport."""
 
     unix: Annotated[
         str,
-        meta("Path of its Unix socket (at most 100 bytes), or `off`.", "unix_listener", shown="`<run_dir>/native-<port>.sock`"),
+        meta("Path of the Unix socket (at most 100 bytes), or `off`.", "unix_listener", shown="`<run_dir>/native-<port>.sock`"),
     ] = ""
     tcp: Annotated[
         str,
@@ -177,52 +206,63 @@ class NativePort(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def unix_path(self) -> str | None:
-        """The socket's path; None: off."""
+        """The socket's path, or None if the socket is off."""
         return None if self.unix == "off" else self.unix
 
     @property
     def tcp_address(self) -> tuple[str, int] | None:
-        """Host and port; None: off."""
+        """The host and port, or None if TCP is off."""
         return None if self.tcp == "off" else split_address(self.tcp)
 
 
 class Gateway(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One gateway: clients connect to it by HTTP, WebSocket and the native port."""
+    """One gateway. Clients connect to it by HTTP, WebSocket and the native port."""
 
     port: Annotated[int, meta("TCP port of HTTP and WebSocket.", ge=1, le=65535)]
     bind: Annotated[
         str,
-        meta("IP address to listen on. Any but loopback requires `auth: token`, and `tls` or `insecure: true`.", "ip"),
+        meta(
+            "IP address to listen on. An address other than loopback requires `auth: token`, and either `tls` or `insecure:"
+            " true`.",
+            "ip",
+        ),
     ] = "127.0.0.1"
     auth: Annotated[
         Literal["none", "token"],
-        meta("`token`: clients authenticate by a token. `none` (on loopback only): every client may do everything."),
+        meta(
+            "Authentication of clients. With `token`, a client must present a token. With `none`, every client may do"
+            " everything, so `none` is allowed only on loopback."
+        ),
     ] = "none"
     tls: Annotated[Tls | None, meta("Certificate for HTTPS, WSS and the native port's TCP address.", shown="none")] = None
     insecure: Annotated[
         bool,
         meta(
-            "Allow other addresses than loopback without `tls`, for example behind a proxy that encrypts. `auth` is still"
-            " required."
+            "Whether the gateway may listen beyond loopback without `tls`, for example behind a proxy that terminates TLS. It"
+            " still requires `auth: token`."
         ),
     ] = False
     ip_allow: Annotated[
         tuple[Annotated[str, meta("", "network")], ...],
-        meta("Addresses and networks that may connect by TCP, checked before TLS. Empty: all.", applies="to_new"),
+        meta(
+            "Addresses and networks that may connect by TCP. They are checked before the TLS handshake. An empty list allows"
+            " all addresses.",
+            applies="to_new",
+        ),
     ] = ()
     hosts: Annotated[
         tuple[Annotated[str, meta("", "host")], ...],
         meta(
-            "Accepted values of the Host header beside the bound address, localhost, 127.0.0.1 and [::1]. A gateway that listens"
-            " on all addresses accepts every IP address.",
+            "Accepted values of the Host header, in addition to the bound address, localhost, 127.0.0.1 and [::1]. A gateway"
+            " that listens on all addresses accepts every IP address.",
             applies="at_once",
         ),
     ] = ()
     origins: Annotated[
         tuple[Annotated[str, meta("", "origin")], ...],
         meta(
-            "Origins whose pages may use this gateway (CORS), also of apps and extensions, such as `capacitor://localhost`."
-            " There are no wildcards.",
+            "Origins whose pages may use this gateway (CORS). Origins of apps and browser extensions, such as"
+            " `capacitor://localhost`, are allowed too. Wildcards are not supported.",
             applies="at_once",
         ),
     ] = ()
@@ -235,22 +275,40 @@ class Gateway(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class KcpOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Settings of a channel over UDP."""
 
-    frame_size: Annotated[int, meta("First pieces of long frames.", "size", ge=256, le=1 * MIB)] = 4096
+    frame_size: Annotated[
+        int,
+        meta(
+            "Initial size of the pieces into which a link splits long frames. The link then adapts the size to the speed of"
+            " the path.",
+            "size",
+            ge=256,
+            le=1 * MIB,
+        ),
+    ] = 4096
     inactive_seconds: Annotated[
-        float, meta("Upper limit of `dead_after_s`, for files of Majula for Go; 0: no limit.", "duration", ge=0, le=86_400)
+        float,
+        meta(
+            "Upper limit of `dead_after_s`. The key exists for configuration files of Majula for Go. With 0, there is no limit.",
+            "duration",
+            ge=0,
+            le=86_400,
+        ),
     ] = 0.0
     send_queue_size: Annotated[
-        int, meta("Frames in the queue to one peer above which the link is congested.", ge=1, le=1_000_000)
+        int, meta("Number of frames at which a send queue to one peer counts as congested.", ge=1, le=1_000_000)
     ] = 1000
     max_connections_per_sec: Annotated[
         int,
         meta(
-            "Connections that a server channel accepts per second. Addresses that rarely connect have priority.", ge=1, le=100_000
+            "Maximum number of connections that a server channel accepts per second. Addresses that rarely connect have"
+            " priority.",
+            ge=1,
+            le=100_000,
         ),
     ] = 5
     ip_whitelist: Annotated[
         tuple[Annotated[str, meta("", "network")], ...],
-        meta("Addresses and networks that may connect. Empty: all.", applies="to_new"),
+        meta("Addresses and networks that may connect. An empty list allows all addresses.", applies="to_new"),
     ] = ()
 
 
@@ -259,21 +317,30 @@ class TcpOptions(KcpOptions, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     tls: Annotated[
         Tls | Literal["off"] | None,
-        meta("Certificate of this channel, or `off` (on loopback only).", shown="a certificate made from the node's key"),
+        meta(
+            "Certificate of this channel, or `off` to disable TLS. `off` is allowed only on loopback.",
+            shown="a certificate made from the node's key",
+        ),
     ] = None
 
 
 class Channel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A way to other nodes: it accepts their connections (`server`) or connects to one of them (`client`)."""
+    """One channel. It either accepts connections from other nodes (`server`) or connects to one node (`client`)."""
 
-    type: Annotated[Literal["server", "client"], meta("`server` listens, `client` connects.")]
-    protocol: Annotated[Literal["tcp", "kcp"], meta("TCP, or KCP over UDP. Both ends need the same.")] = "tcp"
+    type: Annotated[
+        Literal["server", "client"],
+        meta("Direction of the channel. A `server` channel listens, and a `client` channel connects."),
+    ]
+    protocol: Annotated[
+        Literal["tcp", "kcp"], meta("Transport protocol, which is TCP or KCP over UDP. Both ends must use the same one.")
+    ] = "tcp"
     name: Annotated[
         str,
         meta(
-            "Name of the channel in `majula links`, logs and metrics. Unique in the node; `auto` is reserved.",
+            "Name of the channel in `majula links`, logs and metrics. It must be unique in the node. The name `auto` is"
+            " reserved.",
             "name",
-            shown="`server-<port>` or `client-<host>-<port>`, with `kcp-` before it over UDP",
+            shown="`server-<port>` or `client-<host>-<port>`, with the prefix `kcp-` for KCP",
         ),
     ] = ""
     listen_addr: Annotated[str, meta("Address on which a server channel listens.", "address", shown="required for `server`")] = ""
@@ -283,15 +350,19 @@ class Channel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     peer_id: Annotated[str, meta("Node id that a client channel expects at its address.", "name", shown="any")] = ""
     weight: Annotated[
         float,
-        meta("Factor for the cost of paths over this channel: with 2, one link costs as much as two with 1.", ge=0.01, le=1_000),
+        meta(
+            "Factor for the routing cost of this channel's links. A link with weight 2 costs as much as two links with weight 1.",
+            ge=0.01,
+            le=1_000,
+        ),
     ] = 1.0
     connections: Annotated[
-        int, meta("Connections to each peer. All but the first carry bulk traffic.", ge=1, le=16, applies="to_new")
+        int, meta("Number of connections to each peer. All but the first carry bulk traffic.", ge=1, le=16, applies="to_new")
     ] = 1
     heartbeat_s: Annotated[
         float,
         meta(
-            "Time between heartbeats. If the two ends of a link differ in it, or in `dead_after_s`, the longer time applies.",
+            "Time between heartbeats. If the two ends of a link have different values, the longer time applies.",
             "duration",
             ge=0.01,
             le=60,
@@ -301,9 +372,10 @@ class Channel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     dead_after_s: Annotated[
         float,
         meta(
-            "Silence after which a peer is lost: at least two heartbeats. A shorter `inactive_seconds` overrides it."
-            " If neither end sets either, a silent link is avoided after 1 s and ends after 20 s."
-            " A `limits.message_bytes` over 1 MiB adds to it: 2 s at 64 MiB, or 8 s if links share a gateway's process.",
+            "Time of silence after which a link is closed. It must be at least two heartbeats. If the two ends have different"
+            " values, the longer time applies. A shorter `inactive_seconds` overrides this key. If neither end sets either key,"
+            " routes avoid a silent link after 1 s, and it is closed after 20 s. A `limits.message_bytes` above 1 MiB extends"
+            " the time. At 64 MiB it adds 2 s, or 8 s if links share a gateway's process.",
             "duration",
             ge=0,
             le=600,
@@ -331,19 +403,19 @@ class Channel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class MeshPeer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Another node whose key or addresses are configured."""
 
-    id: Annotated[str, meta("Its node id.", "name")]
+    id: Annotated[str, meta("Node id of the peer.", "name")]
     key: Annotated[
         str,
         meta(
-            "Its public key: the 64 hexadecimal digits that `majula node identity` prints on that node, or `file:PATH` for a file"
-            " with them. A node with this id and another key is refused.",
+            "Public key of the peer, as the 64 hexadecimal digits that `majula node identity` prints on that node. `file:PATH`"
+            " reads them from a file. A node that presents this id with another key is refused.",
             "public_key",
             shown="none",
         ),
     ] = ""
     addresses: Annotated[
         tuple[Annotated[str, meta("", "address")], ...],
-        meta("Addresses of its TCP server channels. `auto_connect: listed` and `all` connect to them."),
+        meta("Addresses of the peer's TCP server channels. This node connects to them if `auto_connect` is not `none`."),
     ] = ()
 
 
@@ -352,40 +424,48 @@ class RemoteRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     nodes: Annotated[
         tuple[Annotated[str, meta("", "node_pattern")], ...],
-        meta("Node ids to which the rule applies; `*` matches any text, as in `garage-*`."),
+        meta("Node ids to which the rule applies. A `*` matches any text, as in `garage-*`.", shown="all"),
     ] = ("*",)
     allow: Annotated[
         tuple[Annotated[str, meta("", "scope")], ...],
-        meta("Allowed scopes, `verb:pattern` as in tokens. A rule grants `raft` and `elect` only if it names them."),
+        meta(
+            "Allowed scopes, written as `verb:pattern` like those of tokens. A rule grants `raft` and `elect` only if it names"
+            " them.",
+            shown="`publish:*`, `subscribe:*`, `call:*`, `register:*`, `send:*`, `observe:*`",
+        ),
     ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*")
     deny: Annotated[
         tuple[Annotated[str, meta("", "scope")], ...],
-        meta("Denied scopes. They override `allow`, and also stop what the nodes offer under these names."),
+        meta(
+            "Denied scopes. They override `allow`. They also block what the other nodes offer under these names, such as"
+            " functions."
+        ),
     ] = ()
 
 
 class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Relations to other nodes: authentication, automatic links, and permissions of their clients."""
+    """Authentication between nodes, automatic links, and permissions of other nodes' clients."""
 
     auth: Annotated[
         Literal["auto", "token", "pinned", "authority"],
         meta(
-            "How nodes authenticate: by the shared `token`, by the keys under `peers` (`pinned`), or by a certificate of the"
-            " mesh's authority. `auto` is `authority` if this node has such a certificate, else `pinned` if a peer has a key,"
-            " else `token`.",
+            "Method by which nodes authenticate each other. `token` uses the shared `token`, `pinned` uses the keys under"
+            " `peers`, and `authority` uses certificates of the mesh's authority. `auto` chooses `authority` if this node has"
+            " such a certificate. Otherwise it chooses `pinned` if a peer has a key, and `token` if no peer has one.",
             applies="restart",
         ),
     ] = "auto"
-    peers: Annotated[tuple[MeshPeer, ...], meta("Nodes, with their keys or addresses. A node skips its own entry.")] = ()
+    peers: Annotated[tuple[MeshPeer, ...], meta("Other nodes with their keys or addresses. A node skips its own entry.")] = ()
     auto_connect: Annotated[
         Literal["none", "listed", "traffic", "all"],
         meta(
-            "Links beside those of client channels: `none`; `listed`: to the `peers`; `traffic`: also to nodes with which"
-            " programs exchange traffic or hold elections, through the signaling server; `all`: to all nodes of the mesh and the"
-            " signaling server."
+            "Nodes to which this node links automatically, in addition to its client channels. With `none`, it makes no such"
+            " links. With `listed`, it links to the `peers`. With `traffic`, it also links through the signaling server to"
+            " nodes with which its programs exchange traffic or hold elections. With `all`, it links to every node that the"
+            " mesh or the signaling server knows."
         ),
     ] = "none"
-    max_links: Annotated[int, meta("Most links by `auto_connect`.", ge=0, le=1_000)] = 16
+    max_links: Annotated[int, meta("Maximum number of links that `auto_connect` makes.", ge=0, le=1_000)] = 16
     advertise: Annotated[
         tuple[Annotated[str, meta("", "address")], ...],
         meta("Public addresses of this node's TCP server channels. The node announces them to the mesh."),
@@ -393,18 +473,20 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     remote_policy: Annotated[
         tuple[RemoteRule, ...],
         meta(
-            "Permissions of clients of other nodes. The first rule with a matching entry in `nodes` applies; without one, such"
-            " a client may do nothing. Without rules, they may do everything but `admin`, `tunnel`, `proxy`, `serve` and"
-            " `file`.",
+            "Permissions of the clients of other nodes. The first rule whose `nodes` match the client's node applies. If no"
+            " rule matches, the client may do nothing. If the list is empty, the client has every permission except `admin`,"
+            " `tunnel`, `proxy`, `serve` and `file`.",
         ),
     ] = ()
-    heartbeat_s: Annotated[float, meta("Default of `heartbeat_s` of channels.", "duration", ge=0.01, le=60)] = 0.33
-    dead_after_s: Annotated[float, meta("Default of `dead_after_s` of channels; 0: not set.", "duration", ge=0, le=600)] = 0.0
+    heartbeat_s: Annotated[float, meta("Default `heartbeat_s` of all channels.", "duration", ge=0.01, le=60)] = 0.33
+    dead_after_s: Annotated[
+        float, meta("Default `dead_after_s` of all channels. With 0, the key counts as not set.", "duration", ge=0, le=600)
+    ] = 0.0
     catch_up_s: Annotated[
         float,
         meta(
-            "Longest outage after which another node still gets the publications of this one that it has missed. With 0, they"
-            " are lost when its link ends. Subscribers are told of a loss in either case.",
+            "Longest outage after which another node still gets the publications that it has missed from this node. With 0,"
+            " they are lost when its link ends. In either case, subscribers are told of any loss.",
             "duration",
             ge=0,
             le=3_600,
@@ -413,26 +495,31 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     metered: Annotated[
         bool,
         meta(
-            "This node pays for each byte. It sends little more than keeps its connections through a NAT, and its neighbours"
-            " spare it the routine reports of other nodes. A cut of its line is then noticed after a minute.",
+            "Whether this node saves data, as on a connection that is billed by volume. It then sends little more than the"
+            " keepalives that a NAT needs, and its neighbours do not send it the routine reports of other nodes. In return, it"
+            " takes a minute to notice a broken connection.",
             applies="restart",
         ),
     ] = False
     links_in: Annotated[
         Literal["tunnel", "process", "gateway"],
         meta(
-            "`tunnel`: all links share one process with the tunnels. A crash of one restarts all, and one that keeps failing gets"
-            " its own process. `process`: each has its own from the start, and tunnels are slower. `gateway`: they all run in the"
-            " process of the first gateway, which makes calls between nodes faster. But then a crash ends the gateway too, and"
-            " the process that serves clients holds the node's keys.",
+            "Process in which the links run. With `tunnel`, all links share one process with the tunnels. A crash of one link"
+            " restarts them all, and a link that keeps failing gets its own process. With `process`, each has its own process"
+            " from the start, and tunnels are slower. With `gateway`, all links run in the process of the first gateway, which"
+            " makes calls between nodes faster. But a crash then ends the gateway too, and the process that serves clients"
+            " holds the node's keys.",
             applies="restart",
         ),
     ] = "tunnel"
-    max_nodes: Annotated[int, meta("Largest number of known nodes. More are refused.", ge=2, le=1_000_000)] = 10_000
+    max_nodes: Annotated[
+        int, meta("Maximum number of nodes that this node keeps track of. It refuses further ones.", ge=2, le=1_000_000)
+    ] = 10_000
     certificate_s: Annotated[
         float,
         meta(
-            "At the authority: lifetime of the certificates that it issues. Nodes renew them from half of it on.",
+            "Lifetime of the certificates that this node issues if it is the mesh's authority. Nodes begin to renew a"
+            " certificate when half of its lifetime has passed.",
             "duration",
             ge=4,
             le=31_536_000,
@@ -447,24 +534,28 @@ class RaftGroup(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     peers: Annotated[
         tuple[Annotated[str, meta("", "name")], ...],
         meta(
-            "Node ids of all voting members, including this node unless it is a learner. They found the group; afterwards"
-            " `majula raft members` changes them."
+            "Node ids of the initial voting members, including this node unless it is a learner. Once the group exists,"
+            " `majula raft members` changes its members."
         ),
     ]
     dbpath: Annotated[str, meta("Directory of the group's database.", "path", shown="`<data_dir>/raft/<group>`")] = ""
-    learner: Annotated[bool, meta("This node has a copy of the group, but never votes.")] = False
+    learner: Annotated[bool, meta("Whether this node is a learner, which keeps a copy of the group's data but never votes.")] = (
+        False
+    )
     heartbeat_s: Annotated[float, meta("Time between two heartbeats of the leader.", "duration", ge=0.01, le=60)] = 0.3
     election_s: Annotated[
         float,
         meta(
-            "Silence of the leader after which a member starts an election: a random time between this and twice as long. At"
-            " least two heartbeats.",
+            "Election timeout. A member starts an election when the leader has been silent for a random time between this"
+            " value and twice this value. It must be at least two heartbeats.",
             "duration",
             ge=0.02,
             le=600,
         ),
     ] = 1.0
-    limit_bytes: Annotated[int, meta("Most bytes of keys and values of the group.", "size", ge=64 * KIB, le=64 * GIB)] = 256 * MIB
+    limit_bytes: Annotated[int, meta("Maximum total size of the group's keys and values.", "size", ge=64 * KIB, le=64 * GIB)] = (
+        256 * MIB
+    )
 
     def default_dbpath(self, data_dir: str) -> str:
         """The directory of a group without `dbpath`."""
@@ -474,20 +565,33 @@ class RaftGroup(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class Log(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The log on standard error, one line per event."""
 
-    format: Annotated[Literal["auto", "console", "json"], meta("`auto` is `console` on a terminal, else `json`.")] = "auto"
+    format: Annotated[
+        Literal["auto", "console", "json"],
+        meta("Format of the log. `auto` chooses `console` on a terminal, and `json` otherwise."),
+    ] = "auto"
     level: Annotated[Literal["debug", "info", "warning", "error"], meta("Lowest level to write.", applies="at_once")] = "info"
     levels: Annotated[
         dict[Annotated[str, meta("", "role")], Literal["debug", "info", "warning", "error"]],
-        meta("Lowest level by role: a single one (`router`, `gateway:18080`) or all of a kind (`gateway`).", applies="at_once"),
+        meta(
+            "Lowest level to write for particular roles. A key names one role (`router`, `gateway:18080`) or all roles of a"
+            " kind (`gateway`).",
+            applies="at_once",
+        ),
     ] = {}
 
 
 class AccessLog(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The visitors of proxies and public tunnels, with their addresses."""
+    """The access log, which records the visitors of proxies and public tunnels with their addresses."""
 
-    dir: Annotated[str, meta("Folder of `sites.log` and `tunnels.log`, for this node alone. The node creates it.", "path")]
+    dir: Annotated[str, meta("Folder for `sites.log` and `tunnels.log`. The node creates it. No other node may use it.", "path")]
     limit_bytes: Annotated[
-        int, meta("Largest size of a file. A full one replaces its predecessor, `NAME.1`.", "size", ge=64 * KIB, le=64 * GIB)
+        int,
+        meta(
+            "Maximum size of a log file. A full file is renamed to `NAME.1`, and replaces the previous file of that name.",
+            "size",
+            ge=64 * KIB,
+            le=64 * GIB,
+        ),
     ] = 16 * MIB
 
 
@@ -497,9 +601,9 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     node_id: Annotated[
         str,
         meta(
-            "Name of the node, unique in its mesh: 1 to 128 characters of `A-Za-z0-9._-`. `env:NAME` reads it from the"
-            " environment. Without it the first start generates a name and stores it in `<data_dir>/node_id`, or in"
-            " `./majula-data/node_id` if `data_dir` is missing too.",
+            "Name of the node. It must be unique in its mesh, and has 1 to 128 characters of `A-Za-z0-9._-`. `env:NAME` reads"
+            " it from the environment. Without this key, the first start generates a name and stores it in"
+            " `<data_dir>/node_id`, or in `./majula-data/node_id` if `data_dir` is not set either.",
             "name",
             shown="host name and six random characters",
         ),
@@ -507,8 +611,8 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     token: Annotated[
         str,
         meta(
-            "Secret that all nodes of a mesh share: at least 128 random bits. `file:PATH` reads it from the first line of a file"
-            " that only its owner can read. `env:NAME` reads it from the environment and removes the variable.",
+            "Secret that all nodes of a mesh share. It must have at least 128 random bits. `file:PATH` reads it from the first"
+            " line of a file that only its owner can read. `env:NAME` reads it from the environment and removes the variable.",
             "secret",
         ),
     ] = ""
@@ -531,40 +635,48 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     processes: Annotated[
         Literal["separate", "compact", "single"],
         meta(
-            "`separate`: each role has its own process. `compact`, for small machines: the actors below each supervisor share one"
-            " process. The node needs less memory, and calls between nodes are faster. But the actors of a process restart"
-            " together, all traffic uses one core, and the process that serves clients holds the node's keys."
-            " `single`: all actors share one process, below a watchdog. It needs least memory, and Windows and macOS have no"
-            " other layout.",
+            "Process layout of the node. With `separate`, each role has its own process. With `compact`, which suits small"
+            " machines, the actors below each supervisor share one process. The node then needs less memory, and calls between"
+            " nodes are faster. But the actors of a process restart together, all traffic uses one core, and the process that"
+            " serves clients holds the node's keys. With `single`, all actors share one process below a watchdog. This layout"
+            " needs the least memory, and is the only one on Windows and macOS.",
             shown="`separate` on Linux, else `single`",
         ),
     ] = "separate" if CAN_FORK_ROLES else "single"
     majula_servers: Annotated[tuple[Gateway, ...], meta("The gateways of the node.", shown="one entry, port 18080")] = ()
-    limits: Annotated[Limits, meta("Limits of all gateways. A gateway can have its own.", applies="at_once")] = Limits()
+    limits: Annotated[Limits, meta("Limits of all gateways. A gateway can override them.", applies="at_once")] = Limits()
     tokens: Annotated[
-        tuple[DeclaredToken, ...], meta("Tokens of clients, beside those of `majula token create`.", applies="at_once")
+        tuple[DeclaredToken, ...],
+        meta("Tokens of clients, in addition to those that `majula token create` makes.", applies="at_once"),
     ] = ()
     token_issuers: Annotated[
-        tuple[TokenIssuer, ...], meta("Services whose signed tokens admit their users.", applies="at_once")
+        tuple[TokenIssuer, ...], meta("Services that sign tokens (JWT) with which their users may connect.", applies="at_once")
     ] = ()
     log: Annotated[Log, meta("The log.")] = Log()
-    access_log: Annotated[AccessLog | None, meta("The log of visitors.", shown="none", applies="at_once")] = None
+    access_log: Annotated[
+        AccessLog | None, meta("The access log of proxies and public tunnels.", shown="none", applies="at_once")
+    ] = None
     drain_s: Annotated[
         float,
         meta(
-            "When the node stops: time for calls and messages under way to finish.", "duration", ge=0, le=3600, applies="at_once"
+            "Time that calls and messages in flight get to finish when the node stops.",
+            "duration",
+            ge=0,
+            le=3600,
+            applies="at_once",
         ),
     ] = 10.0
     channels: Annotated[tuple[Channel, ...], meta("Connections to other nodes.", applies="at_once")] = ()
     mesh: Annotated[
-        MeshOptions, meta("Relations to other nodes: authentication, automatic links, permissions.", applies="at_once")
+        MeshOptions,
+        meta("Authentication between nodes, automatic links, and permissions of other nodes' clients.", applies="at_once"),
     ] = MeshOptions()
     tunnel: Annotated[
-        Tunnel, meta("Ports of this node that reach services behind other nodes, and what this node exposes.", applies="at_once")
+        Tunnel, meta("Tunnels to services behind other nodes, and the services that this node exposes.", applies="at_once")
     ] = Tunnel()
     files: Annotated[
         tuple[SharedFolder, ...],
-        meta("Folders that file transfers may use. Empty: other nodes reach no file.", applies="at_once"),
+        meta("Folders that file transfers may use. If the list is empty, other nodes cannot access any file.", applies="at_once"),
     ] = ()
     transfer: Annotated[TransferOptions, meta("File transfers.", applies="to_new")] = TransferOptions()
     proxy: Annotated[ProxyOptions, meta("The reverse proxy.", applies="at_once")] = ProxyOptions()
@@ -572,7 +684,10 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     stores: Annotated[tuple[Store, ...], meta("Stores that this node offers.", applies="at_once")] = ()
     nats: Annotated[Nats | None, meta("The bridge to NATS.", shown="none", applies="at_once")] = None
     signaling_server: Annotated[SignalingClient, meta("Server that helps nodes behind NATs to connect.")] = SignalingClient()
-    public: Annotated[Public | None, meta("Makes this node a signaling server with a joining port.", shown="none")] = None
+    public: Annotated[
+        Public | None,
+        meta("Settings of a public node, which is also a signaling server and has a port at which machines join.", shown="none"),
+    ] = None
 
     def __repr__(self) -> str:
         """Describe the configuration without the token: a traceback or a log may show this text."""

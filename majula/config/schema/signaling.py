@@ -24,23 +24,33 @@ class SignalingClient(
     url: Annotated[str, meta("WebSocket address of the server.", "websocket_url", applies="at_once")] = "ws://localhost:8080/ws"
     udp_port: Annotated[int, meta("UDP port of the server.", ge=1, le=65535, applies="at_once")] = 8081
     ca_file: Annotated[
-        str, meta("Certificates in PEM that a `wss://` server is checked against.", "optional_path", shown="those of the system")
+        str,
+        meta("PEM file with the CA certificates that verify a `wss://` server.", "optional_path", shown="those of the system"),
     ] = ""
     key: Annotated[
         str,
-        meta("Public key that the server must prove: `key` of `majula signaling nodes --json`.", "optional_key", shown="any"),
+        meta(
+            "Public key with which the server must authenticate. `majula signaling nodes --json` prints it as `key`.",
+            "optional_key",
+            shown="any",
+        ),
     ] = ""
     peer_id: Annotated[
         str,
-        meta("Node id that the server must prove: by `key`, or else as the peer of a link does.", "optional_name", shown="any"),
+        meta(
+            "Node id that the server must have. The node verifies it by `key` if that is set, and otherwise as it verifies the"
+            " peer of a link.",
+            "optional_name",
+            shown="any",
+        ),
     ] = ""
     local_port: Annotated[
         int,
         meta(
-            "UDP port of this node for direct links. Set it to forward it on a router.",
+            "UDP port of this node for direct links. Set it if you want to forward the port on a router.",
             ge=0,
             le=65535,
-            shown="made from the node id",
+            shown="derived from the node id",
         ),
     ] = 0
     port_search: Annotated[
@@ -51,31 +61,40 @@ class SignalingClient(
         ),
     ] = True
     reconnect_interval_s: Annotated[
-        float, meta("Longest pause between attempts to connect. More than 5 s counts as 5 s.", "duration", ge=0.1, le=3600)
+        float,
+        meta("Longest pause between attempts to connect. A value above 5 s is treated as 5 s.", "duration", ge=0.1, le=3600),
     ] = 30.0
     heartbeat_interval_s: Annotated[
-        float, meta("Time between pings to the server. More than 5 s counts as 5 s.", "duration", ge=0.1, le=3600)
+        float, meta("Time between pings to the server. A value above 5 s is treated as 5 s.", "duration", ge=0.1, le=3600)
     ] = 30.0
 
 
 class Public(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """This node is also a signaling server. If it is the mesh's authority, machines join and renew at the same port."""
+    """A public node is also a signaling server. At the mesh's authority, its port also serves joins and certificate renewals."""
 
     address: Annotated[
         str,
         meta(
-            f"`HOST[:PORT]` at which other machines reach this node; the default port is {PUBLIC_PORT}. The node listens on"
-            " TCP PORT, and on UDP PORT and PORT+1. Once there are members, `majula up --public` changes it.",
+            f"Address at which other machines reach this node, as `HOST[:PORT]`. The default port is {PUBLIC_PORT}. The node"
+            " listens on PORT for TCP, and on PORT and PORT+1 for UDP. Once the mesh has members, change the address with"
+            " `majula up --public`.",
             "public_address",
             applies="at_once",
         ),
     ]
     former: Annotated[
         tuple[Annotated[str, meta("", "public_address")], ...],
-        meta("Earlier addresses, whose ports stay open for members and invites that have them.", applies="at_once"),
+        meta(
+            "Earlier public addresses. Their ports stay open for the members and invites that still use them.", applies="at_once"
+        ),
     ] = ()
     bind: Annotated[
-        str, meta("IP address to listen on.", "ip", shown="`::`, both families; `0.0.0.0` if HOST is of IPv4; HOST if loopback")
+        str,
+        meta(
+            "IP address to listen on.",
+            "ip",
+            shown="HOST if it is loopback, `0.0.0.0` if it is another IPv4 address, otherwise `::` (IPv4 and IPv6)",
+        ),
     ] = ""
 
     @property

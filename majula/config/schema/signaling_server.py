@@ -27,7 +27,7 @@ DEFAULT_SERVER_FILE = """\
 network: {host: 127.0.0.1}
 """
 
-_NO_EFFECT = "Accepted for files of Majula for Go; it has no effect."
+_NO_EFFECT = "This key has no effect. It is accepted so that configuration files of Majula for Go still load."
 _IGNORED = {
     ("security", "enable_cors"): "web pages cannot connect",
     ("security", "allowed_origins"): "web pages cannot connect",
@@ -39,17 +39,25 @@ _IGNORED = {
 class Server(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Notes of the operator. Only `majula config show` shows them."""
 
-    name: Annotated[str, meta("Name.")] = "Majula Signaling Server"
+    name: Annotated[str, meta("Name of the server.")] = "Majula Signaling Server"
     version: Annotated[str, meta("Version, chosen by the operator.")] = "1.0.0"
-    description: Annotated[str, meta("Description.")] = "Signaling server, for finding nodes and coordinating connections"
+    description: Annotated[str, meta("Description of the server.")] = (
+        "Signaling server, for finding nodes and coordinating connections"
+    )
 
 
 class Network(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Listening address and ports."""
 
-    http_port: Annotated[int, meta("TCP port of `/ws` and `/api/health`, and the second UDP port.", ge=1, le=65535)] = 8080
+    http_port: Annotated[
+        int,
+        meta("TCP port of `/ws` and `/api/health`. The server also uses this number for its second UDP port.", ge=1, le=65535),
+    ] = 8080
     udp_port: Annotated[int, meta("UDP port at which nodes ask for their public address.", ge=1, le=65535)] = 8081
-    host: Annotated[str, meta("IP address to listen on; `0.0.0.0`: all of IPv4; `::`: of both families.", "ip")] = "0.0.0.0"  # noqa: S104 - for other machines
+    host: Annotated[
+        str,
+        meta("IP address to listen on. `0.0.0.0` means all IPv4 addresses, and `::` means all IPv4 and IPv6 addresses.", "ip"),
+    ] = "0.0.0.0"  # noqa: S104 - for other machines
 
 
 class WebSocket(
@@ -67,12 +75,31 @@ class WebSocket(
 ):
     """Connections of nodes."""
 
-    read_timeout_s: Annotated[float, meta("Silence after a ping that ends a connection.", "duration", ge=1, le=3600)] = 60.0
-    write_timeout_s: Annotated[float, meta("Longest time to write a message to a node.", "duration", ge=0.1, le=3600)] = 10.0
+    read_timeout_s: Annotated[
+        float,
+        meta(
+            "Read timeout. The server closes a connection that has been silent for `ping_interval` plus this time.",
+            "duration",
+            ge=1,
+            le=3600,
+        ),
+    ] = 60.0
+    write_timeout_s: Annotated[float, meta("Timeout for writing a message to a node.", "duration", ge=0.1, le=3600)] = 10.0
     ping_interval_s: Annotated[float, meta("Time between pings.", "duration", ge=1, le=3600)] = 30.0
     pong_wait_s: Annotated[float, meta("Time in which a node must answer a ping.", "duration", ge=1, le=3600)] = 60.0
-    max_message_bytes: Annotated[int, meta("Packets in one message; one always fits.", "size", ge=512, le=1 * MIB)] = 4096
-    relay_bytes_per_s: Annotated[int, meta("Bytes a second that one node may send.", "size", ge=16_384, le=1 << 40)] = 2_000_000
+    max_message_bytes: Annotated[
+        int,
+        meta(
+            "Maximum total size of the relayed packets in one message. A single packet always fits, even if this value is"
+            " smaller.",
+            "size",
+            ge=512,
+            le=1 * MIB,
+        ),
+    ] = 4096
+    relay_bytes_per_s: Annotated[
+        int, meta("Number of bytes that one node may send to the server per second.", "size", ge=16_384, le=1 << 40)
+    ] = 2_000_000
 
 
 class NodeManagement(
@@ -86,25 +113,27 @@ class NodeManagement(
 
     cleanup_interval_s: Annotated[float, meta("Time between removals of offline nodes.", "duration", ge=1, le=86_400)] = 300.0
     offline_timeout_s: Annotated[float, meta("Time for which an offline node keeps its id.", "duration", ge=1, le=86_400)] = 600.0
-    max_nodes: Annotated[int, meta("Most nodes that can register.", ge=1, le=1_000_000)] = 1000
+    max_nodes: Annotated[int, meta("Maximum number of nodes that can register.", ge=1, le=1_000_000)] = 1000
 
 
 class Logging(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The log."""
 
     level: Annotated[Literal["debug", "info", "warning", "error"], meta("Lowest level to write.", applies="at_once")] = "info"
-    format: Annotated[Literal["json", "console", "text"], meta("Format of a line; `text` means `console`.")] = "json"
-    output: Annotated[Literal["stdout", "stderr", "file"], meta("Destination.")] = "stdout"
-    file_path: Annotated[str, meta("The file of `output: file`.", "optional_path")] = ""
+    format: Annotated[Literal["json", "console", "text"], meta("Format of the log. `text` is the same as `console`.")] = "json"
+    output: Annotated[Literal["stdout", "stderr", "file"], meta("Destination of the log.")] = "stdout"
+    file_path: Annotated[str, meta("Path of the log file. It is used with `output: file`.", "optional_path")] = ""
 
 
 class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Rate limits."""
 
     enable_cors: Annotated[bool, meta(_NO_EFFECT)] = True
-    allowed_origins: Annotated[tuple[Annotated[str, meta("", "any_origin")], ...], meta(_NO_EFFECT)] = ("*",)
+    allowed_origins: Annotated[tuple[Annotated[str, meta("", "any_origin")], ...], meta(_NO_EFFECT, shown="`*`")] = ("*",)
     enable_rate_limit: Annotated[bool, meta("Whether attempts to register are limited.")] = True
-    max_requests_per_minute: Annotated[int, meta("Attempts of one address per minute.", ge=1, le=1_000_000)] = 100
+    max_requests_per_minute: Annotated[
+        int, meta("Maximum number of attempts to register that one IP address may make per minute.", ge=1, le=1_000_000)
+    ] = 100
 
 
 class Monitoring(
@@ -112,7 +141,7 @@ class Monitoring(
 ):
     """The port for metrics and health."""
 
-    enable_metrics: Annotated[bool, meta("`false`: `/metrics` and the list of nodes need a token.")] = True
+    enable_metrics: Annotated[bool, meta("Whether `/metrics` and the list of nodes can be read without a token.")] = True
     metrics_port: Annotated[
         int,
         meta(
@@ -135,17 +164,27 @@ class Advanced(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class Admitted(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Which nodes may register."""
 
-    auth: Annotated[Literal["auto", "token", "pinned", "authority"], meta("As in the files of the nodes.")] = "auto"
-    peers: Annotated[tuple[MeshPeer, ...], meta("The nodes with their keys, for `pinned`.", applies="at_once")] = ()
+    auth: Annotated[
+        Literal["auto", "token", "pinned", "authority"],
+        meta("Method by which nodes authenticate. It has the same meaning as `mesh.auth` in a node's file."),
+    ] = "auto"
+    peers: Annotated[tuple[MeshPeer, ...], meta("Nodes and their public keys, for `auth: pinned`.", applies="at_once")] = ()
 
 
 class SignalingServerConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One signaling server. All keys are optional."""
 
-    node_id: Annotated[str, meta("Name of the server; no node may have it.", "name")] = "signaling"
-    data_dir: Annotated[str, meta("Directory of its key.", "path", shown="`majula-data/<node_id>`")] = ""
-    run_dir: Annotated[str, meta("Directory of its sockets.", "path", shown="as for a node")] = ""
-    token: Annotated[str, meta("The token of the nodes, `file:PATH` or `env:NAME`.", "secret", shown="none")] = ""
+    node_id: Annotated[str, meta("Node id of the server. No node may have the same id.", "name")] = "signaling"
+    data_dir: Annotated[str, meta("Directory in which the server keeps its key.", "path", shown="`majula-data/<node_id>`")] = ""
+    run_dir: Annotated[str, meta("Directory of the server's sockets.", "path", shown="as for a node")] = ""
+    token: Annotated[
+        str,
+        meta(
+            "The `token` that the nodes share. `file:PATH` and `env:NAME` read it from a file or from the environment.",
+            "secret",
+            shown="none",
+        ),
+    ] = ""
     mesh: Annotated[Admitted, meta("Which nodes may register.")] = Admitted()
     server: Annotated[Server, meta("Notes of the operator.")] = Server()
     network: Annotated[Network, meta("Listening address and ports.")] = Network()
@@ -195,7 +234,7 @@ def as_written(config: NodeConfig) -> NodeConfig | SignalingServerConfig:
 
 
 def server_of(config: NodeConfig) -> SignalingServerConfig | None:
-    """The signaling server that a node runs; None: it runs none. That of a public node has the default limits."""
+    """The signaling server that a node runs, or None if it runs no server. That of a public node has the default limits."""
     if isinstance(config, ServerNode):
         return config.signaling
     if (public := config.public) is None:

@@ -11,22 +11,28 @@ from majula.tunnel.settings import NO_PATH_S
 
 
 class TunnelRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A port that reaches a service behind another node, or with `at` one of this node."""
+    """A port that forwards to a service behind another node. With `at`, another node's port forwards to a service here."""
 
-    name: Annotated[str, meta("Name of the rule in logs. Unique in the node.", "name")]
-    listen: Annotated[str, meta("Address on which the node listens. Whoever reaches it reaches the service.", "address")]
-    node: Annotated[str, meta("Node id of the node that connects to the service.", "name")]
+    name: Annotated[str, meta("Name of the rule in logs. It must be unique in the node.", "name")]
+    listen: Annotated[
+        str, meta("Address on which the node listens. Anyone who can connect to it can reach the service.", "address")
+    ]
+    node: Annotated[str, meta("Id of the node that connects to the service.", "name")]
     target: Annotated[str, meta("Address of the service, as that node sees it. Its `tunnel.expose` must allow it.", "address")]
-    protocol: Annotated[Literal["tcp", "udp"], meta("What the service speaks.")] = "tcp"
+    protocol: Annotated[Literal["tcp", "udp"], meta("Transport protocol of the service.")] = "tcp"
     proxy_protocol: Annotated[
         bool,
-        meta("Begin each connection with the address of the program, as PROXY protocol version 2. The service must expect it."),
+        meta(
+            "Whether each connection begins with a header of PROXY protocol version 2, which carries the client's address. The"
+            " service must expect that header."
+        ),
     ] = False
     at: Annotated[
         str,
         meta(
-            "Node id of another node that listens, so that it reaches a service of this one: `node` is this node then. The"
-            " `mesh.remote_policy` of that node must allow the scope `tunnel:` with the id of this one.",
+            "Id of another node that listens instead of this one, which makes a reverse tunnel to a service of this node."
+            " `node` must then be this node. The other node's `mesh.remote_policy` must allow the scope `tunnel:ID`, where ID"
+            " is the id of this node.",
             "optional_name",
             shown="this node",
         ),
@@ -44,24 +50,28 @@ class TunnelExpose(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     address: Annotated[
         str,
         meta(
-            "Address or network. Loopback, link-local and metadata addresses need an entry within their range, such as"
-            " `127.0.0.1`: `0.0.0.0/0` does not expose them.",
+            "Address or network of the services. `0.0.0.0/0` does not expose loopback, link-local and metadata addresses. They"
+            " need an entry within their own range, such as `127.0.0.1`.",
             "network",
         ),
     ]
     ports: Annotated[tuple[Annotated[str, meta("", "ports")], ...], meta("Ports, each a number or a range such as `8000-8100`.")]
     nodes: Annotated[
         tuple[Annotated[str, meta("", "node_pattern")], ...],
-        meta("Node ids whose tunnels may reach it; `*` matches any text, as in `garage-*`.", shown="all"),
+        meta("Node ids whose tunnels may reach these services. A `*` matches any text, as in `garage-*`.", shown="all"),
     ] = ("*",)
 
 
 class TunnelListen(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Addresses of this node at which clients with the scope `tunnel` may open ports for a time."""
+    """Addresses of this node at which clients with the scope `tunnel` may open temporary tunnels."""
 
     address: Annotated[
         str,
-        meta("Address or network. A port at all addresses of the machine, `0.0.0.0`, needs `0.0.0.0` or `0.0.0.0/0`.", "network"),
+        meta(
+            "Address or network on which ports may be opened. To allow listening on all addresses of the machine, give"
+            " `0.0.0.0` or `0.0.0.0/0`.",
+            "network",
+        ),
     ]
     ports: Annotated[
         tuple[Annotated[str, meta("", "ports")], ...],
@@ -74,20 +84,21 @@ class Tunnel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     rules: Annotated[tuple[TunnelRule, ...], meta("Ports of this node that reach services behind other nodes.")] = ()
     expose: Annotated[
-        tuple[TunnelExpose, ...], meta("Services that tunnels may reach through this node. Without entries, none.")
+        tuple[TunnelExpose, ...],
+        meta("Services that tunnels may reach through this node. If the list is empty, nothing is exposed."),
     ] = ()
     listen: Annotated[
         tuple[TunnelListen, ...],
         meta(
-            "Where temporary tunnels may listen. Rules of this file may listen anywhere.",
+            "Addresses on which temporary tunnels may listen. The `rules` of this file may listen anywhere.",
             shown="loopback, ports from 1024",
         ),
     ] = (TunnelListen(address="127.0.0.0/8"), TunnelListen(address="::1"))
     no_path_s: Annotated[
         float,
         meta(
-            "Time that a connection waits while there is no path to the other node. With the default, one that is not open yet"
-            " and a running request of a proxy wait only 30 s.",
+            "Time that a connection waits while there is no path to the other node. At the default value, connections that are"
+            " not open yet and running requests of a proxy wait only 30 s.",
             "duration",
             ge=1,
             le=86_400,
@@ -96,7 +107,8 @@ class Tunnel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     window_bytes: Annotated[
         int,
         meta(
-            "Most bytes under way in each direction of a connection. Its window begins at 1 MiB and follows the path.",
+            "Maximum window of a connection, which limits the bytes in flight in each direction. The window begins at 1 MiB,"
+            " and adapts to the path.",
             "size",
             ge=64 * KIB,
             le=64 * MIB,
@@ -104,7 +116,14 @@ class Tunnel(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         ),
     ] = 16 * MIB
     total_bytes: Annotated[
-        int, meta("Likewise, of all connections together.", "size", ge=1 * MIB, le=64 * GIB, shown=by_memory("256 MiB"))
+        int,
+        meta(
+            "Maximum number of bytes in flight on all connections together.",
+            "size",
+            ge=1 * MIB,
+            le=64 * GIB,
+            shown=by_memory("256 MiB"),
+        ),
     ] = 256 * MIB
-    connections: Annotated[int, meta("Most connections at the same time.", ge=1, le=1_000_000)] = 10_000
-    connect_s: Annotated[float, meta("Longest time until a service accepts a connection.", "duration", ge=0.1, le=600)] = 10.0
+    connections: Annotated[int, meta("Maximum number of concurrent connections.", ge=1, le=1_000_000)] = 10_000
+    connect_s: Annotated[float, meta("Timeout for connecting to a service.", "duration", ge=0.1, le=600)] = 10.0
