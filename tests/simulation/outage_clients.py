@@ -10,6 +10,7 @@ from majula.gateway.accounts import ANYBODY
 from majula.gateway.session import ConnectRequest
 from majula.wire.frames import PREFIX_BYTES, decode_header, encode_frame, encode_run, frame_span, split_run
 from majula.wire.headers import Ack, AnyHeader, Error, Header, Publish, Slow, Subscribe
+from tests.clocks import Progress
 
 from .outage_nodes import Gateway
 
@@ -44,7 +45,9 @@ class _Client:
         raise AssertionError(f"{self._session.client_id} has got {header}")
 
     def flush(self) -> None:
+        progress = Progress()
         while frames := self._session.outbox.take(1 << 20, self.world.now):
+            progress.check(self.world.now)
             for frame in frames:
                 _, body_at, _ = frame_span(frame)
                 self.receive(decode_header(frame[PREFIX_BYTES:body_at]), frame[body_at:])

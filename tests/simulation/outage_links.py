@@ -24,6 +24,7 @@ from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
 from majula.tables import Changed, News
 from majula.wire.frames import PREFIX_BYTES, encode_frame, frame_span
 from majula.wire.mesh import STALL, Beat, HelloLink, Routing, decode_link_header
+from tests.clocks import Progress
 
 from .outage_nodes import SEALING_KEY, Actor, Node, key_of
 
@@ -209,7 +210,9 @@ class Socket:
         if self._queue.has_traffic:
             self._queue.has_traffic = False
             self.heartbeat.use(self.world.now, self._queue.waiting_bytes)
+        progress = Progress()
         while self._queue.has_waiting and len(self._under_way) < self.line.window_frames:
+            progress.check(self.world.now)
             for frame in self._queue.take(1):
                 self._send(frame)
 

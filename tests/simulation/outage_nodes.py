@@ -32,6 +32,7 @@ from majula.tables.publisher import TablePublisher
 from majula.topics.interest import INTEREST, SUBSCRIPTIONS, InterestMerge
 from majula.wire.frames import PREFIX_BYTES, find_frames
 from majula.wire.mesh import LIFE_BITS, decode_forward_header, life, read_forward
+from tests.clocks import Progress
 
 from .mesh import World
 
@@ -140,6 +141,7 @@ class Actor:
             role=role, incarnation=self.incarnation, random32=self.random.getrandbits(32), now=self.world.now
         )
         self._armed_at = inf
+        self._timers = Progress()
         self._tables_due_at = 0.0  # It is cached, because asking after each event is slow.
 
     def note(self, line: str) -> None:
@@ -163,6 +165,8 @@ class Actor:
     def _fire(self) -> None:
         if self.world.now >= self._armed_at:
             self._armed_at = inf
+            # A deadline that stays due does not stop the clock, but an hour would take millions of ticks.
+            self._timers.check(min(self.next_deadline(), self.world.now))
             self.handle(self.on_timer)
 
     def send(self, role: Role, message: Message) -> None:
@@ -289,7 +293,9 @@ class Router(Actor):
     def flush(self) -> None:
         for version in self.tables.take_complete():
             self.core.table_complete(version, self.world.now)
+        progress = Progress()
         while core_effects := self.core.take_effects(self.world.now):
+            progress.check(self.world.now)
             for effect in core_effects:
                 self._carry_out_core_effect(effect, self.world.now)
 
@@ -400,7 +406,9 @@ class Gateway(Actor):
         for session in sessions:
             session.connection.flush()
         for peer in peers:
+            progress = Progress()
             while batch := peer.outbox.take(_BATCH_BYTES, self.world.now):
+                progress.check(self.world.now)
                 self.send_frames(peer.role, batch)
         for role in sorted(self.switch.mesh.take_links()):
             self._flush_link(role)
@@ -411,7 +419,9 @@ class Gateway(Actor):
 
     def _flush_link(self, role: Role) -> None:
         if role in self.registry:
+            progress = Progress()
             while batch := self.switch.mesh.take_batch(role, _BATCH_BYTES, self.world.now):
+                progress.check(self.world.now)
                 self.send_frames(role, batch)
 
     # --- LocalTables

@@ -21,6 +21,7 @@ from majula.tables.mesh import mesh_key
 from majula.topics.interest import SUBSCRIPTIONS
 from majula.wire.frames import FrameReader
 from majula.wire.mesh import Forward, ForwardHeader, decode_forward_header, read_forward
+from tests.clocks import Progress
 
 from .world import Node
 
@@ -96,19 +97,22 @@ class Mesh:
 
     def settle(self) -> None:
         """Turn all loops until nothing waits anywhere."""
+        progress = Progress()
         while sum([node.turn() for node in self.nodes.values()]) + sum(
             [self._carry(name, switch) for name, node in self.nodes.items() for switch in node.switches]
         ):
-            pass
+            progress.check(self.nodes["a"].now)
 
     def advance(self, seconds: float) -> None:
         """Move the clocks, firing each deadline when it is due."""
         until = self.nodes["a"].now + seconds
+        progress = Progress()
         while True:
             switches = [(node, switch) for node in self.nodes.values() for switch in node.switches]
             due = min(switch.next_deadline() for _, switch in switches)
             if due > until:
                 break
+            progress.check(due)
             for node, switch in switches:
                 node.now = max(node.now, due)
                 switch.on_timer(node.now)
@@ -139,7 +143,9 @@ class Mesh:
     def _carry(self, name: str, switch: Switch) -> bool:
         batch = self.at_once.pop(switch, [])
         switch.mesh.take_links()
+        progress = Progress()
         while not self.is_blocked and (more := switch.mesh.take_batch(LINK, 1 << 20, self.nodes[name].now)):
+            progress.check(self.nodes[name].now)
             batch += more
         for frame in batch:
             _, spans = FrameReader(limit_bytes=1 << 30).feed(frame)

@@ -6,6 +6,7 @@ from collections import defaultdict, deque
 
 from majula.wire.headers import Register, Subscribe
 from majula.wire.mesh import COPY
+from tests.clocks import Progress
 from tests.unit.gateway.mesh_world import Mesh
 
 
@@ -42,7 +43,9 @@ class Paths(Mesh):
         self.settle()
 
     def resume(self, path):
+        progress = Progress()
         while self.under_way[path]:
+            progress.check(self["a"].now)
             self.pass_one(path)
         self.stalled.discard(path)
 

@@ -7,6 +7,7 @@ from majula.gateway.mesh.early import LINKING_S
 from majula.gateway.mesh.reordering import MISSING_S
 from majula.link.send_queue import SendQueue
 from majula.wire.mesh import COPY, TOPIC
+from tests.clocks import Progress
 from tests.sizes import sizes_of
 from tests.unit.gateway.mesh.absent_nodes import UNKNOWN_LOSS, Lines, heard, loss
 from tests.unit.gateway.mesh_world import LINK
@@ -76,7 +77,9 @@ def test_draining_publisher_is_not_idle_between_the_two_answers_of_a_returning_n
     answers = []
     lines.carries = lambda sent: sent[0] == "a" or answers.append(sent)
     lines.link("b")
+    progress = Progress()
     while not lines.switch.is_idle():
+        progress.check(lines["a"].now)
         lines.deliver(answers.pop(0), "a")
         lines.settle()
     assert heard(reader) == [1]
