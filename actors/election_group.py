@@ -175,9 +175,7 @@ class ElectionGroupActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._step(self._tables.writable(target, self.loop.time()))
 
-    def on_deadline(self, deadline: float) -> None:
-        # The loop may fire a clock tick early, but the tables must see their deadline as reached.
-        now = max(deadline, self.loop.time())
+    def on_timer(self, now: float) -> None:
         self._step(self._tables.timer(now), now)
 
     def on_wake(self, slept_s: float) -> None:
@@ -379,7 +377,7 @@ class ElectionGroupActor(MajulaActor):
             self._alert_links(Alert(is_on=self._core.has_candidates))
             core_deadline = min(self._core.next_deadline(), self._core.candidate_nodes.next_deadline())
             deadline = min(deadline, clock.to_loop_time(core_deadline, self.loop.time))
-        self.arm(deadline if deadline < inf else None)
+        self.arm(deadline)
 
     def _handle_table_event(self, event: News) -> None:
         match event:

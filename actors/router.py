@@ -384,10 +384,10 @@ class RouterActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._step(self._tables.writable(target, self.loop.time()))
 
-    def on_deadline(self, deadline: float) -> None:
+    def on_timer(self, now: float) -> None:
         self._handle_link_messages(self._backlog.next_turn())
-        # The loop may fire a clock tick early, but the rules must see their deadline as reached.
-        now = max(deadline, self.loop.time())
+        # Those messages were handled at later times, and the time of the rules must not go back.
+        now = max(now, self.loop.time())
         self._publish_clients(self._directory.timer(now))
         self._core.timer(now)
         self._step(self._tables.timer(now))
@@ -398,7 +398,7 @@ class RouterActor(MajulaActor):
             self.arm(self.loop.time())
             return
         self._armed_at = min(self._tables.next_deadline(), self._directory.next_deadline(), self._core.next_deadline())
-        self.arm(self._armed_at if self._armed_at < inf else None)
+        self.arm(self._armed_at)
 
     # --- effects
 

@@ -13,7 +13,6 @@ While the broker is down, the gateways use their copies. After a restart it gath
 from __future__ import annotations
 
 import secrets
-from math import inf
 
 from majula import roles
 from majula.actorsystem.actor import MajulaActor, NoConfig
@@ -86,9 +85,7 @@ class RpcBrokerActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._step(self._tables.writable(target, self.loop.time()))
 
-    def on_deadline(self, deadline: float) -> None:
-        # The loop may fire a clock tick early, but the tables must see their deadline as reached.
-        now = max(deadline, self.loop.time())
+    def on_timer(self, now: float) -> None:
         self._step(self._tables.timer(now))
 
     def statistics(self) -> dict[str, int | float | str]:
@@ -154,5 +151,4 @@ class RpcBrokerActor(MajulaActor):
                 self._outdated_members.discard(role)
 
     def _arm_timer(self) -> None:
-        deadline = self._tables.next_deadline()
-        self.arm(deadline if deadline < inf else None)
+        self.arm(self._tables.next_deadline())

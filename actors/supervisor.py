@@ -14,7 +14,6 @@ import asyncio
 import logging
 import os
 from collections import deque
-from math import inf
 from typing import assert_never
 
 import msgspec
@@ -141,9 +140,7 @@ class SupervisorActor(MajulaActor):
         # The timer starts the core, so that the parent gets this actor's `Started` before its subtree.
         self.arm(self.loop.time())
 
-    def on_deadline(self, deadline: float) -> None:
-        # The loop may fire a clock tick early, but the core must see its deadline as reached.
-        now = max(deadline, self.loop.time())
+    def on_timer(self, now: float) -> None:
         if self._is_core_started:
             activities = {pid: activity_of(pid) for pid in self._core.awaited_pids()}
             self._step(TimerFired(activities), now)
@@ -276,8 +273,7 @@ class SupervisorActor(MajulaActor):
 
         # The registry may arrive before the timer has started the core. That timer must not be replaced.
         if self._is_core_started:
-            deadline = self._core.next_deadline()
-            self.arm(deadline if deadline < inf else None)
+            self.arm(self._core.next_deadline())
 
     def _carry_out(self, effect: Effect) -> Event | None:
         """Carry out one effect. If the core must learn the outcome, return that as an event."""

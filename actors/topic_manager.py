@@ -144,9 +144,7 @@ class TopicManagerActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._step(self._tables.writable(target, self.loop.time()))
 
-    def on_deadline(self, deadline: float) -> None:
-        # The loop may fire a clock tick early, but the rules must see their deadline as reached.
-        now = max(deadline, self.loop.time())
+    def on_timer(self, now: float) -> None:
         self._publish(self._order.timer(now, _wall_us()))
         self._step(self._tables.timer(now))
 
@@ -234,7 +232,7 @@ class TopicManagerActor(MajulaActor):
         # The start cannot go on while there is a backlog, whose task ends with a step of its own.
         if not self._has_backlog:
             deadline = min(deadline, self._mesh_deadline)
-        self.arm(deadline if deadline < inf else None)
+        self.arm(deadline)
 
     # --- the start
 

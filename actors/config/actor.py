@@ -146,8 +146,8 @@ class ConfigActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._tokens.writable(target)
 
-    def on_deadline(self, deadline: float) -> None:
-        self._tokens.on_deadline(deadline)
+    def on_timer(self, now: float) -> None:
+        self._tokens.on_timer(now)
 
     async def on_stop(self) -> None:
         await self._tokens.close()

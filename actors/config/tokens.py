@@ -17,7 +17,6 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
-from math import inf
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -310,8 +309,7 @@ class TokenWriter:
     def writable(self, target: Address) -> None:
         self._carry_out(self._tables.writable(target, self._actor.loop.time()))
 
-    def on_deadline(self, deadline: float) -> None:
-        now = max(deadline, self._actor.loop.time())
+    def on_timer(self, now: float) -> None:
         if now >= self._sweep_at:
             self._sweep_at = now + SWEEP_S
             self._is_sweep_due = True
@@ -532,8 +530,7 @@ class TokenWriter:
         self._arm()
 
     def _arm(self) -> None:
-        deadline = min(self._tables.next_deadline(), self._sweep_at)
-        self._actor.arm(deadline if deadline < inf else None)
+        self._actor.arm(min(self._tables.next_deadline(), self._sweep_at))
 
 
 def _clock_offset_s() -> float:

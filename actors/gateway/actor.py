@@ -163,7 +163,7 @@ class GatewayActor(MajulaActor):
 
         # The clock is bound once, because `on_frames` reads it for every batch.
         self._time = self.loop.time
-        self._armed_at = inf  # when `on_deadline` is called next
+        self._armed_at = inf  # when `on_timer` is called next
         self._is_flush_scheduled = False
 
         # A drain waits for these events, which `_flush` sets. `_is_drained` is None until the drain begins.
@@ -409,9 +409,7 @@ class GatewayActor(MajulaActor):
 
     # --- the timer
 
-    def on_deadline(self, deadline: float) -> None:
-        # The loop may call this slightly early, but the cores must see their deadline as reached.
-        now = max(deadline, self.loop.time())
+    def on_timer(self, now: float) -> None:
         self._armed_at = inf
         self._carry_out(self._exchange.timer(now), now)
         self._admission.on_timer(now)

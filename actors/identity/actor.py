@@ -186,8 +186,7 @@ class IdentityActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._carry_out(self._tables.writable(target, self.loop.time()))
 
-    def on_deadline(self, deadline: float) -> None:
-        now = max(deadline, self.loop.time())
+    def on_timer(self, now: float) -> None:
         if now >= self._check_at:
             self._check_at = now + CHECK_S
             if self._schedule is not None and (event := self._schedule.expiry_event(self._time())):
@@ -433,8 +432,7 @@ class IdentityActor(MajulaActor):
         self._register_file.begin()
 
     def _arm(self) -> None:
-        deadline = min(self._tables.next_deadline(), self._check_at)
-        self.arm(deadline if deadline < inf else None)
+        self.arm(min(self._tables.next_deadline(), self._check_at))
 
 
 async def _on_disk(write: Callable[[Path, T], None], path: Path, data: T) -> None:

@@ -208,10 +208,8 @@ class LinkedStreams:
         """Handle the actor's `on_writable`."""
         self.carry_out(self.tables.writable(target, self.now))
 
-    def timer(self, deadline: float) -> None:
-        """Handle the actor's `on_deadline`."""
-        # The loop may fire a clock tick early, but the cores must see their deadline as reached.
-        now = max(deadline, self.now)
+    def on_timer(self, now: float) -> None:
+        """Handle the actor's `on_timer`."""
         self._armed_at = inf
         self.carry_out(self.tables.timer(now))
         self.core.on_timer(now)

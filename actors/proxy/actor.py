@@ -155,8 +155,8 @@ class ProxyManagerActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._mapped_paths.writable(target)
 
-    def on_deadline(self, deadline: float) -> None:
-        self._mapped_paths.on_timer(deadline)
+    def on_timer(self, now: float) -> None:
+        self._mapped_paths.on_timer(now)
 
     # --- callbacks of the parts
 

@@ -7,7 +7,6 @@ import contextlib
 import secrets
 from collections.abc import Awaitable, Callable
 from itertools import count
-from math import inf
 
 import msgspec
 
@@ -115,8 +114,8 @@ class MappedPaths:
     def writable(self, target: Address) -> None:
         self._carry_out(self._tables.writable(target, self._actor.loop.time()))
 
-    def on_timer(self, deadline: float) -> None:
-        self._carry_out(self._tables.timer(max(deadline, self._actor.loop.time())))
+    def on_timer(self, now: float) -> None:
+        self._carry_out(self._tables.timer(now))
 
     def statistics(self) -> dict[str, int | float | str]:
         return {"mapped_paths": len(self._store.entries.mappings), **self._tables.statistics()}
@@ -158,5 +157,4 @@ class MappedPaths:
         for news in self._tables.carry_out(effects, self._actor.send, self._actor.loop.time()):
             if not isinstance(news, Changed):
                 self._confirming.pop(news.token).set()
-        deadline = self._tables.next_deadline()
-        self._actor.arm(deadline if deadline < inf else None)
+        self._actor.arm(self._tables.next_deadline())

@@ -216,11 +216,10 @@ class RaftGroupActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._transport.writable(target)
 
-    def on_deadline(self, deadline: float) -> None:
+    def on_timer(self, now: float) -> None:
         if self._member is not None:
-            # The loop may fire a clock tick early, but the member must see its deadline as reached.
-            self._member.on_timer(max(deadline, self._transport.now))
-        self._transport.timer(deadline)
+            self._member.on_timer(now)
+        self._transport.on_timer(now)
 
     def on_wake(self, slept_s: float) -> None:
         if self._member is not None:

@@ -127,6 +127,7 @@ class SignalingLinkActor(LinkActor):
 
     def on_deadline(self, deadline: float) -> None:
         super().on_deadline(deadline)
+        # The paths use the precise clock, which may be behind the `now` of `on_timer`.
         for path in list(self._paths.values()):
             self._step(path, max(deadline, self._precise_time()))
 

@@ -168,11 +168,11 @@ class SignalingActor(MajulaActor):
         if isinstance(message, TrustChanged):
             self.spawn(self._apply_trust(message, sender), name="signaling.trust")
 
-    def on_deadline(self, deadline: float) -> None:
+    def on_timer(self, now: float) -> None:
         self._registry.announce()
-        if deadline >= self._forget_at:
-            self._forget_at = deadline + self._settings.cleanup_interval_s
-            self._registry.forget_offline(deadline)
+        if now >= self._forget_at:
+            self._forget_at = now + self._settings.cleanup_interval_s
+            self._registry.forget_offline(now)
         self.arm(self.loop.time() + _ANNOUNCE_S)
 
     async def _apply_trust(self, change: TrustChanged, sender: Address) -> None:

@@ -181,8 +181,7 @@ class TelemetryActor(MajulaActor):
     def on_wake(self, slept_s: float) -> None:
         self._role_states.woke(self.loop.time())
 
-    def on_deadline(self, deadline: float) -> None:
-        now = max(deadline, self.loop.time())
+    def on_timer(self, now: float) -> None:
         if now >= self._tick_at:
             self._tick_at = next_tick(now, TICK_S) + AFTER_PINGS_S
             self._tick(now)

@@ -135,8 +135,8 @@ class TransferActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._streams.writable(target)
 
-    def on_deadline(self, deadline: float) -> None:
-        self._streams.timer(deadline)
+    def on_timer(self, now: float) -> None:
+        self._streams.on_timer(now)
 
     async def on_withdrawal(self, withdrawals: Withdrawals) -> None:
         cancelled = []

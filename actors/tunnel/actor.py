@@ -193,8 +193,8 @@ class TunnelActor(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._streams.writable(target)
 
-    def on_deadline(self, deadline: float) -> None:
-        self._streams.timer(deadline)
+    def on_timer(self, now: float) -> None:
+        self._streams.on_timer(now)
 
     # --- events from other nodes
 

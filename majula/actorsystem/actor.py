@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar
 
 import msgspec
@@ -89,8 +90,13 @@ class MajulaActor(Actor):
     def on_writable(self, target: Address) -> None:
         """The outbox to `target`, which was full, is half empty, or the target is gone."""
 
+    def on_timer(self, now: float) -> None:
+        """The deadline of `arm` is reached. `now` is the time of the loop, and never earlier than that deadline."""
+
     def on_deadline(self, deadline: float) -> None:
-        """The time given to `arm` is reached."""
+        """Call `on_timer`. Override this only to get the deadline itself, for example to compare it with another clock."""
+        # The loop may fire a clock tick early. A core that saw a time before its deadline would do nothing, and ask again.
+        self.on_timer(max(deadline, self.loop.time()))
 
     def on_wake(self, slept_s: float) -> None:
         """The machine has slept, so connections may be dead and timers may have stood still. It is noticed by a gap between the
@@ -267,7 +273,9 @@ class MajulaActor(Actor):
         return self._mailbox.spawn(coroutine, name)
 
     def arm(self, deadline: float | None) -> None:
-        """Call `on_deadline` once at this loop time, instead of at the time given before. None: do not call it."""
+        """Call `on_timer` once at this loop time. This replaces the former deadline; `inf` or None only cancels it."""
+        if deadline is None:
+            deadline = inf
         self._mailbox.arm(deadline)
 
     def notice_wake(self) -> None:

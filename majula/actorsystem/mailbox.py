@@ -14,6 +14,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Container, Coroutine
 from enum import IntEnum
+from math import inf
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
@@ -146,7 +147,7 @@ class ActorMailbox:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._timer: asyncio.Handle | None = None
         self._timer_at = 0.0  # uvloop gives a plain handle, without `when`, for a time that has passed
-        self._deadline: float | None = None
+        self._deadline = inf
         self._awake_at = clock.now()
         self._received = 0
         self._undelivered = 0
@@ -412,10 +413,10 @@ class ActorMailbox:
             if error is not None:
                 self.crash(error)
 
-    def arm(self, deadline: float | None) -> None:
+    def arm(self, deadline: float) -> None:
         self._deadline = deadline
         timer = self._timer
-        if deadline is None:
+        if deadline == inf:
             return  # an unnecessary call of the timer is cheaper than cancelling it for each frame
         if timer is not None:
             if 0.0 <= deadline - self._timer_at < _MOVED_S:
@@ -427,14 +428,14 @@ class ActorMailbox:
     def _fire(self) -> None:
         self._timer = None
         deadline = self._deadline
-        if deadline is None or self.state == State.ENDED:
+        if deadline == inf or self.state == State.ENDED:
             return
         # The loop may call this up to one clock tick early.
         if deadline - self.loop.time() > 0.001:
             self._timer_at = deadline
             self._timer = self.loop.call_at(deadline, self._fire)
             return
-        self._deadline = None
+        self._deadline = inf
         try:
             self.actor.on_deadline(deadline)
         except BaseException as error:

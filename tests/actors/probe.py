@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-from math import inf
 from typing import ClassVar
 
 from majula.actorsystem.actor import MajulaActor, NoConfig
@@ -121,8 +120,8 @@ class Probe(MajulaActor):
     def on_writable(self, target: Address) -> None:
         self._step(self._tables.writable(target, self.loop.time()))
 
-    def on_deadline(self, deadline: float) -> None:
-        self._step(self._tables.timer(max(deadline, self.loop.time())))
+    def on_timer(self, now: float) -> None:
+        self._step(self._tables.timer(now))
 
     def _step(self, effects: list[Effect]) -> None:
         for news in self._tables.carry_out(effects, self.send, self.loop.time()):
@@ -134,8 +133,7 @@ class Probe(MajulaActor):
             if self._tables.is_current(table) != self._current.get(table, False):
                 self._current[table] = self._tables.is_current(table)
                 self._tell(table)
-        deadline = self._tables.next_deadline()
-        self.arm(deadline if deadline < inf else None)
+        self.arm(self._tables.next_deadline())
 
     def _report(self, message: Message) -> None:
         if self._reports_to is not None:
