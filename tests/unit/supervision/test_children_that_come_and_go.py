@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from majula.messages.supervision import Children, ChildSpec
+from majula.messages.supervision import Children, ChildSpec, Report
 from majula.runner.plan import DATA_DRAIN
 from majula.supervision import SpecError, SupervisorSettings, validate, with_settings
 from majula.supervision.events import ChildDrained, DrainRequested, SettingsReceived, StopRequested
@@ -212,3 +212,61 @@ def test_settings_of_a_supervisor_below_are_its_children_that_come_and_go() -> N
     validate(settings)
     assert [child.role for child in settings.children] == ["gateway:1", "link:b", "link:c"]
     assert changed.shutdown_s == 5.0 + 5.0 + 2.0 + 1.0
+
+
+def test_added_child_stops_before_all_that_were_there():
+    found = world(A, B)
+    have(found, A, B, spec("link:c"))
+    found.log.clear()
+    found.feed(StopRequested())
+    assert found.log == ["link:c stop", "link:b stop", "link:a stop", "gateway:1 stop"]
+
+
+def test_removed_child_is_reported_as_stopped():
+    found = world(A)
+    have(found)
+    assert found.reports[-1] == Report("supervisor:root", "child.stopped", "link:a", 1001, 1, "exit status 0")
+
+
+def test_removed_child_that_hangs_delays_only_the_end_of_a_stop():
+    found = world(A)
+    found.stubborn.add("link:a")
+    have(found)
+    found.feed(StopRequested())
+    assert (found.log, found.is_stopped) == (["link:a stop", "gateway:1 stop"], False)
+    found.die("link:a")
+    assert found.is_stopped
+
+
+def test_new_version_gets_a_full_restart_budget_without_probation():
+    found = world(A)
+    found.broken.add("link:a")
+    found.die("link:a")
+    found.run_for(5.0)
+    assert found.state("link:a") == "quarantined"
+    found.log.clear()
+    have(found, spec("link:a", version="2"))
+    found.run_for(5.0)
+    assert found.log == ["link:a start"] * 6
+
+
+def test_child_that_is_wanted_again_while_it_leaves_gets_a_full_restart_budget():
+    found = world(A)
+    found.die("link:a")
+    found.die("link:a")
+    found.stubborn.add("link:a")
+    have(found)
+    have(found, A)
+    found.run_for(5.0)
+    found.die("link:a")
+    assert found.state("link:a") == "running"
+
+
+def test_new_version_cancels_the_delay_of_a_restart():
+    found = world(A)
+    for _ in range(3):
+        found.die("link:a")
+    assert found.status("link:a").retry_in_s > 0
+    found.is_importing = True
+    have(found, spec("link:a", version="2"))
+    assert found.status("link:a").retry_in_s == -1

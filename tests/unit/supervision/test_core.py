@@ -6,14 +6,24 @@ from math import inf
 
 import pytest
 
-from majula.messages.supervision import Escalate, RoleEntry, Roles, RoleSubtree, Strategy
+from majula.findings import Finding
+from majula.messages.supervision import Death, Escalate, Report, RoleEntry, Roles, RoleSubtree, Strategy
 from majula.supervision.budget import BudgetLimits
+from majula.supervision.drain import DrainStage
 from majula.supervision.events import (
+    AllDrained,
+    AllStopped,
+    ChildAnswered,
+    ChildCreated,
+    ChildDrained,
     ChildEscalated,
     ChildExited,
     ChildReady,
+    DrainChild,
     DrainRequested,
+    PingChild,
     RolesReceived,
+    SendRoles,
     StopRequested,
     SubtreeReceived,
     TimerFired,
@@ -21,6 +31,7 @@ from majula.supervision.events import (
 
 from .world import World, spec
 
+ROOT = "supervisor:root"
 THREE = (spec("one"), spec("two"), spec("three"))
 
 
@@ -107,6 +118,81 @@ def test_child_that_is_not_ready_in_time_counts_as_hung() -> None:
     assert world.reports[-1].reason == "hung: not ready within 2 s"
 
 
+def test_child_waits_for_all_children_before_it_and_not_only_for_its_neighbour():
+    # An exit with status 0 ends "two" for good, so "two" alone would not hold back "three".
+    world = World((spec("one"), spec("two", restart="transient"), spec("three")), strategy="rest_for_one").begin()
+    world.die("two", normal=True)
+    world.slow.add("one")
+    world.die("one")
+    assert world.state("three") == "waiting"
+    world.ready("one")
+    assert world.state("three") == "running"
+
+
+def test_child_that_ends_for_good_during_its_start_lets_the_next_one_start():
+    world = World((spec("one", restart="temporary"), spec("two")))
+    world.slow.add("one")
+    world.begin().die("one")
+    assert (world.state("one"), world.state("two")) == ("stopped", "running")
+
+
+def test_child_without_an_address_gets_no_message_and_is_stopped_by_a_kill():
+    world = World((spec("one"),), is_root=False)
+    world.unborn.add("one")
+    world.begin().run_for(5.0)
+    assert not [effect for effect in world.effects if isinstance(effect, PingChild)]
+    registry = Roles(1, {})
+    assert world.feed(RolesReceived(registry)) == [SendRoles(registry, to=())]
+    world.feed(StopRequested())
+    assert world.log == ["one start", "one kill"]
+
+
+@pytest.mark.parametrize(("shutdown_s", "log"), [(0.0, ["one kill"]), (3.0, ["one stop", "one kill"])])
+def test_process_that_outlasts_its_kill_is_killed_once_and_waited_for(shutdown_s, log):
+    world = World((spec("one", shutdown_s=shutdown_s),)).begin()
+    world.stubborn.add("one")
+    world.unkillable.add("one")
+    world.log.clear()
+    world.feed(StopRequested())
+    world.run_for(60.0)
+    assert (world.log, world.is_stopped) == (log, False)
+    world.die("one")
+    assert world.is_stopped
+
+
+def test_kill_of_a_child_that_does_not_stop_is_reported_as_the_reason_of_its_end():
+    world = World((spec("one", shutdown_s=3.0),)).begin()
+    world.stubborn.add("one")
+    world.feed(StopRequested())
+    world.run_for(3.0)
+    assert world.reports[1:] == [
+        Report(ROOT, "child.killed", "one", 1001, 1, "killed: did not stop within 3 s"),
+        Report(ROOT, "child.stopped", "one", 1001, 1, "killed: did not stop within 3 s"),
+    ]
+
+
+def test_stop_leaves_every_child_stopped_and_cancels_restarts():
+    world = World(THREE).begin()
+    crash_loop(world, "two")
+    world.feed(StopRequested())
+    assert {world.state(role) for role in ("one", "two", "three")} == {"stopped"}
+    assert world.core.next_deadline() == inf
+
+
+def test_end_of_a_stop_is_announced_once():
+    world = World(THREE).begin()
+    for event in (StopRequested(), TimerFired(), StopRequested()):
+        world.feed(event)
+    assert world.effects.count(AllStopped()) == 1
+
+
+def test_supervisor_that_is_stopped_before_its_start_starts_no_child():
+    world = World(THREE)
+    world.feed(StopRequested())
+    world.begin()
+    assert (world.is_stopped, world.log) == (True, [])
+
+
 # --- strategies
 
 
@@ -166,6 +252,23 @@ def test_permanent_child_that_ended_normally_is_started_again() -> None:
     world = World((spec("one"),)).begin()
     world.die("one", "exit status 0", normal=True)
     assert world.state("one") == "running"
+
+
+def test_temporary_child_that_was_taken_down_is_not_started_again():
+    world = World((spec("one"), spec("two", restart="temporary")), strategy="one_for_all").begin()
+    world.die("one")
+    assert (world.state("one"), world.state("two")) == ("running", "stopped")
+
+
+def test_siblings_stop_in_reverse_order_also_after_two_deaths():
+    world = World((*THREE, spec("four")), strategy="rest_for_one").begin()
+    world.stubborn.add("four")
+    world.log.clear()
+    world.die("three")
+    world.die("one")
+    assert world.log == ["three died", "four stop", "one died"]
+    world.die("four")
+    assert world.log[4:] == ["two stop", "one start", "two start", "three start", "four start"]
 
 
 # --- budget
@@ -258,6 +361,54 @@ def test_status_keeps_the_last_eight_deaths_only() -> None:
     assert len(world.core.status(0, 1, world.now).children[0].deaths) == 8
 
 
+def test_each_restart_and_the_quarantine_are_reported_with_their_delay():
+    world = World((spec("one"),)).begin()
+    crash_loop(world, "one")
+    assert [(report.context, report.in_s) for report in world.reports if report.in_s >= 0] == [
+        *(("child.restarting", delay_s) for delay_s in (0.0, 0.0, 0.1, 0.2, 0.4)),
+        ("child.quarantined", 60.0),
+    ]
+
+
+def test_escalation_is_reported_and_leaves_no_restart_planned():
+    world = World((spec("one"), spec("two", vital=True))).begin()
+    crash_loop(world, "one")
+    assert world.status("one").retry_in_s > 0
+    crash_loop(world, "two")
+    assert world.reports[-1] == Report(ROOT, "child.escalated", "two", 0, 0, "OSError: no luck")
+    assert (world.status("one").retry_in_s, world.state("two")) == (-1, "stopped")
+
+
+def test_children_outside_a_vital_group_do_not_stand_in_for_its_last_member():
+    world = World((spec("one", vital_group="g"), spec("two", vital_group="h"), spec("three"))).begin()
+    crash_loop(world, "one")
+    assert [escalate.offender for escalate in world.escalations] == ["one"]
+
+
+def test_child_supervisor_in_quarantine_is_gone_before_its_process_has_ended():
+    world = World((spec("supervisor:groups"),)).begin()
+    world.unkillable.add("supervisor:groups")
+    world.feed(ChildEscalated("supervisor:groups", Escalate("raft_storage", "OSError: no")))
+    child = world.status("supervisor:groups")
+    assert (child.address, child.pid, world.roles.entries) == ("", 0, {})
+    assert child.deaths == (Death(0.0, "gave up: raft_storage: OSError: no", 1),)
+
+
+def test_child_supervisor_that_returns_from_quarantine_dies_for_its_own_reason():
+    world = World((spec("supervisor:groups"),)).begin()
+    world.feed(ChildEscalated("supervisor:groups", Escalate("raft_storage", "OSError: no")))
+    world.run_for(60.0)
+    world.die("supervisor:groups", "ValueError")
+    assert world.status("supervisor:groups").deaths[0].reason == "ValueError"
+
+
+def test_escalation_during_a_drain_is_ignored():
+    world = World((spec("supervisor:data", vital=True),)).begin()
+    world.busy.add("supervisor:data")
+    world.feed(DrainRequested(deadline_s=10.0))
+    assert world.feed(ChildEscalated("supervisor:data", Escalate("gateway:1", "OSError: no"))) == []
+
+
 # --- hung children
 
 
@@ -309,6 +460,79 @@ def test_supervisor_that_was_itself_frozen_kills_nobody() -> None:
     world.feed(TimerFired())
     world.run_for(10.0)
     assert not [entry for entry in world.log if "kill" in entry]
+
+
+def test_pings_are_numbered_and_end_when_the_child_is_told_to_stop():
+    world = World((spec("one"), spec("two")), strategy="one_for_all").begin()
+    world.stubborn.add("two")
+    world.run_for(1.0)
+    world.die("one")
+    world.run_for(4.0)
+    pings = [effect for effect in world.effects if isinstance(effect, PingChild) and effect.role == "two"]
+    assert [ping.sequence for ping in pings] == [1, 2]
+
+
+@pytest.mark.parametrize("sign_of_life", ["answer", "ready", "restart"])
+def test_count_of_unanswered_pings_begins_again_after_a_sign_of_life(sign_of_life):
+    world = World((spec("one"),))
+    world.slow.add("one")
+    world.frozen.add("one")
+    world.begin().run_for(2.0)
+    if sign_of_life == "answer":
+        world.feed(ChildAnswered("one", {}, {}))
+    elif sign_of_life == "ready":
+        world.ready("one")
+    else:
+        world.die("one")
+    world.run_for(2.4)
+    assert "one kill" not in world.log
+    world.run_for(0.2)
+    assert "one kill" in world.log
+
+
+# --- status
+
+
+FINDING = Finding("slow", "the role is slow", "warning")
+
+
+def test_status_shows_the_last_answer_of_a_child_and_its_age():
+    world = World((spec("one"),)).begin()
+    world.frozen.add("one")
+    world.run_for(1.0)
+    world.feed(ChildAnswered("one", {"clients": 3}, {"a9": 70}, (FINDING,)))
+    world.run_for(0.5)
+    child = world.status("one")
+    assert (child.statistics, child.queues, child.findings) == ({"clients": 3}, {"a9": 70}, (FINDING,))
+    assert (child.up_s, child.silent_s) == (1.5, 0.5)
+
+
+def test_status_shows_nothing_of_a_process_that_has_ended():
+    world = World((spec("one", restart="temporary"),)).begin()
+    world.feed(ChildAnswered("one", {"clients": 3}, {"a9": 70}, (FINDING,)))
+    world.die("one")
+    child = world.status("one")
+    assert (child.address, child.pid, child.statistics, child.queues, child.findings) == ("", 0, {}, {}, ())
+
+
+def test_status_shows_the_time_until_a_restart_only_if_one_is_planned():
+    world = World((spec("one"), spec("two")), budget=BudgetLimits(immediate=0, first_delay_s=1.0))
+    world.slow.add("one")
+    world.begin()
+    assert [(world.state(role), world.status(role).retry_in_s) for role in ("one", "two")] == [("starting", -1), ("waiting", -1)]
+    world.die("one")
+    world.run_for(0.25)
+    assert world.status("one").retry_in_s == 0.75
+    world.now += 1.0  # The timer is late.
+    assert world.status("one").retry_in_s == 0
+
+
+@pytest.mark.parametrize(("reported", "shown"), [(77, 77), (0, 1)])
+def test_pid_that_a_ready_child_reports_replaces_that_of_its_creation(reported, shown):
+    world = World((spec("one"),))
+    world.slow.add("one")
+    world.begin().feed(ChildReady("one", 1, pid=reported))
+    assert world.status("one").pid == world.roles.entries["one"].pid == shown
 
 
 # --- registry
@@ -369,6 +593,59 @@ def test_ready_of_a_former_life_is_ignored() -> None:
     assert world.state("one") == "starting"
 
 
+def test_new_supervisor_replaces_the_subtree_of_its_predecessor_before_any_child_is_ready():
+    world = World((spec("one"),), is_root=False)
+    world.slow.add("one")
+    world.begin()
+    assert [subtree.entries for subtree in world.subtrees] == [{}]
+
+
+def test_child_gets_the_registry_while_it_starts():
+    world = World((spec("one"), spec("two")))
+    world.slow.add("two")
+    world.begin()
+    assert set(world.roles.entries) == {"one"}
+    assert world.effects[-1] == SendRoles(world.roles, to=("two",))
+
+
+def test_subtree_that_is_reported_again_is_not_published_again():
+    world = World((spec("supervisor:control"),)).begin()
+    report = SubtreeReceived("supervisor:control", RoleSubtree({"router": RoleEntry("a9", 1, 9)}, {}))
+    assert world.feed(report) == [SendRoles(world.roles, to=("supervisor:control",), to_watcher=True)]
+    assert world.feed(report) == []
+
+
+# --- late events
+
+
+@pytest.mark.parametrize("role", ["ended", "unknown"])
+@pytest.mark.parametrize(
+    ("kind", "fields"),
+    [
+        (ChildCreated, (1, "a7", 7)),
+        (ChildReady, (1, 7)),
+        (ChildAnswered, ({"clients": 3}, {})),
+        (ChildDrained, ()),
+        (ChildEscalated, (Escalate("router", "OSError"),)),
+        (SubtreeReceived, (RoleSubtree({"router": RoleEntry("a9", 1, 9)}, {}),)),
+        (ChildExited, (1, "late")),
+    ],
+)
+def test_event_of_a_child_that_has_ended_or_is_unknown_changes_nothing(role, kind, fields):
+    world = World((spec("ended", restart="temporary"),)).begin()
+    world.die("ended")
+    before = world.status("ended")
+    assert world.feed(kind(role, *fields)) == []
+    assert world.status("ended") == before
+
+
+def test_creation_of_a_former_life_is_ignored():
+    world = World((spec("one"),)).begin()
+    world.die("one")
+    world.feed(ChildCreated("one", incarnation=1, address="a1", pid=5))
+    assert world.status("one").address == "a2"
+
+
 # --- drain
 
 
@@ -393,3 +670,38 @@ def test_child_that_dies_while_it_drains_is_not_waited_for() -> None:
     world.feed(DrainRequested(deadline_s=10.0))
     world.die("two")
     assert world.is_drained
+
+
+def test_child_that_dies_during_a_drain_stays_stopped():
+    world = World(THREE).begin()
+    world.busy.add("one")
+    world.feed(DrainRequested(deadline_s=10.0))
+    world.die("two")
+    assert (world.state("two"), world.said("two")[-1]) == ("stopped", "child.died")
+
+
+def test_child_is_reported_as_drained_once():
+    world = World(THREE).begin()
+    world.busy.add("one")
+    world.feed(DrainRequested(deadline_s=10.0))
+    world.feed(ChildDrained("two"))
+    assert world.said("two").count("child.drained") == 1
+
+
+def test_second_request_joins_a_drain_and_one_after_its_end_is_answered_at_once():
+    world = World(THREE).begin()
+    world.busy.add("one")
+    world.feed(DrainRequested(deadline_s=10.0))
+    assert world.feed(DrainRequested(deadline_s=60.0)) == []
+    world.run_for(20.0)
+    assert world.effects.count(AllDrained()) == 1
+    assert world.feed(DrainRequested(deadline_s=60.0)) == [AllDrained()]
+
+
+def test_stop_abandons_a_drain():
+    world = World(THREE, drain_stages=(DrainStage(0.0, drains=("three",)),)).begin()
+    world.busy.add("three")
+    world.feed(DrainRequested(deadline_s=10.0))
+    effects = world.feed(StopRequested())
+    assert not [effect for effect in effects if isinstance(effect, DrainChild | AllDrained)]
+    assert world.is_stopped

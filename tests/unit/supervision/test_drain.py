@@ -3,7 +3,8 @@
 import pytest
 
 from majula.runner.plan import DATA_DRAIN
-from majula.supervision.drain import StagedDrain
+from majula.supervision.drain import DrainStage, StagedDrain
+from majula.supervision.events import DrainChild
 
 CHILDREN = ("gateway:1", "link:a", "tunnel", "transfer", "raft_group:a", "store:a", "nats", "proxy_manager")
 
@@ -21,6 +22,7 @@ def steps_of(*endless: str) -> dict[str, tuple[float, float]]:
             if step not in endless:
                 drain.take_answer(effect.role)
         now += 1
+        assert now < 200, "the drain does not end"
     return steps
 
 
@@ -54,3 +56,23 @@ def test_child_that_still_quiesces_has_drained_only_with_its_second_answer() -> 
     assert len(drain.advance(["nats"], 0.0)) == 1
     drain.advance(["nats"], 50.0)
     assert [drain.take_answer("nats") for _ in range(3)] == [False, True, False]
+
+
+def test_child_that_has_only_quiesced_has_not_drained():
+    drain = StagedDrain((DrainStage(0.0, quiesces=("nats",)),), 100.0, 0.0)
+    assert drain.advance(["nats"], 0.0) == [DrainChild("nats", 95.0, only_quiesces=True)]
+    assert not drain.take_answer("nats")
+    assert drain.advance(["nats"], 1.0) == [DrainChild("nats", 99.0)]
+    assert drain.take_answer("nats")
+
+
+def test_stage_may_name_one_role_of_a_kind():
+    drain = StagedDrain((DrainStage(0.0, drains=("link:b",)),), 100.0, 0.0)
+    assert drain.advance(["link:a", "link:b"], 0.0) == [DrainChild("link:b", 95.0)]
+
+
+def test_answer_of_a_child_that_drains_until_the_deadline_still_counts():
+    drain = StagedDrain((), 100.0, 0.0)
+    drain.advance(["nats"], 0.0)
+    drain.advance(["nats"], 100.1)
+    assert drain.take_answer("nats")

@@ -3,7 +3,7 @@
 import pytest
 
 from majula.hangs import MAX_EXCUSED_S, Activity
-from majula.supervision.events import CodeLoaded
+from majula.supervision.events import CodeLoaded, StopRequested
 from majula.system.scheduler import Scheduling
 from tests.unit.supervision.world import World, spec
 
@@ -104,3 +104,17 @@ def test_child_waits_for_its_code_without_blame():
     world.is_importing = False
     world.feed(CodeLoaded())
     assert world.said("a") == ["child.started"]
+
+
+def test_supervisor_looks_only_at_the_processes_that_it_pings():
+    world = World([spec("a")])
+    world.unborn.add("a")
+    world.begin()
+    assert world.core.awaited_pids() == set()
+
+    world = silent_child()
+    world.stubborn.add("a")
+    world.run_for(0.5)
+    assert world.core.awaited_pids() == {world.status("a").pid}
+    world.feed(StopRequested())
+    assert world.core.awaited_pids() == set()

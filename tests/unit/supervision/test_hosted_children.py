@@ -67,3 +67,12 @@ def test_child_that_was_killed_as_hung_is_no_bystander():
 @pytest.mark.parametrize(("now", "next_at"), [(6.999, 8.0), (7.0, 8.0), (7.4, 8.0), (7.99, 9.0), (67.6, 69.0)])
 def test_aligned_pings_fall_on_whole_intervals_and_leave_at_least_half_of_one(now, next_at):
     assert PingSettings(interval_s=1.0, is_aligned=True).next_at(now) == next_at
+
+
+def test_bystander_is_reported_to_restart_at_once():
+    world = World((spec("transfer"),)).begin()
+    world.feed(ChildExited("transfer", world.living.pop("transfer"), "its host data ended", is_bystander=True))
+    assert [(report.context, report.reason, report.in_s) for report in world.reports[1:3]] == [
+        ("child.died", "its host data ended", -1.0),
+        ("child.restarting", "its host data ended", 0.0),
+    ]

@@ -62,3 +62,9 @@ def test_subtree_that_is_as_before_is_no_change() -> None:
 def test_each_published_registry_has_a_higher_version() -> None:
     registry = RoleRegistry({})
     assert [registry.as_roles().version for _ in range(3)] == [1, 2, 3]
+
+
+def test_subtree_of_a_supervisor_that_ends_before_it_is_ready_is_a_change():
+    registry = RoleRegistry({})
+    registry.replace_subtree("supervisor:control", RoleSubtree({"router": entry(2)}, {}))
+    assert registry.remove("supervisor:control")

@@ -34,3 +34,23 @@ def test_child_is_not_silent_for_the_time_of_the_sleep():
     world = World([spec("a")]).begin()
     (child,) = world.core.status(1, 1, world.now + 3_600).children
     assert (child.state, child.silent_s) == ("running", 0)
+
+
+def test_quarantine_ends_during_the_sleep():
+    world = World([spec("a")])
+    world.broken.add("a")
+    world.begin().run_for(5.0)
+    assert world.state("a") == "quarantined"
+    world.broken.clear()
+    sleep(world)
+    assert world.state("a") == "running"
+
+
+def test_child_that_was_killed_before_the_sleep_is_not_killed_again():
+    world = World([spec("a", start_s=1.0)])
+    world.slow.add("a")
+    world.unkillable.add("a")
+    world.begin().run_for(1.0)
+    sleep(world)
+    world.run_for(10.0)
+    assert world.log == ["a start", "a kill"]

@@ -7,7 +7,7 @@ from math import nan
 import msgspec
 import pytest
 
-from majula.messages.supervision import ChildSpec
+from majula.messages.supervision import Children, ChildSpec
 from majula.supervision import PingSettings, SpecError, SupervisorSettings, validate, with_settings
 from majula.supervision.budget import BudgetLimits
 
@@ -32,6 +32,7 @@ def test_good_settings_pass() -> None:
         (spec("router", start_s=5_000_000.0), "router: start_s 5000000.0"),
         (spec("router", vital=True, vital_group="all"), "router: vital_group 'all'"),
         (spec("router", vital=True, restart="temporary"), "router: a vital child must be permanent, not 'temporary'"),
+        (spec("router", vital_group="all", restart="transient"), "router: a vital child must be permanent, not 'transient'"),
     ],
 )
 def test_bad_child_is_refused_by_name(child: ChildSpec, named: str) -> None:
@@ -68,3 +69,12 @@ def test_new_settings_reach_a_child_and_a_child_of_a_supervisor_and_nobody_else(
     changed = with_settings((spec("three", config=b"old"), data), "two", b"new")
     inner = msgspec.msgpack.decode(changed[1].config, type=SupervisorSettings).children
     assert [child.config for child in (changed[0], *inner)] == [b"old", b"old", b"new"]
+
+
+def test_new_children_of_one_supervisor_leave_the_other_supervisors_alone():
+    config = msgspec.msgpack.encode(SupervisorSettings(children=(), varying=("link",)))
+    control = spec("supervisor:control", config=config)
+    data = spec("supervisor:data", config=config)
+    changed = with_settings((control, data), "supervisor:data", msgspec.msgpack.encode(Children((spec("link:a"),))))
+    assert changed[0] == control
+    assert changed[1] != data

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from majula.hangs import Activity
 from majula.messages.base import Role
-from majula.messages.supervision import ChildSpec, Escalate, Report, Roles, RoleSubtree, Strategy
+from majula.messages.supervision import ChildSpec, ChildStatus, Escalate, Report, Roles, RoleSubtree, Strategy
 from majula.supervision import SupervisorCore, SupervisorSettings
 from majula.supervision.budget import BudgetLimits
 from majula.supervision.drain import DrainStage
@@ -20,6 +20,7 @@ from majula.supervision.events import (
     ChildReady,
     Create,
     DrainChild,
+    Effect,
     Event,
     Kill,
     PingChild,
@@ -31,6 +32,7 @@ from majula.supervision.events import (
     SupervisorStarted,
     TimerFired,
 )
+from tests.clocks import Progress
 
 
 def spec(role: Role, **fields: object) -> ChildSpec:
@@ -38,7 +40,17 @@ def spec(role: Role, **fields: object) -> ChildSpec:
 
 
 class World:
-    """Children behave as told: `frozen` ones answer nothing, `broken` ones fail to start, `stubborn` ones ignore Stop."""
+    """A supervisor with children that behave well, unless a test adds their role to one of these sets.
+
+    Attributes:
+        frozen: they answer no ping.
+        broken: they fail to start.
+        stubborn: they ignore Stop.
+        unkillable: their process outlasts a kill.
+        busy: they never finish a drain.
+        slow: they get ready only by `ready`.
+        unborn: their creation is not reported, so they have no address.
+    """
 
     def __init__(
         self,
@@ -69,8 +81,11 @@ class World:
         self.frozen: set[Role] = set()
         self.broken: set[Role] = set()
         self.stubborn: set[Role] = set()
+        self.unkillable: set[Role] = set()
         self.busy: set[Role] = set()
         self.slow: set[Role] = set()
+        self.unborn: set[Role] = set()
+        self.effects: list[Effect] = []
         self.log: list[str] = []
         self.reports: list[Report] = []
         self.roles = Roles(version=0, entries={})
@@ -85,11 +100,17 @@ class World:
         self.feed(SupervisorStarted())
         return self
 
-    def feed(self, event: Event) -> None:
+    def feed(self, event: Event) -> list[Effect]:
+        """Pass an event to the core, and then the children's reactions. Returns the effects of all of them."""
+        earlier = len(self.effects)
         self._inbox.append(event)
+        progress = Progress()
         while self._inbox:
+            progress.check(self.now)
             for effect in self.core.handle(self._inbox.pop(0), self.now):
+                self.effects.append(effect)
                 self._carry_out(effect)
+        return self.effects[earlier:]
 
     def die(self, role: Role, reason: str = "killed by SIGKILL", *, normal: bool = False) -> None:
         incarnation = self.living.pop(role)
@@ -102,16 +123,20 @@ class World:
     def run_for(self, seconds: float, *, until: Callable[[], bool] = lambda: False) -> None:
         """Fires each timer exactly at its deadline, and asserts that the deadline then moved."""
         end = self.now + seconds
+        progress = Progress()
         while (deadline := self.core.next_deadline()) <= end and not until():
             assert deadline >= self.now, f"deadline {deadline} lies before now {self.now}"
-            self.now = deadline
+            self.now = progress.check(deadline)
             self.feed(TimerFired({pid: self.activity() for pid in self.core.awaited_pids()}))
             assert self.core.next_deadline() > self.now, "the timer spins"
         if not until():
             self.now = end
 
+    def status(self, role: Role) -> ChildStatus:
+        return next(child for child in self.core.status(0, 1, self.now).children if child.role == role)
+
     def state(self, role: Role) -> str:
-        return next(c.state for c in self.core.status(0, 1, self.now).children if c.role == role)
+        return self.status(role).state
 
     def said(self, role: Role) -> list[str]:
         return [report.context for report in self.reports if report.offender == role]
@@ -128,12 +153,14 @@ class World:
                     self._inbox.append(ChildExited(role=role, incarnation=incarnation, reason="OSError: no luck"))
                     return
                 self.living[role] = incarnation
+                if role in self.unborn:
+                    return
                 self._inbox.append(ChildCreated(role=role, incarnation=incarnation, address=f"a{incarnation}", pid=1))
                 if role not in self.slow:
                     self._inbox.append(ChildReady(role=role, incarnation=incarnation, pid=1000 + incarnation))
             case Kill(role=role):
                 self.log.append(f"{role} kill")
-                if role in self.living:
+                if role not in self.unkillable and role in self.living:
                     self._inbox.append(ChildExited(role=role, incarnation=self.living.pop(role), reason="killed by SIGKILL"))
             case StopChild(role=role):
                 self.log.append(f"{role} stop")
