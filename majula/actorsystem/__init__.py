@@ -6,7 +6,7 @@ messages use the same sockets. Modules in reading order:
 
 - `actor`: `MajulaActor`, the class of every actor; most readers need no more. `serving`: how an actor answers operations.
 - `mailbox`: the life of one actor: start, messages, tasks, stop, crash. `auditing`: its entries of the audit.
-  `replies`: its requests to other actors.
+  `replies`: its requests to other actors. `early`: batches that overtake the registry.
 - `local`, `local_endpoint`: messages within a process. `single`: all actors of a node in one process.
 - `inspector`: stacks, tasks, queues and messages of an actor, for operators. `asker`: send messages without being an actor.
 - `sockets`: get listening sockets from the runner. `process`: title and memory of a process. `rundir`: the directory.

@@ -25,29 +25,33 @@ from majula.messages.supervision import Start
 if TYPE_CHECKING:
 
     class Actor:
-        """Thespian has no types. A base of type Any would hide every misspelled attribute."""
+        """Thespian has no types, and a base of type Any would hide every misspelled attribute."""
 else:
     from thespian.actors import Actor
 
-_SIGKILL = 9  # Windows has no such name
+_SIGKILL = 9  # Python on Windows does not define `signal.SIGKILL`.
+
+# The text in an event may come from a peer, so its length is limited.
+_MAX_EVENT_TEXT = 200
 
 
 class NoConfig(msgspec.Struct):
-    """The configuration of an actor that has none."""
+    """The configuration of an actor without settings."""
 
 
 class MajulaActor(Actor):
-    """Base class of all actors. Override the `on_...` methods. Methods marked with `serving.serves` answer operations of clients.
+    """The base class of all actors.
 
-    An exception in any of them, or in a task started by `spawn`, ends the actor. Then its supervisor decides.
+    A subclass overrides the `on_...` methods. Its methods that are marked with `serving.serves` answer operations of clients.
+    An exception in any of them, or in a task of `spawn`, ends the actor. Its supervisor then decides whether to restart it.
 
     Attributes:
-        config_type: the type of its configuration.
-        ends_its_host: it has sockets, timers or threads that only `on_stop` or the end of its process releases. So if it crashes
-            in a shared process, that process ends. After a failed start it ends alone.
-        role: its name for other actors. Set at the start, like the next two.
-        node_id: the node's name.
-        incarnation: the number of this start of the role, from 1.
+        config_type: The type of the actor's configuration.
+        ends_its_host: Whether a crash of the actor ends a process that it shares. Set this if the actor has sockets, timers or
+            threads that only `on_stop` or the end of the process releases. A failed start never ends the process.
+        role: The name by which other actors find it. This and the next two attributes are set before `on_start`.
+        node_id: The name of the node.
+        incarnation: The number of this start of the role. The first start has 1.
     """
 
     config_type: ClassVar[type[Any]] = NoConfig
@@ -63,35 +67,38 @@ class MajulaActor(Actor):
     # --- to override
 
     async def on_start(self, config: Any) -> None:
-        """Start. The actor is ready when this returns; an exception is a failed start. Earlier messages wait until it returns."""
+        """Start the actor. It is ready when this returns, and messages wait until then. An exception fails the start."""
 
     def on_message(self, message: Message, sender: Address) -> None:
         """Handle a message."""
 
     def on_settings(self, config: Any) -> None:
-        """Apply a changed configuration, of `config_type`, as far as that is possible without a restart."""
+        """Apply a changed configuration as far as that is possible without a restart."""
 
     def settings_in_force(self) -> Awaitable[None] | None:
-        """What the answer to a change waits for after `on_settings`; None: nothing."""
+        """Return an awaitable if `on_settings` has not finished the change. The confirmation of the change waits for it."""
         return None
 
     def on_log_level(self, level: int) -> None:
-        """The role has this level of `logging`. It is called after `on_start`, and whenever the level is set."""
+        """Apply a level of `logging`. This is called after `on_start`, and whenever the role's level is set."""
 
     def on_frames(self, frames: bytes, sender: Address) -> None:
         """Handle an opaque batch that `send_frames` sent."""
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
-        """A role has a new address, or is down (None). After `on_start` this is called for each role."""
+        """Handle the start or the end of another role. The address is None if the role is down.
+
+        After `on_start`, this is called for each role that is running.
+        """
 
     def on_undeliverable(self, message: Message, target: Address) -> None:
-        """A message of this actor was not delivered: the target is gone, or its outbox is full."""
+        """Handle a message that this actor could not send, because the target is gone or the outbox to it is full."""
 
     def on_writable(self, target: Address) -> None:
-        """The outbox to `target`, which was full, is half empty, or the target is gone."""
+        """Resume sending after backpressure: the full outbox to `target` is half empty again, or the target is gone."""
 
     def on_timer(self, now: float) -> None:
-        """The deadline of `arm` is reached. `now` is the time of the loop, and never earlier than that deadline."""
+        """Handle the deadline that was given to `arm`. `now` is the time of the loop, and never earlier than that deadline."""
 
     def on_deadline(self, deadline: float) -> None:
         """Call `on_timer`. Override this only to get the deadline itself, for example to compare it with another clock."""
@@ -99,42 +106,48 @@ class MajulaActor(Actor):
         self.on_timer(max(deadline, self.loop.time()))
 
     def on_wake(self, slept_s: float) -> None:
-        """The machine has slept, so connections may be dead and timers may have stood still. It is noticed by a gap between the
-        supervisor's pings. A stall of the machine looks the same, so check things instead of ending them."""
+        """Handle a sleep of the machine, after which connections may be dead and timers may have stood still.
+
+        A gap between the supervisor's pings reveals the sleep. A stall of the machine looks the same, so probe a connection
+        instead of closing it.
+        """
 
     async def on_withdrawal(self, withdrawals: Withdrawals) -> None:
-        """End what callers have started with a right that they no longer have. An actor that serves an operation with
-        `outlasts_request` gets this call after its start and after each withdrawal. Calls may overlap."""
+        """End the work that callers have started with a right that they no longer have.
+
+        Only an actor that serves an operation with `outlasts_request` gets this call: after its start, and after each
+        withdrawal. Calls may overlap.
+        """
 
     async def on_quiesce(self, deadline: float) -> None:
         """Accept no new work from outside the mesh, and return when such work is finished. Go on serving the node's own programs.
 
-        The gateways still serve meanwhile. It is called before `on_drain`, for the roles that `majula.runner.plan.DATA_DRAIN`
-        names. If it takes long, `on_drain` begins beside it. Cancelled at `deadline` (loop time).
+        The roles that `majula.runner.plan.DATA_DRAIN` names get this call before `on_drain`, while the gateways still serve.
+        If it takes long, `on_drain` begins beside it. It is cancelled at `deadline`, which is a time of the loop.
         """
 
     async def on_drain(self, deadline: float) -> None:
-        """Accept no new work, and return when the work in flight is finished. Cancelled at `deadline` (loop time)."""
+        """Accept no new work, and return when the work in flight is finished. It is cancelled at `deadline` of the loop."""
 
     async def on_stop(self) -> None:
         """Clean up. The actor ends when this returns."""
 
     def on_child_started(self, address: Address) -> None:
-        """A child's `on_start` has returned."""
+        """Handle a child whose `on_start` has returned."""
 
     def on_child_exited(self, address: Address, reason: str) -> None:
-        """A child has ended. reason: a text such as `killed by SIGKILL`, `ValueError: bad topic`, `stopped`."""
+        """Handle the end of a child. The reason is a text such as `killed by SIGKILL`, `ValueError: bad topic` or `stopped`."""
 
     def on_bystander_exited(self, address: Address, reason: str) -> None:
-        """A hosted child has ended because another one has ended their host."""
+        """Handle the end of a child that was not at fault: another child has ended the process that they shared."""
         self.on_child_exited(address, reason)
 
     def statistics(self) -> Mapping[str, int | float | str]:
-        """Figures of this actor for `status` and metrics. Called often, so it must be cheap."""
+        """Return the actor's figures for `status` and metrics. Each ping calls this, so it must be cheap."""
         return {}
 
     def findings(self) -> Iterable[Finding]:
-        """Everything that is wrong with this actor's work now; see `majula.findings`. Called as often as `statistics`."""
+        """Return everything that is wrong with the actor's work now; see `majula.findings`. Each ping calls this too."""
         return ()
 
     # --- to use
@@ -151,7 +164,7 @@ class MajulaActor(Actor):
 
     @property
     def parent(self) -> Address:
-        """The address of its supervisor; empty before the start."""
+        """The address of the actor's supervisor. It is empty before the start."""
         return self._mailbox.parent
 
     @property
@@ -160,24 +173,26 @@ class MajulaActor(Actor):
         return self._mailbox.loop
 
     def serve(self, *parts: object) -> None:
-        """Let the methods of these objects that are marked with `serves` answer operations too. Call it in `on_start`."""
+        """Let these objects answer operations too, by their methods that are marked with `serves`. Call it in `on_start`."""
         for part in parts:
             self._mailbox.operations.add(part)
 
     def send(self, target: Address, message: Message) -> bool:
-        """Queue a message. Never blocks, and keeps the order for each target.
+        """Queue a message, and return whether it was queued. This never blocks, and keeps the order for each target.
 
-        False: it was not queued; unless it is `droppable`, it also comes back to `on_undeliverable`. True does not guarantee
-        delivery: if the target dies, messages in the kernel's buffer are lost.
+        A message that was not queued comes back to `on_undeliverable`, unless it is `droppable` and found the outbox full.
+        A queued message can still be lost: if the target dies, so do the messages in the kernel's buffer.
         """
         mailbox = self._mailbox
         return mailbox.endpoint.send_message(target, mailbox.local_id, message)
 
     def send_role(self, role: Role, message: Message) -> bool:
-        """`send` to a role. False: the role is down (then the message does not come back), or `send` returned False."""
+        """Send a message to a role, as `send` does. If the role is down, this returns False, and nothing comes back."""
         mailbox = self._mailbox
         target = mailbox.role_addresses.get(role)
-        return target is not None and mailbox.endpoint.send_message(target, mailbox.local_id, message)
+        if target is None:
+            return False
+        return mailbox.endpoint.send_message(target, mailbox.local_id, message)
 
     async def ask(
         self,
@@ -189,41 +204,48 @@ class MajulaActor(Actor):
         across_restarts: bool = False,
         address: Address = "",
     ) -> Reply:
-        """Send a request to a role, and return the reply of the actor that got it. After an error it may have been carried out.
+        """Send a request to a role, and return the reply. After an error, the request may still have been carried out.
 
         Args:
-            request: makes the message from its number, which is never 0. It is called when the message is sent.
-            reply: the type of the reply, which repeats that number in its field `number`. From now on, `on_message` gets no
-                message of this type: one that no request waits for is dropped.
-            across_restarts: wait for a role that is down, and repeat the request to each successor, instead of raising
-                Unavailable. The request must be idempotent.
-            address: where to find a role that the registry does not list, such as the runner.
+            request: A function that makes the message from its number, which is never 0. It is called when the message is sent.
+            reply: The type of the reply, which repeats that number in its field `number`. From now on, `on_message` gets no
+                message of this type. A reply that no request waits for is dropped.
+            across_restarts: Whether to wait for a role that is down, and repeat the request to each successor, instead of
+                raising Unavailable. The request must be idempotent.
+            address: The address of a role that the registry does not list, such as the runner.
         Raises:
-            Unavailable: the role is down, ends or is replaced, or the request is undeliverable. It is raised at once.
-            DeadlineExceeded: no reply has come within `timeout_s`.
+            Unavailable: The role is down, has ended or was replaced, or the request is undeliverable. This is raised at once.
+            DeadlineExceeded: No reply has come within `timeout_s`.
         """
-        return await self._mailbox.replies.wait_for_reply(Ask(role, request, reply, across_restarts, address), timeout_s)
+        ask = Ask(role, request, reply, across_restarts, address)
+        return await self._mailbox.replies.wait_for_reply(ask, timeout_s)
 
     def pending_asks(self) -> int:
-        """The number of calls of `ask` that wait for their replies."""
+        """Return the number of calls of `ask` that wait for their replies."""
         return len(self._mailbox.replies.pending)
 
     def send_frames(self, target: Address, frames: bytes | Sequence[bytes | memoryview]) -> bool:
-        """Queue an opaque batch; a sequence is sent as one batch. Keeps the order of batches, but messages may overtake them.
+        """Queue an opaque batch, and return whether it was queued. The parts of a sequence are sent as one batch.
 
-        False: not queued, because the outbox is full (`on_writable` follows) or the target is gone.
+        Batches keep their order, but messages may overtake them. A batch is refused if the target is gone, or if the outbox
+        is full. The latter is backpressure: keep the batch until `on_writable` is called.
         """
         mailbox = self._mailbox
         return mailbox.endpoint.send_frames(target, mailbox.local_id, frames)
 
     def hand_over(self, role: Role, frames: bytes | Sequence[bytes | memoryview]) -> bool:
-        """`send_frames` to a role. If that shares this process, it gets them within this call, unless `gather` runs."""
+        """Send a batch to a role, as `send_frames` does. If the role is down, this returns False.
+
+        A role in the same process gets the batch within this call, except during `gather`.
+        """
         mailbox = self._mailbox
         target = mailbox.role_addresses.get(role)
-        return target is not None and mailbox.endpoint.hand_over(target, mailbox.local_id, frames)
+        if target is None:
+            return False
+        return mailbox.endpoint.hand_over(target, mailbox.local_id, frames)
 
     def flush(self) -> None:
-        """Write what is queued for other processes now, so that they need not wait for the rest of this turn."""
+        """Write the outboxes to other processes now, so that those need not wait for the end of this turn of the loop."""
         self._mailbox.endpoint.flush()
 
     def gather(self, step: Callable[[], None]) -> None:
@@ -231,45 +253,50 @@ class MajulaActor(Actor):
         self._mailbox.endpoint.gather(step, self._mailbox.local_id)
 
     def keep_early(self, frames: bytes, sender: Address) -> bool:
-        """Deliver a batch of an unknown sender again when the registry lists the sender. False: the registry lists it already."""
+        """Deliver a batch again when the registry lists its sender. Returns False if the sender is listed already."""
         return self._mailbox.keep_early(frames, sender)
 
     def event(self, name: str, **fields: int | float | str) -> None:
-        """Report an event for operators: in the log, in `events.list`, at the topic `$SYS.<name>`, and as a counter. Never
-        blocks. While telemetry is down, the event is only logged.
+        """Report an event to operators. This never blocks.
+
+        The event appears in the log, in `events.list`, at the topic `$SYS.<name>` and in a counter. While telemetry is down,
+        it is only logged.
 
         Args:
-            name: `thing.happened`, declared in `majula.telemetry.events` with its log level.
-            fields: plain values, never a payload or a secret. Text is cut to 200 characters, as it may be from a peer.
+            name: A name such as `link.down`, which `majula.telemetry.events` declares with its log level.
+            fields: Plain values, never a payload or a secret. A text is cut to 200 characters.
         """
-        cut = {key: value[:200] if isinstance(value, str) else value for key, value in fields.items()}
-        self._mailbox.event(name, cut)
+        for key, value in fields.items():
+            if isinstance(value, str):
+                fields[key] = value[:_MAX_EVENT_TEXT]
+        self._mailbox.event(name, fields)
 
     def findings_changed(self) -> None:
         """Report the findings now instead of with the next ping, so that a status right after an answer has them."""
         self._mailbox.report(self.parent)
 
     def audit(self, who: str, what: str, detail: Mapping[str, object], *, id: str = "") -> None:
-        """Record a change in the audit. Never blocks. The answer to the operation `what` waits until the entry is safe.
+        """Record a change in the audit. This never blocks, but the answer to the operation `what` waits until the entry is safe.
 
-        The arguments are the fields of `Audit`.
+        The arguments are the fields of `Audit`. By default, the entry gets a random id.
         """
-        self._mailbox.audit_trail.record(Audit(who, what, dict(detail), id or os.urandom(12).hex()))
+        entry_id = id or os.urandom(12).hex()
+        self._mailbox.audit_trail.record(Audit(who, what, dict(detail), entry_id))
 
     def roles(self) -> Mapping[Role, Address]:
-        """The address of each running role, by the newest registry that this actor has."""
+        """Return the address of each running role, by the newest registry that this actor has."""
         return self._mailbox.role_addresses
 
     def outbox_bytes(self, target: Address) -> int:
-        """Queued bytes for the process of `target`."""
+        """Return the number of bytes that are queued for the process of `target`."""
         return self._mailbox.endpoint.pending_bytes(target)
 
     def is_gone(self, target: Address) -> bool:
-        """Whether a send has failed because `target` has ended. The registry says so only a moment later."""
+        """Return whether a send has failed because `target` has ended. The registry says so only a moment later."""
         return self._mailbox.endpoint.is_gone(target)
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any], *, name: str) -> asyncio.Task[Any]:
-        """Run a task. An unhandled exception in it ends the actor. The end of the actor cancels it."""
+        """Run a task. An exception in it ends the actor, and the end of the actor cancels it."""
         return self._mailbox.spawn(coroutine, name)
 
     def arm(self, deadline: float | None) -> None:
@@ -304,33 +331,38 @@ class MajulaActor(Actor):
     ) -> Address:
         """Create a child, in a new process or in a host, and start it.
 
-        `on_message` gets its Started or StartFailed. `on_child_started` and `on_child_exited` are called too.
+        `on_message` gets the child's Started or StartFailed. `on_child_started` and `on_child_exited` are called too.
 
         Args:
-            config: an instance of its `config_type`, or that as MessagePack.
-            isolation: `process`, or `host:NAME` for a process that it shares; the first child creates the host. In a node
-                of one process it has no effect.
+            config: An instance of the child's `config_type`, or its encoding in MessagePack.
+            isolation: With `process`, the child gets a process of its own. Children with the same `host:NAME` share a
+                process, which the first of them creates. In a node of one process, this has no effect.
         Raises:
-            OSError: no process could be started.
-            ValueError: invalid isolation.
+            OSError: No process could be started.
+            ValueError: The isolation is invalid.
         """
-        encoded = config if isinstance(config, bytes) else msgspec.msgpack.encode(config)
-        return self._own_children().create(cls, Start(role, node_id, incarnation, encoded), isolation)
+        if not isinstance(config, bytes):
+            config = msgspec.msgpack.encode(config)
+        start = Start(role, node_id, incarnation, config)
+        return self._own_children().create(cls, start, isolation)
 
     def kill_child(self, address: Address, number: int = _SIGKILL) -> None:
-        """Send a signal to the process of a child. For a hosted child, the host ends it; a host that does not answer is
-        killed."""
+        """Send a signal to the process of a child.
+
+        A child in a shared process is ended by its host instead. If the host does not answer, it is killed.
+        """
         self._own_children().kill(address, number)
 
     def child_pid(self, address: Address) -> int:
-        """The pid of a child's process; 0: there is no such child."""
+        """Return the pid of a child's process, or 0 for an address that is not a child."""
         return self._own_children().pid(address)
 
     def _own_children(self) -> Children:
+        # Most actors never have children, so this object is created at its first use.
         if self._child_actors is None:
             self._child_actors = self._mailbox.owner.children_of(self._mailbox)
         return self._child_actors
 
     def receiveMessage(self, msg: object, sender: object) -> None:
-        """Refuse an untyped message: the process answers Thespian's messages, and typed messages go to `on_message`."""
+        """Refuse an untyped message. The process answers Thespian's own messages, and typed ones go to `on_message`."""
         raise TypeError(f"{type(self).__name__} takes typed messages only, not {type(msg).__name__}")

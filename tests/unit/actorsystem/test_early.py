@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from majula.actorsystem.mailbox import EARLY_BATCHES, EARLY_BYTES, EARLY_S, EarlyBatches
+from majula.actorsystem.early import EARLY_BATCHES, EARLY_BYTES, EARLY_S, EarlyBatches
 
 
 def test_batches_wait_for_the_name_of_their_sender_and_come_in_order() -> None:
