@@ -19,10 +19,10 @@ jobs:
     steps:
       - name: Clone without links, as an ordinary user of Windows does
         run: git config --global core.symlinks false
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: ${{ matrix.python }}
       - name: The demo on macOS

@@ -14,7 +14,7 @@ DOCUMENTED = {"_Pointer", "_asdict", "_current_frames", "_exit", "_fields", "_ge
 
 def column(heading):
     """The code spans in one column of the table."""
-    section = (REPOSITORY / "ARCHITECTURE.md").read_text().partition("### Private interfaces")[2].partition("\n#")[0]
+    section = (REPOSITORY / "ARCHITECTURE.md").read_text().partition("## Private interfaces")[2].partition("\n#")[0]
     headings, *rows = (line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("| "))
     return {span for row in rows for span in re.findall(r"`([^`]+)`", row[headings.index(heading)])}
 
