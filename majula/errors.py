@@ -361,12 +361,12 @@ class DeadlineExceeded(NotNow):
 class CallRefused(Exception):
     """Raised by a function to refuse its call. The caller gets `InvalidRequest` with this message and data.
 
-    It is no `MajulaError`: one of those that escapes from a function may be the failure of the function's own call, and reaches
-    the caller as `RemoteError`.
+    It is not a `MajulaError`. Such an error that escapes from a function may be the failure of the function's own call, and
+    reaches the caller as `RemoteError`.
 
     Args:
-        message: why the call is refused.
-        data: details for the caller's program: any value with a JSON form of at most 64 KiB.
+        message: The reason why the call is refused.
+        data: Details for the caller's program. They may be any value with a JSON form of at most 64 KiB.
     """
 
     def __init__(self, message: str, data: object = None) -> None:

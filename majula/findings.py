@@ -32,9 +32,11 @@ _BETWEEN: Final = "; "
 class Finding(Struct, frozen=True):
     """One thing that is wrong with a node.
 
-    code: for programs; later versions add codes. text: for people. level: a `problem` makes the node degraded, a `warning` does
-    not. role: that it concerns; `runner`: the machine, or the node as a whole. subject: the proxy, tunnel, file or the like,
-    where a role has several.
+    code: A stable code, for programs. Later versions add codes.
+    text: A description, for people.
+    level: The severity. A `problem` makes the node degraded, and a `warning` does not.
+    role: The role that the finding concerns. `runner` stands for the machine, or for the node as a whole.
+    subject: The proxy, tunnel, file or the like that the finding concerns, if the role has several.
     """
 
     code: str
@@ -101,13 +103,13 @@ DISK_FULL: Final = _declare(
     "disk_full",
     "problem",
     "A disk that the node writes to has no inode left, or less than 1 MiB and less than 1 % free.",
-    "Make room on that disk.",
+    "Free space on that disk.",
 )
 DISK_NEARLY_FULL: Final = _declare(
     "disk_nearly_full",
     "warning",
-    "Such a disk has less than 5 GiB and less than 10 % free, or less than 1 % of its inodes.",
-    "Make room on that disk, or lower `max_bytes` of stores.",
+    "A disk that the node writes to has less than 5 GiB and less than 10 % free, or less than 1 % of its inodes.",
+    "Free space on that disk, or lower `max_bytes` of stores.",
 )
 DISK_STALLED: Final = _declare(
     "disk_stalled",
@@ -157,7 +159,7 @@ AUDIT_NOT_STORED: Final = _declare(
     "audit_not_stored",
     "problem",
     "Audit entries or revocations cannot be written to disk. They wait in memory, and a restart loses them.",
-    "Make room in the data directory, or repair its disk, before the node restarts.",
+    "Free space in the data directory, or repair its disk, before the node restarts.",
 )
 REVOCATIONS: Final = "revocations"
 """The subject of that finding while more than entries of the audit wait."""
@@ -260,7 +262,7 @@ CLOCK_DIFFERS: Final = _declare(
 MEMBERS_NOT_RENEWING: Final = _declare(
     "members_not_renewing",
     "warning",
-    "At the authority: the certificates of members end soon, and they have not asked for new ones.",
+    "The authority reports that the certificates of members end soon, and that they have not asked for new ones.",
     "Start or upgrade those machines, or remove them by `majula nodes remove`.",
 )
 ADDRESS_NOT_FOLLOWED: Final = _declare(
@@ -273,7 +275,7 @@ REMOVALS_NOT_STORED: Final = _declare(
     "removals_not_stored",
     "problem",
     "The removal of a node is enforced, but cannot be written to disk.",
-    "Make room in the data directory before the node restarts.",
+    "Free space in the data directory before the node restarts.",
 )
 DUPLICATE_KEY: Final = _declare(
     "duplicate_key",
@@ -324,8 +326,8 @@ TUNNEL_FAILING: Final = _declare(
 TRANSFER_WAITING: Final = _declare(
     "transfer_waiting",
     "problem",
-    "A file transfer waits for room on a disk.",
-    "Make room at its target, or cancel it.",
+    "A file transfer waits for space on a disk.",
+    "Free space at its target, or cancel it.",
 )
 NGINX_FAILING: Final = _declare(
     "nginx_failing",
@@ -396,7 +398,7 @@ RAFT_NO_LEADER: Final = _declare(
 RAFT_FULL: Final = _declare(
     "raft_full",
     "problem",
-    "A Raft group has no room for another key of its usual size, or has just refused a write.",
+    "A Raft group has no space for another key of its usual size, or has just refused a write.",
     "Delete keys, or raise `limit_bytes` at each member.",
 )
 RAFT_NEARLY_FULL: Final = _declare(
@@ -481,7 +483,7 @@ MESSAGES_HIDDEN: Final = _declare(
 QUEUE_FULL: Final = _declare(
     "queue_full",
     "problem",
-    "A queue has no room for another message of its usual size, or has just refused one.",
+    "A queue has no space for another message of its usual size, or has just refused one.",
     "Start or add workers, or raise `max_bytes`.",
 )
 CONSUMER_STALLED: Final = _declare(
@@ -512,7 +514,7 @@ DEAD_LETTERS: Final = _declare(
     "dead_letters",
     "warning",
     "Jobs have failed for good, and wait in the store `NAME-dead`.",
-    "Mend the cause of their errors, then retry them. Or purge or consume them.",
+    "Fix the cause of their errors, then retry them. Or purge or consume them.",
 )
 DEAD_LETTERS_WAITING: Final = _declare(
     "dead_letters_waiting",

@@ -99,7 +99,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     Args:
         name: `subject.verb`, also in logs and metrics.
         summary: one sentence for the reference documents.
-        request: the parameters. Its docstring explains them as `name: text`.
+        request: the parameters. Its docstring explains each on a line of its own, as `name: Text.`
         example: a request in JSON, with the fields of the path too; needed if a field is required. It is written for node `a` of
             `cluster_configs/pair`. A value in capitals stands for one that only the user knows.
         answer: None: there is no content.
@@ -232,9 +232,14 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConfigItem(msgspec.Struct, frozen=True):
-    """One changed key. path: its place, such as `majula_servers[0].limits.connections`. effect: `applied`; `restart` if it
-    needs one; `pending` if it is stored, but a role has not confirmed the change in time; `unusable` if it is stored, but its
-    certificate cannot be used; `limited` if the system allows only a lower value. A warning explains the last three."""
+    """One changed key.
+
+    path: The place of the key, such as `majula_servers[0].limits.connections`.
+    effect: The effect of the change. It is `applied` if the change is in force, and `restart` if it needs a restart. It is
+        `pending` if the change is stored, but a role has not confirmed it in time. It is `unusable` if the change is stored, but
+        its certificate cannot be used. It is `limited` if the system allows only a lower value. A warning explains the last
+        three.
+    """
 
     path: str
     old: Any
@@ -243,12 +248,13 @@ class ConfigItem(msgspec.Struct, frozen=True):
 
 
 class ConfigChangeAnswer(msgspec.Struct, frozen=True):
-    """The changes made, or with `dry_run` those that would be made. revision: the current one after the change.
+    """The changes that were made, or that would be made without `dry_run`.
 
-    warnings: those that come with the change; `config.show` has all.
-    reachable: the listeners after the change: address, who can reach it, and its protection. A line that is not true yet begins
-    with `only after a restart`.
-    dry_run: nothing was changed.
+    revision: The current revision after the change.
+    warnings: The warnings that come with this change. `config.show` has all warnings.
+    reachable: One line for each listener after the change, with its address, who can reach it, and its protection. A line that is
+        not true yet begins with `only after a restart`.
+    dry_run: Whether this was a dry run, which changes nothing.
     """
 
     revision: int

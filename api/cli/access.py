@@ -159,7 +159,7 @@ def _matches(node: str, patterns: Sequence[str]) -> bool:
 @click.argument("folder", metavar="[DIR]", required=False, type=click.Path(readable=False))
 @_TO
 @click.option("--write", is_flag=True, help="Files may also be copied into it.")
-@click.option("--outward-links", is_flag=True, help="With --write: also symbolic links that point out of the copy.")
+@click.option("--outward-links", is_flag=True, help="With --write, also allow symbolic links that point out of the copy.")
 @click.option("--hard-links", is_flag=True, help="Files with several hard links may be read, too.")
 @_REMOVE
 @DRY_RUN

@@ -18,7 +18,7 @@ from majula.telemetry import operations as telemetry
 
 @click.group(cls=LazyGroup, words="debug")
 def debug() -> None:
-    """Look into a part of a node: stacks, tasks, queues, messages.
+    """Show the stacks, tasks, queues or messages of a part of a node.
 
     The parts of a node are its roles, such as router. `majula status` lists them.
     """

@@ -134,8 +134,16 @@ _CHECK_OPTIONS = ("check_interval", "check_timeout", "check_failures", "start_ti
     "--check", metavar="COMMAND", multiple=True, help="Run this shell command while on duty, and hand over if it keeps failing."
 )
 @click.option("--check-interval", type=Duration(lasts=True), default="1s", show_default=True, help="How often the check starts.")
-@click.option("--check-timeout", type=Duration(lasts=True), default="1s", show_default=True, help="A longer check has failed.")
-@click.option("--check-failures", type=Integer(1), default=3, show_default=True, help="Hand over after so many in a row.")
+@click.option(
+    "--check-timeout",
+    type=Duration(lasts=True),
+    default="1s",
+    show_default=True,
+    help="A check that takes longer counts as failed.",
+)
+@click.option(
+    "--check-failures", type=Integer(1), default=3, show_default=True, help="Hand over after this many failed checks in a row."
+)
 @click.option(
     "--start-timeout",
     type=Duration(),

@@ -15,7 +15,7 @@ from majula.api.cli.logins import YES, confirm_stop
 from majula.api.cli.node import INVITE_SOURCE, run_runner
 from majula.api.cli.numbers import PORT, Integer
 
-_SERVICE_HELP = "Start the node at boot, by a systemd unit; without root, a user's unit. On macOS and Windows: at each login."
+_SERVICE_HELP = "Start the node at boot, by a systemd unit (a user's unit without root). On macOS and Windows, start it at login."
 
 
 def _start_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -26,12 +26,14 @@ def _start_options(command: Callable[..., None]) -> Callable[..., None]:
         metavar="PORT",
         help="Port of 127.0.0.1 for programs and the console. Default: the present one, at first 18080.",
     )
-    @click.option("--compact", is_flag=True, help="Use fewer processes, for a small machine: sets `processes: compact`.")
-    @click.option("--single", is_flag=True, help="Use one process, as always on Windows and macOS: sets `processes: single`.")
+    @click.option("--compact", is_flag=True, help="Use fewer processes, for a small machine. This sets `processes: compact`.")
+    @click.option(
+        "--single", is_flag=True, help="Use one process, as always on Windows and macOS. This sets `processes: single`."
+    )
     @click.option(
         "--metered/--no-metered",
         default=None,
-        help="Save data on a line that is paid by the byte, and notice a cut only after a minute: sets `mesh.metered`.",
+        help="Save data on a line that is paid by the byte, and notice a cut only after a minute. This sets `mesh.metered`.",
     )
     @click.option("--service", is_flag=True, help=_SERVICE_HELP)
     @click.option("--foreground", is_flag=True, help="Run the node in this process, as in a container.")

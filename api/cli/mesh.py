@@ -29,7 +29,7 @@ _WATCH = click.option("--watch", is_flag=True, help="Repeat each second until Ct
 
 @click.group(cls=LazyGroup, words="nodes", modules={"remove": "removing"}, invoke_without_command=True)
 @click.option("--all", "with_absent", is_flag=True, help="Also list absent members, and when they were last seen.")
-@click.option("--wide", is_flag=True, help="On a terminal too, show all columns: also version, certificate and load.")
+@click.option("--wide", is_flag=True, help="Show all columns on a terminal too, including version, certificate and load.")
 @_WATCH
 @mesh_options
 def nodes(options: NodeOptions, with_absent: bool, wide: bool, watch: bool) -> None:
@@ -191,7 +191,7 @@ def disconnect_link(options: NodeOptions, peer: str) -> None:
 @_WATCH
 @mesh_options
 def routes(options: NodeOptions, destination: str, watch: bool) -> None:
-    """List the routes to other nodes: next hop, cost, whole path. With DESTINATION only the one to that node."""
+    """List the routes to other nodes, or to DESTINATION. Each has its next hop, its cost and its whole path."""
     show(options, routing.ROUTES, routing.RoutesRequest(destination), _print_routes, watch=watch)
 
 

@@ -72,7 +72,7 @@ def _print_clients(answer: routing.ClientsAnswer) -> None:
 @_OFFSET
 @mesh_options
 def topics(options: NodeOptions, pattern: str, limit: int, offset: int) -> None:
-    """List the topics with subscribers or a retained value. With PATTERN only those that it matches."""
+    """List the topics with subscribers or a retained value. PATTERN selects the topics that match it."""
     warn_of_wildcards(pattern)
     request = topics_operations.TopicsRequest(pattern=pattern, offset=offset, limit=limit)
     show(options, topics_operations.LIST, request, _print_topics)
@@ -107,7 +107,7 @@ def _print_rest(shown: int, of: int) -> None:
 @_OFFSET
 @mesh_options
 def services(options: NodeOptions, function: str, provider: str, limit: int, offset: int) -> None:
-    """List the functions that programs offer. With --node only those on that node.
+    """List the functions that programs offer. With --node, it lists only those on that node.
 
     Every node also has functions of its own, with the provider init. Only the node that answers lists its own ones; --node names
     another node.

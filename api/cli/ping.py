@@ -55,7 +55,9 @@ class PingStatistics:
 
 @click.command(cls=Command)
 @_TARGET
-@click.option("--count", "-c", type=Integer(0), default=4, show_default=True, help="Number of pings; 0: until Ctrl-C.")
+@click.option(
+    "--count", "-c", type=Integer(0), default=4, show_default=True, help="Number of pings. With 0, it runs until Ctrl-C."
+)
 @click.option(
     "--interval", "-i", "interval_s", type=Duration(lasts=True), default=1.0, show_default="1s", help="Time between two pings."
 )

@@ -122,7 +122,7 @@ def _target(text: str) -> ProxyTarget:
     type=Integer(1, 100),
     default=2,
     show_default=True,
-    help="So many failed checks in a row take a target out.",
+    help="Failed checks in a row after which a target gets no requests.",
 )
 @click.option(
     "--idle-timeout",

@@ -26,7 +26,7 @@ from majula.wire.backup import START, pack_name, pack_part
 from majula.wire.headers import check_name
 
 _EXPECTED = click.option(
-    "--expected", type=Integer(0), metavar="REVISION", help="Only if the key has this revision. 0: it must not exist."
+    "--expected", type=Integer(0), metavar="REVISION", help="Only if the key has this revision. With 0, it must not exist."
 )
 _IF = click.option(
     "--if",
@@ -130,7 +130,7 @@ class _Duty(NamedTuple):
 @click.argument("key")
 @click.argument("value")
 @_EXPECTED
-@click.option("--ttl", type=Duration(at_least_s=0.1), help="Delete the key after this time, unless renewed: 30, 15m, 2d.")
+@click.option("--ttl", type=Duration(at_least_s=0.1), help="Delete the key after this time, such as 15m, unless it is renewed.")
 @_IF
 @_DUTY
 @click.option("--raw", is_flag=True, help="Store the bytes as they are, without looking for JSON.")

@@ -36,7 +36,7 @@ WATCH = click.option("--watch", is_flag=True, help="Repeat each second until Ctr
 
 @click.command(cls=Command)
 @RUN_DIR
-@click.option("--wide", is_flag=True, help="On a terminal too, print what a pipe gets: all problems in one line.")
+@click.option("--wide", is_flag=True, help="Print all problems in one line on a terminal too, as for a pipe.")
 @WATCH
 @mesh_options
 def status(options: NodeOptions, run_dir: Path | None, wide: bool, watch: bool) -> None:

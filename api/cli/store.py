@@ -72,7 +72,11 @@ def _name(text: str) -> str:
 @click.option(
     "--ack", "ack_s", type=Duration(lasts=True), help="Deliver a message again if its worker is silent for so long. Default: 30s."
 )
-@click.option("--attempts", type=Integer(0), help="Failed deliveries before a message is a dead letter. 0: no limit. Default: 5.")
+@click.option(
+    "--attempts",
+    type=Integer(0),
+    help="Failed deliveries before a message is a dead letter. With 0, there is no limit. Default: 5.",
+)
 @click.option("--replicas", type=Integer(1), help="Copies in JetStream. Default: 3.")
 @click.option(
     "--capture", multiple=True, metavar="PATTERN", help="Also store what is published to these topics. May be repeated."
@@ -111,7 +115,7 @@ def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> N
 @store.command("remove")
 @click.argument("name", type=_name)
 @click.option("--delete", is_flag=True, help="Also delete the files. That is refused while messages wait in them.")
-@click.option("--force", is_flag=True, help="With --delete: give up the messages that wait.")
+@click.option("--force", is_flag=True, help="With --delete, give up the messages that wait.")
 @mesh_options
 def remove(options: NodeOptions, name: str, delete: bool, force: bool) -> None:
     """Remove the store NAME and its dead letters from a node. The node's file is changed, too.
@@ -199,7 +203,7 @@ def _figures(line: stores.StoreLine) -> tuple[object, ...]:
 @click.option("--lines", is_flag=True, help="Append each line of standard input as a message, also a blank one.")
 @SKIP_BLANK
 @click.option(
-    "--id", default="", metavar="ID", help="The same id is stored once within two minutes. With --lines: ID.N for line N."
+    "--id", default="", metavar="ID", help="The same id is stored once within two minutes. With --lines, line N gets the id ID.N."
 )
 @click.option(
     "--delay",

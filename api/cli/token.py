@@ -57,8 +57,12 @@ def token() -> None:
     help="How long it is valid, such as 30d.",
 )
 @click.option("--single-use", is_flag=True, help="The token can open one session only.")
-@click.option("--messages-per-s", type=Real(0), metavar="RATE", default=0.0, help="Limit for all its sessions together; 0: none.")
-@click.option("--bytes-per-s", type=Real(0), metavar="RATE", default=0.0, help="Limit for all its sessions together; 0: none.")
+@click.option(
+    "--messages-per-s", type=Real(0), metavar="RATE", default=0.0, help="Limit for all its sessions together. Default: no limit."
+)
+@click.option(
+    "--bytes-per-s", type=Real(0), metavar="RATE", default=0.0, help="Limit for all its sessions together. Default: no limit."
+)
 @click.option(
     "--output",
     "-o",

@@ -30,7 +30,7 @@ RAW = click.option("--raw", is_flag=True, help="Send the bytes as they are, with
 SKIP_BLANK = click.option(
     "--skip-blank",
     is_flag=True,
-    help="With --lines: skip lines that are empty or only white space. The others keep their numbers.",
+    help="With --lines, skip lines that are empty or only white space. The others keep their numbers.",
 )
 _CLIENT_ID = click.option(
     "--client-id", default="", metavar="ID", help="Client id to connect with. Default: made by the gateway."

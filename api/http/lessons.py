@@ -27,7 +27,7 @@ SUBJECTS: Mapping[str, str] = {
     "proxies": "Publish web services of any node through nginx.",
     "transfers": "Copy files between nodes.",
     "files": "See what another node shares.",
-    "raft": "Keep replicated keys; add members and learners.",
+    "raft": "Keep replicated keys, and add members and learners.",
     "elections": "Put one of several programs on duty.",
     "stores": "Queue jobs, work on them, and take in webhooks.",
     "sessions": "Be a whole client over plain HTTP.",

@@ -89,7 +89,7 @@ _ANY: tuple[type[MajulaError], ...] = (
 """Errors that any request may get."""
 
 _STREAMED_RESULT = (
-    " With `Accept: text/event-stream`: an event for each item of a streamed result, then the event `end` or `error`."
+    " With `Accept: text/event-stream`, each item of a streamed result is an event. The last event is `end` or `error`."
 )
 _STREAMED = {
     "topics.subscribe": 'Each event is `data: {"method": "PUBLISH", "topic": ..., "args": ...}`.',
@@ -101,7 +101,7 @@ _STREAMED = {
 
 _LABEL = {"type": "string", "maxLength": 128, "pattern": PRINTABLE, "description": "A label for answers and logs."}
 
-_NODE = _LABEL | {"description": "The answering node of the mesh; default: this one."}
+_NODE = _LABEL | {"description": "The node of the mesh that answers. By default, this node."}
 
 _SECRETS = (
     "The secret of the session, from the response that opened it.",
@@ -206,11 +206,11 @@ class _Document:
             last = {
                 "type": "integer",
                 "minimum": 0,
-                "description": "`id` of the last received event: the stream continues there.",
+                "description": "The `id` of the last received event. The stream continues after it.",
             }
             parameters.append(_parameter("Last-Event-ID", "header", last))
         if operation.name == "stores.follow":
-            cursor = fields["after"] | {"description": "`id` of the last received event. It takes the place of `after`."}
+            cursor = fields["after"] | {"description": "The `id` of the last received event. It replaces `after`."}
             parameters.append(_parameter("Last-Event-ID", "header", cursor))
         if operation.name in self._placed and "node" not in fields:
             parameters.append(_parameter("node", "query", _NODE))
@@ -317,7 +317,7 @@ class _Document:
     def _add_probe(self, name: str, summary: str, fields: tuple[str, ...], unready: str, **details: dict[str, Any]) -> None:
         properties = {field: {"type": "boolean"} for field in fields}
         for field, detail in details.items():
-            properties[field] = detail | {"description": "Only for a token with the scope `observe:status`."}
+            properties[field] = detail | {"description": "Only a token with the scope `observe:status` gets it."}
         schema = {"type": "object", "properties": properties, "required": list(fields)}
         content = {"application/json": {"schema": schema}}
         answers = {"200": {"description": "It serves.", "content": content}, "503": {"description": unready, "content": content}}
@@ -344,7 +344,7 @@ class _Document:
         for path, kind, what in (
             ("/metrics", "text/plain", "The node's figures in the Prometheus text format."),
             ("/majula/openapi.json", "application/json", "This document."),
-            (DOCUMENTATION_PATH, "text/html", "This API's page; plain text for curl, or if asked for. Needs no token."),
+            (DOCUMENTATION_PATH, "text/html", "This API's page. It is plain text for curl, or on request. Needs no token."),
             ("/majula/console", "text/html", "The web console. Its files need no token."),
             (CLIENT_PATH, "text/javascript", "The JavaScript client, as one ES module. Needs no token."),
         ):
@@ -359,15 +359,16 @@ class _Document:
 
     def _map(self) -> None:
         """One path of the Go API for three operations."""
-        url = {"type": "string", "description": "Scheme, host and port of the service; its path is the mapped one."}
+        url = {"type": "string", "description": "The URL of the service. Its path is the one that is mapped."}
         parameters = [
             _parameter("action", "path", {"type": "string", "enum": list(mappings.ACTIONS)}),
             _parameter("remote_node", "query", {"type": "string", "description": "The node of the service."}),
             _parameter("url", "query", url),
         ]
         answers = {
-            "200": "`{ok, local}` of start, `{ok}` of stop, `[{schema, host_addr, local_addr, mapped_addr, args}]` of list.",
-            "400": "The reason as a JSON string; the usual object if the parameters cannot be read.",
+            "200": "The answer is `{ok, local}` for start, `{ok}` for stop, "
+            "and `[{schema, host_addr, local_addr, mapped_addr, args}]` for list.",
+            "400": "The reason, as a JSON string. If the parameters cannot be read, it is the usual error object.",
         }
         responses = {
             status: {"description": text, "content": {"application/json": {"schema": {}}}} for status, text in answers.items()
@@ -418,7 +419,7 @@ class _Document:
         }
         if status in {429, 503, 504}:
             seconds = portable({"type": "integer", "minimum": 1})
-            found["headers"] = {"Retry-After": {"description": "Seconds.", "schema": seconds}}
+            found["headers"] = {"Retry-After": {"description": "The seconds to wait before another attempt.", "schema": seconds}}
         return found
 
     def _security(self) -> list[dict[str, list[str]]]:
@@ -442,8 +443,8 @@ _ERROR_SCHEMA: dict[str, Any] = {
         "type": "object",
         "properties": {
             "error": {"type": "string", "description": "One sentence about the cause, and the next step if there is one."},
-            "code": {"type": "string", "description": "Stable, and the same in every API."},
-            "detail": {"type": "object", "description": "For machines."},
+            "code": {"type": "string", "description": "A stable code, which is the same in every API."},
+            "detail": {"type": "object", "description": "Further details, for programs."},
         },
         "required": ["error", "code", "detail"],
     },
@@ -478,7 +479,7 @@ def _raw_description(request: type[msgspec.Struct], in_path: list[str]) -> str:
     for field in msgspec.structs.fields(request):
         if field.name not in in_path:
             default = f" (default `{field.default}`)" if field.default else ""
-            sentences.append(f"`{field.name}`{default}: {notes.get(field.name, 'as in the usual body.')}")
+            sentences.append(f"`{field.name}`{default}: {notes.get(field.name, 'As in the usual body.')}")
     return " ".join(sentences)
 
 

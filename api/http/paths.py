@@ -79,8 +79,10 @@ Overtime = Annotated[
 class PubParameters(msgspec.Struct, frozen=True):
     """The parameters of `/majula/pub`.
 
-    topic: a literal topic. msg: text or any JSON; text that is a JSON object is delivered as that object. args: JSON in its
-    place. Without both, `message`, `payload`, `data`, `text` or `content` is taken.
+    topic: A literal topic.
+    msg: The message, as text or any JSON. Text that is a JSON object is delivered as that object.
+    args: JSON in place of `msg`. If both are missing, the message is taken from `message`, `payload`, `data`, `text` or
+        `content`.
     """
 
     topic: Topic
@@ -89,7 +91,10 @@ class PubParameters(msgspec.Struct, frozen=True):
 
 
 class PubAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/pub`. status is `published`. client: the label in the path."""
+    """The response of `/majula/pub`. Its `status` is `published`.
+
+    client: The label in the path.
+    """
 
     status: str
     topic: str
@@ -98,16 +103,21 @@ class PubAnswer(msgspec.Struct, frozen=True):
 
 
 class SubParameters(msgspec.Struct, frozen=True):
-    """The parameters of `/majula/sub`. topic: a literal topic."""
+    """The parameters of `/majula/sub`.
+
+    topic: A literal topic.
+    """
 
     topic: Topic
 
 
 class RpcParameters(msgspec.Struct, frozen=True):
-    """The parameters of `/majula/rpc`. fun: the function. target_node, provider: the answering node and client; empty: the
-    gateway chooses.
+    """The parameters of `/majula/rpc`.
 
-    All other parameters are the arguments. In place of them `args` may hold them, as an object or its JSON text.
+    fun: The name of the function. All other parameters are its arguments. Alternatively, `args` may hold the arguments, as an
+        object or as its JSON text.
+    target_node: The node of the provider. If it is empty, the gateway chooses.
+    provider: The client id of the provider. If it is empty, the gateway chooses.
     """
 
     fun: Name
@@ -118,7 +128,8 @@ class RpcParameters(msgspec.Struct, frozen=True):
 class RpcAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     """The response of `/majula/rpc`.
 
-    success: false if the call failed, or if `result` is an object with a text `error`. `error` has the reason.
+    success: Whether the call has succeeded. It is false if the call failed, or if `result` is an object with a text `error`. Then
+        `error` has the reason.
     """
 
     fun: str
@@ -133,7 +144,11 @@ class RpcAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ListRpcParameters(msgspec.Struct, frozen=True):
-    """The parameters of `/majula/list_rpc`. target_node, provider: the node and client with the functions; empty: all."""
+    """The parameters of `/majula/list_rpc`.
+
+    target_node: The node whose functions are listed. If it is empty, all nodes match.
+    provider: The client whose functions are listed. If it is empty, all clients match.
+    """
 
     target_node: Name
     provider: Name
@@ -157,10 +172,13 @@ class ListRpcAnswer(msgspec.Struct, frozen=True):
 
 
 class SendParameters(msgspec.Struct, frozen=True):
-    """The parameters of `/majula/send`. target_client: the receiver; empty: every client of that node. target_node: its node;
-    empty: this one. msg: text or any JSON; it has the same other names as at `/majula/pub`.
+    """The parameters of `/majula/send`.
 
-    wait_s: how long the answer may wait for a verdict. ttl_s: seconds in which it may be delivered.
+    target_node: The node of the receiver. If it is empty, this node is meant.
+    target_client: The receiver. If it is empty, every client of that node gets the message.
+    msg: The message, as text or any JSON. It has the same alternative names as at `/majula/pub`.
+    wait_s: The seconds to wait for the outcome.
+    ttl_s: The seconds in which the message may be delivered.
     """
 
     target_node: Name
@@ -173,8 +191,9 @@ class SendParameters(msgspec.Struct, frozen=True):
 class GoSendAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     """The response of `/majula/send`.
 
-    state: `delivered`, `written`, `expired`, `no_route`, `pending`. For several clients, `delivered` and `written` count those
-    that have the message. warning: why the message may not have arrived as it was meant.
+    state: One of `delivered`, `written`, `expired`, `no_route` and `pending`. For several clients, the fields `delivered` and
+        `written` count those that have the message.
+    warning: The reason why the message may not have arrived as it was meant.
     """
 
     status: str
@@ -193,7 +212,9 @@ class GoSendAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 class FrpParameters(msgspec.Struct, frozen=True):
     """The parameters of `/majula/frp`.
 
-    local_addr: where this node listens. remote_node: the node that connects to the service. remote_addr: its address there.
+    local_addr: The address at which this node listens.
+    remote_node: The node that connects to the service.
+    remote_addr: The address of the service, as that node sees it.
     """
 
     local_addr: AddressText
@@ -202,9 +223,10 @@ class FrpParameters(msgspec.Struct, frozen=True):
 
 
 class FrpAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/frp`. status is `ok`. The port stays open until the node stops, or until the tunnel is removed.
+    """The response of `/majula/frp`. Its `status` is `ok`. The port stays open until the node stops, or until the tunnel is
+    removed.
 
-    message: whether the service is exposed, and if not, what to do.
+    message: A text that says whether the service is exposed, and what to do if it is not.
     """
 
     status: str
@@ -217,7 +239,9 @@ class FrpAnswer(msgspec.Struct, frozen=True):
 class PutParameters(msgspec.Struct, frozen=True):
     """The parameters of `/majula/raft/put`.
 
-    group: name of the group. key: 1 to 1,024 bytes. value: text in a query, any JSON in a body.
+    group: The name of the group.
+    key: The key, of 1 to 1,024 bytes.
+    value: The value. It is text in a query, and any JSON in a body.
     """
 
     group: FunctionName
@@ -226,16 +250,20 @@ class PutParameters(msgspec.Struct, frozen=True):
 
 
 class KeyParameters(msgspec.Struct, frozen=True):
-    """The parameters of `/majula/raft/get` and `/majula/raft/delete`. group: name of the group. key: 1 to 1,024 bytes."""
+    """The parameters of `/majula/raft/get` and `/majula/raft/delete`.
+
+    group: The name of the group.
+    key: The key, of 1 to 1,024 bytes.
+    """
 
     group: FunctionName
     key: KeyText
 
 
 class GroupAnswer(msgspec.Struct, frozen=True):
-    """The response to a get, put or delete in a Raft group.
+    """The response to a get, put or delete in a Raft group. Its `status` is `ok`.
 
-    status is `ok`. result: `success` with `message`; of `get` with `value`, and `success` is false if there is no such key.
+    result: An object with `success` and `message`. For `get` it has `value`, and `success` is false if the key does not exist.
     """
 
     status: str
@@ -247,7 +275,8 @@ class GroupAnswer(msgspec.Struct, frozen=True):
 class LearnerParameters(msgspec.Struct, frozen=True):
     """The parameters of `/majula/join_raft_learner`.
 
-    group: name of the group. dbpath: directory for the copy, below the node's `data_dir`.
+    group: The name of the group.
+    dbpath: The directory of the copy, below the node's `data_dir`.
     """
 
     group: FunctionName
@@ -255,7 +284,10 @@ class LearnerParameters(msgspec.Struct, frozen=True):
 
 
 class LearnerAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/join_raft_learner`. status is `ok`. method: `fast_sync` at the path that ends so."""
+    """The response of `/majula/join_raft_learner`. Its `status` is `ok`.
+
+    method: This field is `fast_sync` at the path that ends with these words.
+    """
 
     status: str
     group: str
@@ -264,13 +296,16 @@ class LearnerAnswer(msgspec.Struct, frozen=True):
 
 
 class LeaveParameters(msgspec.Struct, frozen=True):
-    """The parameters for leaving a Raft or election group, or for giving up a duty. group: name of the group."""
+    """The parameters for leaving a Raft or election group, or for giving up a duty.
+
+    group: The name of the group.
+    """
 
     group: FunctionName
 
 
 class LeaveAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/leave_raft_learner`. status is `ok`."""
+    """The response of `/majula/leave_raft_learner`. Its `status` is `ok`."""
 
     status: str
     group: str
@@ -279,7 +314,8 @@ class LeaveAnswer(msgspec.Struct, frozen=True):
 class ElectJoinParameters(msgspec.Struct, frozen=True):
     """The parameters of `/majula/elect/join`.
 
-    group: name of the election group. base_overtime_t: milliseconds after which an unreachable holder is replaced.
+    group: The name of the election group.
+    base_overtime_t: The milliseconds after which an unreachable holder is replaced.
     """
 
     group: FunctionName
@@ -287,9 +323,9 @@ class ElectJoinParameters(msgspec.Struct, frozen=True):
 
 
 class ElectJoinAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/elect/join`.
+    """The response of `/majula/elect/join`. Its `status` is `ok`. The node is a candidate until it leaves or stops.
 
-    status is `ok`. config: `BaseOvertimeT` and `GroupName`. The node is a candidate until it leaves or stops.
+    config: An object with `BaseOvertimeT` and `GroupName`.
     """
 
     status: str
@@ -298,7 +334,10 @@ class ElectJoinAnswer(msgspec.Struct, frozen=True):
 
 
 class ElectEndAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/elect/giveup` and `/majula/elect/leave`. status is `ok`. action: `giveup` or `leave`."""
+    """The response of `/majula/elect/giveup` and `/majula/elect/leave`. Its `status` is `ok`.
+
+    action: The action that was done, `giveup` or `leave`.
+    """
 
     status: str
     group: str
@@ -308,15 +347,19 @@ class ElectEndAnswer(msgspec.Struct, frozen=True):
 class ElectStatusParameters(msgspec.Struct, frozen=True):
     """The parameters of `/majula/elect/status`.
 
-    group: name of the election group; empty: all that the node has joined, which needs the scope `observe:elections`.
+    group: The name of the election group. By default, the answer has all groups that the node has joined, which needs the scope
+        `observe:elections`.
     """
 
     group: Name = ""
 
 
 class ElectStatusAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/elect/status`. status is `ok`. stats: `id`, `group`, `state` (0 busy, 1 standby, 2 on duty),
-    `is_duty`, `token`, `heartbeat_count` and `state_changes`. For all groups, the first five of each under its name."""
+    """The response of `/majula/elect/status`. Its `status` is `ok`.
+
+    stats: An object with `id`, `group`, `state`, `is_duty`, `token`, `heartbeat_count` and `state_changes`. The state is 0 for
+        busy, 1 for standby, and 2 for on duty. An answer for all groups has the first five fields of each group under its name.
+    """
 
     status: str
     group: str
@@ -324,13 +367,14 @@ class ElectStatusAnswer(msgspec.Struct, frozen=True):
 
 
 class ReceiveParameters(msgspec.Struct, frozen=True):
-    """No parameters: the client is named in the path."""
+    """This path has no parameters. The path itself names the client."""
 
 
 class CallResult(msgspec.Struct, frozen=True):
     """The response to a call that has succeeded.
 
-    result: what the function returned; a failure has the status of its code. call, state, error: only with the status 202.
+    result: The value that the function returned. A failure has the HTTP status of its code instead.
+    call, state, error: Only an answer with the status 202 has this field.
     """
 
     result: Any

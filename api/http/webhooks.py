@@ -39,8 +39,10 @@ _NEVER_KEPT = re.compile(
 class RawPublishRequest(msgspec.Struct, frozen=True):
     """The parameters of a raw publication.
 
-    topic: dotted levels. retain: keep the message as the topic's last value. header: the names of the request headers that the
-    message keeps. ack: it has no effect, because every publication by HTTP is answered.
+    topic: The topic, whose levels are separated by dots.
+    retain: Keep the message as the topic's last value.
+    header: The names of the request headers that the message keeps.
+    ack: This has no effect, because every publication by HTTP is answered.
     """
 
     topic: TopicName
@@ -52,8 +54,10 @@ class RawPublishRequest(msgspec.Struct, frozen=True):
 class RawAppendRequest(StoreRequest, frozen=True):
     """The parameters of a raw append.
 
-    topic: the topic of the message. header: the names of the request headers that the message keeps. id_header: the name of the
-    request header that has the message's id. delay_s: no consumer gets the message before so many seconds have passed.
+    topic: The topic of the message.
+    header: The names of the request headers that the message keeps.
+    id_header: The name of the request header that has the message's id.
+    delay_s: The seconds that must pass before a consumer gets the message.
     """
 
     topic: str = "webhook"

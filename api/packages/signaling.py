@@ -19,15 +19,17 @@ METHOD = CONNECT.websocket
 
 
 class ConnectParameters(msgspec.Struct, frozen=True):
-    """The parameters of `/majula/connect_to_node`. target_node_id: a node that uses the same signaling server."""
+    """The parameters of `/majula/connect_to_node`.
+
+    target_node_id: A node that uses the same signaling server.
+    """
 
     target_node_id: FunctionName
 
 
 class ConnectAnswer(msgspec.Struct, frozen=True):
-    """The response of `/majula/connect_to_node`.
-
-    status is `connecting`, as programs of the Go API expect. The link is up already.
+    """The response of `/majula/connect_to_node`. Its `status` is `connecting`, as programs of the Go API expect. The link is up
+    already.
     """
 
     status: str

@@ -22,9 +22,14 @@ AGREEMENT_S = 2.0
 
 
 class CopyParameters(msgspec.Struct, frozen=True):
-    """The parameters of an upload or download in the Go API. remote_node: the other node. local_path, remote_path: a file or
-    folder within `files` of that node. overwrite: replace files that exist. perms, outward_links, exclude, dry_run: the same
-    options as in `/majula/v1/transfers`. transfer_id: its `id` there."""
+    """The parameters of an upload or download in the Go API.
+
+    remote_node: The other node.
+    local_path, remote_path: A file or folder within `files` of its node.
+    overwrite: Replace files that exist.
+    perms, outward_links, exclude, dry_run: The option of this name in `/majula/v1/transfers`.
+    transfer_id: The `id` of the transfer, as in `/majula/v1/transfers`.
+    """
 
     remote_node: FunctionName
     local_path: PathText
@@ -54,8 +59,11 @@ class CopyParameters(msgspec.Struct, frozen=True):
 
 
 class CopyAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The response to an upload or download in the Go API. status is `upload dispatched` or `download dispatched`. transfer_id:
-    its `id` in `/majula/v1/transfers`, which has the result. warning: why it has failed already."""
+    """The response to an upload or download in the Go API. Its `status` is `upload dispatched` or `download dispatched`.
+
+    transfer_id: The `id` of the transfer in `/majula/v1/transfers`, which has the result.
+    warning: The reason why the transfer has failed already.
+    """
 
     status: str
     transfer_id: str

@@ -42,16 +42,16 @@ from majula.wire.values import Encoded, refusal_detail
 
 
 class Retry(Struct, frozen=True):
-    """How a call is repeated after a temporary failure, within its own deadline.
+    """The rule for repeating a call after a temporary failure, within its own deadline.
 
     Temporary failures are: overloaded, unavailable, draining, a lost provider or connection. A call is not repeated after an
     exception of the handler, an unknown function, an invalid request, or its deadline.
 
     A function that has gone with its node or gateway in the last 30 s is waited for. That uses up no attempt.
 
-    attempts: maximum number of attempts, including the first.
-    first_s: pause before the second attempt; each further pause is twice as long.
-    limit_s: the longest pause, unless the refusal names a longer one (`retry_after_s`).
+    attempts: The maximum number of attempts, including the first.
+    first_s: The pause before the second attempt. Each further pause is twice as long.
+    limit_s: The longest pause, unless the refusal names a longer one (`retry_after_s`).
     """
 
     attempts: int = 3

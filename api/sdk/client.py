@@ -86,7 +86,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         arrived, published messages are written, and private messages are acknowledged or given up.
 
         Args:
-            timeout_s: seconds to wait for all of this.
+            timeout_s: The seconds to wait for all of this.
         Raises:
             DeadlineExceeded: unfinished work was cut off; the log names it.
             ConnectionLost: the connection broke during the drain, and running calls with it.
@@ -116,7 +116,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         main thread waits here too; otherwise it only waits until the client is closed.
 
         Args:
-            timeout_s: seconds for the drain.
+            timeout_s: The seconds for the drain.
         Raises:
             DeadlineExceeded: the drain has cut something off; the log says what.
             Cancelled: a second signal has cut the drain off.
@@ -267,12 +267,12 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         The port also closes 30 s after this client has lost its node.
 
         Args:
-            to: the node that connects to the service. Its `tunnel.expose` must allow it.
-            target: address of the service as that node sees it, or a port of its 127.0.0.1.
-            listen: a port of 127.0.0.1, by default a free one.
-            node: the node that listens, by default this client's.
-            name: the name of the tunnel in `tunnels`, by default made from the port.
-            protocol: the protocol of the service.
+            to: The node that connects to the service. Its `tunnel.expose` must allow it.
+            target: The address of the service as that node sees it, or a port of its 127.0.0.1.
+            listen: A port of 127.0.0.1, by default a free one.
+            node: The node that listens, by default this client's.
+            name: The name of the tunnel in `tunnels`, by default made from the port.
+            protocol: The protocol of the service.
         Returns:
             The address at which it listens, as `host:port`.
         Raises:
@@ -303,11 +303,11 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         connections; a duty ends with its connection.
 
         Args:
-            group: name of the group.
-            candidate: name of this program in it, by default the client id.
-            base_overtime_ms: silence after which a candidate is given up, 100 ms to an hour; the same for the whole group.
-            backed_by: a Raft group that decides, so that two duties never overlap. Without it, a partition can put two on duty.
-            wait_s: seconds to stand by at most. 0 only tries, and None waits forever.
+            group: The name of the group.
+            candidate: The name of this program in it, by default the client id.
+            base_overtime_ms: The silence after which a candidate is removed, 100 ms to an hour. The whole group uses one value.
+            backed_by: A Raft group that decides, so that two duties never overlap. Without it, a partition can put two on duty.
+            wait_s: The maximum number of seconds to stand by. With 0 it only tries, and with None it waits forever.
         Raises:
             DeadlineExceeded: another candidate is on duty after `wait_s`; `holder` in the detail names it.
             Unavailable: after `wait_s`, the node or the Raft group cannot tell.
@@ -364,28 +364,28 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Add a proxy, or replace it as a whole. Returns when it is served.
 
         Args:
-            name: the name of the proxy.
-            hosts: its host names; `*.example.org` too.
-            targets: the services: `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
+            name: The name of the proxy.
+            hosts: The host names that it serves. A wildcard such as `*.example.org` is allowed.
+            targets: The services. Each is `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
                 `majula.proxy.operations`.
-            path: it serves this path and those below it.
-            strip: the service gets the path without this prefix.
-            strategy: how a target is chosen; `client` keeps one address at one target.
-            check: a path that must answer with a status below 400. Without it, connecting suffices.
-            check_interval_s: seconds between the checks of a target.
-            check_timeout_s: seconds that one check may take.
-            check_failures: this many failed checks in a row take a target out.
-            idle_timeout_s: silence after which a request or WebSocket is cut; `timeout_s` of the entry.
-            networks: the networks that may use it, by default all.
-            verify: check the certificate of `https` targets.
-            tls_name: the name in that certificate, by default their host.
-            user: the name that visitors give with the password, by default `guest`.
-            password: the password that visitors need. If it is empty, they need none, or the current one if `user` is given.
-            grpc: the targets speak gRPC.
-            rewrite_host: the service gets its own address in the header `Host`, so its check of that name keeps nobody out.
-            dry_run: check everything, and change nothing.
-            node: the node of the proxy, by default this client's.
-            timeout_s: seconds to wait for the answer.
+            path: The path that the proxy serves, with all paths below it.
+            strip: Remove the prefix `path` before a request goes to the service.
+            strategy: The way in which a target is chosen. With `client`, each visitor's address stays at one target.
+            check: A path that must answer with a status below 400. Without it, connecting suffices.
+            check_interval_s: The seconds between the checks of a target.
+            check_timeout_s: The seconds that one check may take.
+            check_failures: The number of failed checks in a row after which a target gets no requests.
+            idle_timeout_s: The silence after which a request or WebSocket is closed. It is `timeout_s` of the entry.
+            networks: The networks that may use it, by default all.
+            verify: Check the certificate of `https` targets.
+            tls_name: The name in that certificate, by default their host.
+            user: The name that visitors give with the password, by default `guest`.
+            password: The password that visitors need. If it is empty, they need none, or the current one if `user` is given.
+            grpc: Speak gRPC to the targets.
+            rewrite_host: Send the service its own address in the header `Host`. Its check of that name then keeps nobody out.
+            dry_run: Check everything, and change nothing.
+            node: The node of the proxy, by default this client's.
+            timeout_s: The seconds to wait for the answer.
         Raises:
             InvalidRequest: a value is malformed, or a service is not exposed.
             Conflict: another proxy has the same host and path.
@@ -441,15 +441,15 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Copy a file or folder to another node. Use the result with `await` or `async for`.
 
         Args:
-            peer: the other node.
-            local_path: a path at this client's node. A relative one starts at the first entry of `files`, not at the current
+            peer: The other node.
+            local_path: A path at this client's node. A relative one starts at the first entry of `files`, not at the current
                 directory.
-            remote_path: a path within `files` of `peer`. A target that ends with `/` is the folder for the copy.
-            overwrite: replace files that exist.
-            perms: copy modes exactly, also to files that the target has already.
-            exclude: patterns of what is not to be copied, such as `*.log` or `/build/`.
-            dry_run: change nothing; `changes` of the result says what a copy would do.
-            id: the id of the transfer. While the node lists it, the same call follows that transfer instead of starting another.
+            remote_path: A path within `files` of `peer`. A target that ends with `/` is the folder for the copy.
+            overwrite: Replace files that exist.
+            perms: Copy modes exactly, also to files that the target has already.
+            exclude: The patterns of files and folders to leave out, such as `*.log` or `/build/`.
+            dry_run: Change nothing. `changes` of the result says what a copy would do.
+            id: The id of the transfer. While the node lists it, the same call follows that transfer instead of starting another.
         Raises:
             NotFound: the source does not exist, or no path leads to `peer`.
             Conflict: the target exists, another transfer writes it, the source keeps changing, or `id` has other parameters.
@@ -487,7 +487,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Copy a file or folder from another node. Arguments and errors are those of `upload`.
 
         Args:
-            outward_links: also make symbolic links that point out of the copy. Other programs may follow them.
+            outward_links: Also make symbolic links that point out of the copy. Other programs may follow them.
         """
         request = transfer.TransferStartRequest(
             direction="download",
@@ -528,7 +528,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Return a handle for the keys and values of a Raft group. `raft_groups` lists the groups.
 
         Args:
-            group: name of the group, as the configuration of its nodes has it.
+            group: The name of the group, as the configuration of its nodes has it.
         """
         check_name(group, what="group")
         return RaftGroup(group, self._ask_again, self.election)
@@ -537,7 +537,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Return a handle for a store of messages at any node of the mesh. `stores` lists those of a node.
 
         Args:
-            name: the name of the store, as the configuration of its node has it.
+            name: The name of the store, as the configuration of its node has it.
         """
         return Store(name, self, self._consumers, self._middleware, self._note_broken_worker)
 
@@ -567,23 +567,25 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         engine is `nats`. A local store of another node is created too, but this client cannot use it.
 
         Args:
-            name: 1 to 59 letters, digits, _ and -.
-            kind: a `queue`, the default, deletes what is done; a `log` keeps it.
+            name: The name of the store, of 1 to 59 letters, digits, _ and -.
+            kind: A `queue`, the default, deletes messages that are done. A `log` keeps them.
             engine: `sqlite`, the default, or `nats` for JetStream.
-            max_bytes: beyond this size, a queue refuses messages, and a log drops its oldest. Default: 1 GiB.
-            max_age_s: older messages are deleted. Default: 0, never.
-            ack_s: a message is delivered again if its worker is silent for so long. Default: 30.
-            attempts: failures before a message is a dead letter, or 0 for no limit. Default: 5.
-            replicas: copies in JetStream. Default: 3.
-            capture: topics and patterns whose publications are stored too.
-            forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
-            local: only the programs of its node reach it, so every node may have one of this name. Default: false.
-            schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone`, `payload` and
-                `shared`. If those of an existing store differ, they stay, and the client logs the warning `schedules.differ`.
-            update_schedules: add or replace the given schedules by their names instead. The store keeps its other schedules.
+            max_bytes: Beyond this size, a queue refuses messages, and a log drops its oldest. Default: 1 GiB.
+            max_age_s: Messages are deleted at this age. By default, or with 0, age is not limited.
+            ack_s: A message is delivered again if its worker is silent for this many seconds. Default: 30.
+            attempts: The number of failures that make a message a dead letter, or 0 for no limit. Default: 5.
+            replicas: The number of copies in JetStream. Default: 3.
+            capture: Topics and patterns whose publications are stored too.
+            forward: The store to which the messages move on. It is in the mesh, or in JetStream if the node has the section
+                `nats`.
+            local: Let only the programs of its node reach it. Then every node may have one of this name. Default: false.
+            schedules: The schedules that add jobs at set times. Each has `name`, `cron` and `topic`, and may have `timezone`,
+                `payload` and `shared`. If those of an existing store differ, they stay, and the client logs the warning
+                `schedules.differ`.
+            update_schedules: Add or replace the given schedules by their names instead. The store keeps its other schedules.
                 It restarts only if one differs.
-            node: the node that offers the store, by default this client's.
-            timeout_s: seconds to wait for each of its steps.
+            node: The node that offers the store, by default this client's.
+            timeout_s: The seconds to wait for each of its steps.
         Raises:
             Conflict: the store exists with another kind or other values of these settings, or at another node.
             InvalidRequest, ConfigError: a setting is invalid, or another node offers `NAME-dead`; nothing was changed.
@@ -621,12 +623,12 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Move dead letters back to their store, with the ids of their jobs. If it is interrupted, nothing is lost: repeat it.
 
         Args:
-            name: the name of the store, or of its dead letters.
-            sequences: the sequence numbers of the dead letters, by default all that exist now.
-            node: the node that offers the store, by default this client's.
-            timeout_s: seconds to wait for each of its requests.
+            name: The name of the store, or of its dead letters.
+            sequences: The sequence numbers of the dead letters, by default all that exist now.
+            node: The node that offers the store, by default this client's.
+            timeout_s: The seconds to wait for each of its requests.
         Returns:
-            `moved`, a number; `refused`, the letters that cannot go back; `missing`, the sequences that no letter has.
+            The number of `moved` letters, the `refused` ones that cannot go back, and the `missing` sequences that no letter has.
         Raises:
             LimitReached: the queue is full. The detail of every error has the three fields, as far as they are known.
             NotFound: the node has no such store, or the store has no dead letters of its own.
@@ -641,10 +643,10 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         unchanged.
 
         Args:
-            name: the name of the store; its dead letters are another store.
-            file: the path of the copy. Only its owner may read it. One that exists is replaced.
-            node: the node that offers the store, by default this client's.
-            timeout_s: seconds to wait for each of its requests.
+            name: The name of the store. Its dead letters are another store.
+            file: The path of the copy. Only its owner may read it. One that exists is replaced.
+            node: The node that offers the store, by default this client's.
+            timeout_s: The seconds to wait for each of its requests.
         Raises:
             InvalidRequest: the file cannot be written or is one of a node, or the store is on JetStream.
             Unavailable: the store is damaged, if the detail has `damage`.
@@ -727,32 +729,33 @@ def connect(
     """Create a client of a node. Use `async with majula.connect() as client`, or await it and call `close()` at the end.
 
     Args:
-        address: `unix:/path`, `majula://host:port`, `ws://host:port` or `http://host:port`, with TLS `majulas:`, `wss:` or
-            `https:`; several are tried in turn. The default is MAJULA_ADDRESS, else the running node of `majula up` or `join`,
-            else the only node that this user runs on this machine.
-        client_id: 1-128 bytes, unique on the node. By default, the gateway makes one that the token allows.
-        token: a bearer token, `env:NAME` or `file:PATH` to read it from there, or a function that returns it. The default is
+        address: `unix:/path`, `majula://host:port`, `ws://host:port` or `http://host:port`. For TLS, use `majulas:`, `wss:` or
+            `https:`. Several addresses are tried in turn. The default is MAJULA_ADDRESS, else the running node of `majula up` or
+            `join`, else the only node that this user runs on this machine.
+        client_id: An id of 1-128 bytes that is unique on the node. By default, the gateway makes one that the token allows.
+        token: A bearer token, `env:NAME` or `file:PATH` to read it from there, or a function that returns it. The default is
             MAJULA_TOKEN, if set. A file or function is asked for each connection, and before the token expires; the connection
             then stays. A plain function runs in a thread, an async one in the client's event loop. A client with a signed token
             closes when the function names another user, or raises Unauthorized.
-        trust: how to verify the gateway. The default trusts the system's authorities for TLS, and this user and root on a
+        trust: The way to verify the gateway. The default trusts the system's authorities for TLS, and this user and root on a
             Unix socket.
-        on_state: called with each `State`: connecting, connected, disconnected, slow, closed. It must not block.
-            Without it, lost messages are logged as warnings.
-        encoding: the encoding of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.
-        timeout_s: seconds for the first connection. Later, a lost connection is restored for as long as the client lives.
-        buffer_bytes: limit for data that waits to be written, also while there is no connection.
-        concurrency: calls of async functions that run here at one time; more are refused with `overloaded`.
-        codec: encoding of payloads other than bytes: `msgpack`, or `json` for receivers that know nothing else. Received payloads
-            are decoded in either case.
-        wait: wait for a node that does not listen yet, up to `timeout_s`. If false, raise ConnectionLost at once.
-        agent: name and version of this program, for `majula clients` and presence, by default those of this library.
-        middleware: functions that take a `Step` and return a context manager, which is put around each call, handler and message.
+        on_state: A function that is called with each `State`: connecting, connected, disconnected, slow, closed. It must not
+            block. Without it, lost messages are logged as warnings.
+        encoding: The encoding of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.
+        timeout_s: The seconds for the first connection. Later, a lost connection is restored for as long as the client lives.
+        buffer_bytes: The limit for data that waits to be written, also while there is no connection.
+        concurrency: The maximum number of calls of async functions that run here at one time. More are refused with `overloaded`.
+        codec: The encoding of payloads other than bytes: `msgpack`, or `json` for receivers that know nothing else. Received
+            payloads are decoded in either case.
+        wait: Wait for a node that does not listen yet, up to `timeout_s`. If false, raise ConnectionLost at once.
+        agent: The name and version of this program, for `majula clients` and presence, by default those of this library.
+        middleware: Functions that take a `Step` and return a context manager, which is put around each call, handler and message.
             The first is the outermost. They must not block. Guide: docs/guides/middleware.md.
     Raises:
         NoSuchNode, Conflict: no address was given, and this user runs no node here, or more than one.
         InvalidRequest: the address or the token is malformed, or the token would travel in clear text to another machine.
-        ConnectionLost: no connection in `timeout_s`. This error and the next ones come when the client is awaited or entered.
+        ConnectionLost: no connection was made in `timeout_s`. This error and the next ones come when the client is awaited or
+            entered.
         InvalidRequest: the token's file cannot be read, or holds no token.
         Conflict: another session has this `client_id`.
         LimitReached: the user of a signed token has too many connections.

@@ -79,7 +79,7 @@ class _Job:
 
 
 class Consumer:
-    """A running worker of a store; made by `store.consume`. It ends with `drain`, `stop`, or its client."""
+    """A running worker of a store. It is made by `store.consume`. It ends with `drain`, `stop`, or its client."""
 
     def __init__(
         self,

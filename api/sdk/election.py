@@ -81,7 +81,7 @@ class Fence(Protocol):
 
 
 class Duty:
-    """One duty of this program in an election group; made by `client.election`. Once it is lost, it does not come back."""
+    """One duty of this program in an election group. It is made by `client.election`. Once it is lost, it does not come back."""
 
     def __init__(self, token: str, valid_until: float, group: str = "") -> None:
         self._group = group

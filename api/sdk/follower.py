@@ -27,12 +27,12 @@ _log = logging.getLogger("majula.sdk")
 class LogMessage(msgspec.Struct, frozen=True):
     """A message of a log, from `Store.follow` or `Store.history`.
 
-    topic, headers, id: the values that were appended.
-    sequence: its number in the log, from 1.
-    stored_at: when it was appended, in seconds since 1970.
-    cursor: its place, for `after` of `follow` and `before` of `history`.
-    data: the encoded payload.
-    encoding: the encoding of `data`: 0 bytes, 1 msgpack, 2 JSON.
+    topic, headers, id: The values that were appended.
+    sequence: Its number in the log, from 1.
+    stored_at: The time at which it was appended, in seconds since 1970.
+    cursor: Its place, for `after` of `follow` and `before` of `history`.
+    data: The encoded payload.
+    encoding: The encoding of `data`. It is 0 for bytes, 1 for msgpack, and 2 for JSON.
     """
 
     topic: str
@@ -87,9 +87,9 @@ class History(list[LogMessage]):
     """The result of `Store.history`: a list of messages, the oldest first.
 
     Attributes:
-        cursor: pass it as `before` to get the messages before these.
-        has_more: the log has earlier messages, though perhaps only of other topics.
-        gap: the log no longer has the place of `before`, or has been replaced, so messages may be missing.
+        cursor: The value for `before` that gets the messages before these.
+        has_more: Whether the log has earlier messages, though perhaps only of other topics.
+        gap: Whether messages may be missing, because the log no longer has the place of `before`, or has been replaced.
     """
 
     def __init__(self, messages: Iterable[LogMessage], *, cursor: str, has_more: bool, gap: bool) -> None:
@@ -150,16 +150,16 @@ class Follower:
 
     @property
     def problem(self) -> str:
-        """Why no messages can come now, as while the store or the connection is away; else empty."""
+        """The reason why no messages can come now, as while the store or the connection is away. Otherwise it is empty."""
         return self._feed.problem
 
     async def receive(self, *, timeout_s: float | None = None) -> LogMessage:
         """Return the next message, without a loop.
 
         Args:
-            timeout_s: seconds to wait; None: no limit.
+            timeout_s: The seconds to wait. With None, there is no limit.
         Raises:
-            DeadlineExceeded: no message in time.
+            DeadlineExceeded: no message came in time.
             Compacted: messages may be missing here, and there is no `on_gap`. The next call goes on after the gap.
             ConnectionLost: the follower or its client is closed.
             MajulaError: the gateway has refused or ended the follow.

@@ -15,10 +15,11 @@ from majula.wire.headers import Call
 class IncomingCall(msgspec.Struct, frozen=True):
     """The call that a handler is answering, from `majula.current_call()`.
 
-    function: the name that the caller used.
-    headers: the headers of the caller; empty if it sent none.
-    source, source_node: client id and node of the caller, as its gateway confirms them.
-    deadline: when the caller stops waiting, on the clock of `time.monotonic()`. It is late by the time that the call travelled.
+    function: The name that the caller used.
+    headers: The headers of the caller. They are empty if it sent none.
+    source, source_node: The client id and the node of the caller, as its gateway confirms them.
+    deadline: The time at which the caller stops waiting, on the clock of `time.monotonic()`. It is late by the time that the call
+        travelled.
     """
 
     function: str
@@ -29,7 +30,7 @@ class IncomingCall(msgspec.Struct, frozen=True):
 
     @property
     def remaining_s(self) -> float:
-        """Seconds until the deadline; 0 after it."""
+        """The seconds until the deadline, or 0 after it."""
         return max(0.0, self.deadline - time.monotonic())
 
 

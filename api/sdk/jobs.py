@@ -24,20 +24,21 @@ Initializer = Callable[[], object]
 class StoredMessage(msgspec.Struct, frozen=True):
     """A message of a store.
 
-    topic, payload, headers, id: the values that were appended.
-    sequence: its number in the store, from 1.
-    attempt: counts all its deliveries to this consumer, from 1; 0 from `peek`.
-    receipt: identifies this delivery at the store; empty from `peek`.
-    stored_at: when it was appended, in seconds since 1970; 0 from a node of version 0.2.
-    due_at: in the result of `peek`, when its retry or else its delay is due; else 0.
-    alone: two of its workers fell silent, so it may have killed them. `consume` runs no other message beside it.
-    failures: its earlier deliveries that count against the store's `attempts`.
-    is_last_attempt: a failure now makes it a dead letter. Always false from a node of version 0.3.
-    source_node: the node whose program or `forward` has appended it. The mesh proves it, and no sender can set it. Empty for a
-    captured message, and for one that a node of version 0.3 has stored.
-    source_stored_at: when the store that has forwarded it got it, by the clock of that node; 0: it was not forwarded.
-    state: in a `peek` of a queue on SQLite, `waiting` for a worker, `delayed` until `due_at`, `running` at a worker, or
-    `given_up` while its dead letter is not stored yet; else empty.
+    topic, payload, headers, id: The values that were appended.
+    sequence: Its number in the store, from 1.
+    attempt: The number of this delivery to this consumer, counted from 1. It is 0 in the result of `peek`.
+    receipt: The name of this delivery at the store. It is empty in the result of `peek`.
+    stored_at: The time at which it was appended, in seconds since 1970. A node of version 0.2 reports 0.
+    due_at: In the result of `peek`, the time at which its retry, or else its delay, is due. Otherwise it is 0.
+    alone: Whether two of its workers fell silent, so that it may have killed them. `consume` runs no other message beside it.
+    failures: The number of its earlier deliveries that count against the store's `attempts`.
+    is_last_attempt: Whether a failure now makes it a dead letter. It is always false from a node of version 0.3.
+    source_node: The node whose program or `forward` has appended it. The mesh proves it, and no sender can set it. It is empty
+        for a captured message, and for one that a node of version 0.3 has stored.
+    source_stored_at: The time at which the forwarding store got it, by the clock of that node. It is 0 if the message was not
+        forwarded.
+    state: In a `peek` of a queue on SQLite, the job is `waiting` for a worker, `delayed` until `due_at`, `running` at a worker,
+        or `given_up` while its dead letter is not stored yet. Otherwise the state is empty.
     """
 
     topic: str
@@ -103,7 +104,7 @@ class RetryLater(Exception):
     """Raise it in the handler of a store to get the message again later. This does not count as a failure.
 
     Args:
-        delay_s: seconds until then, at most a day.
+        delay_s: The seconds until then, at most a day.
     Raises:
         InvalidRequest: the delay is invalid.
     """
@@ -122,7 +123,7 @@ class GiveUp(Exception):
     """Raise it in the handler of a store to make the message a dead letter at once, whatever attempts it has left.
 
     Args:
-        reason: why the message is given up; the dead letter keeps it.
+        reason: The reason why the message is given up. The dead letter keeps it.
     """
 
     def __init__(self, reason: str = "") -> None:

@@ -15,11 +15,12 @@ from majula.wire.headers import Encoding
 class Message(msgspec.Struct, frozen=True, gc=False):
     """A message of a topic.
 
-    data: the encoded payload.
-    topic: the topic of the message, also if the subscription has a pattern.
-    encoding: the encoding of `data`: 0 bytes, 1 msgpack, 2 JSON.
-    headers: the headers of the publisher, or None.
-    retained: this is the topic's stored value, and not a new message. Empty `data`: the value was removed meanwhile.
+    data: The encoded payload.
+    topic: The topic of the message, also if the subscription has a pattern.
+    encoding: The encoding of `data`. It is 0 for bytes, 1 for msgpack, and 2 for JSON.
+    headers: The headers of the publisher, or None.
+    retained: Whether this is the topic's stored value, and not a new message. If `data` is empty, the value was removed
+        meanwhile.
     """
 
     data: bytes
@@ -76,11 +77,11 @@ def typed(message: Message, payload_type: PayloadType) -> TypedMessage:
 class PrivateMessage(msgspec.Struct, frozen=True, gc=False):
     """A private message from another client.
 
-    data: the encoded payload.
-    source, source_node: client id and node of the sender, as its gateway confirms them.
-    encoding: the encoding of `data`: 0 bytes, 1 msgpack, 2 JSON.
-    headers: the headers of the sender, or None.
-    flow, sequence: number of the flow from that session to this client, and of the message in it.
+    data: The encoded payload.
+    source, source_node: The client id and the node of the sender, as its gateway confirms them.
+    encoding: The encoding of `data`. It is 0 for bytes, 1 for msgpack, and 2 for JSON.
+    headers: The headers of the sender, or None.
+    flow, sequence: The number of the flow from that session to this client, and the number of the message in it.
     """
 
     data: bytes
@@ -93,7 +94,7 @@ class PrivateMessage(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def message_id(self) -> str:
-        """Identifies the message, here and at the sender."""
+        """The id of the message, which is the same here and at the sender."""
         return message_id(self.flow, self.sequence)
 
     @property

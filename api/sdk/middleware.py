@@ -28,16 +28,16 @@ Kind = Literal["call", "handle", "publish", "receive", "send", "receive_private"
 
 
 class Step(Struct, frozen=True):
-    """What a middleware is called with: one call or message, outgoing or incoming.
+    """One outgoing or incoming call or message, with which a middleware is called.
 
-    kind: outgoing `call`, `publish`, `send` (a private message) or `append`; incoming `handle`, `receive`, `receive_private` or
-        `consume`.
-    name: the function, or the topic of a publication or stored message; empty for a private message.
-    headers: change them before the `yield`; the receiver, or the handler or callback, gets the result.
-    peer, peer_node: client id and node of the other side; empty where they are not known.
-    store: its name, for `append` and `consume`.
-    subscription: the topic or pattern as it was subscribed, for `receive`.
-    group: the queue group for `receive`, the name of the consumer for `consume`.
+    kind: An outgoing step is `call`, `publish`, `send` (a private message) or `append`. An incoming one is `handle`, `receive`,
+        `receive_private` or `consume`.
+    name: The function, or the topic of a publication or stored message. It is empty for a private message.
+    headers: The headers. Change them before the `yield`. The receiver, or the handler or callback, gets the result.
+    peer, peer_node: The client id and the node of the other side. They are empty if they are not known.
+    store: The name of the store, for `append` and `consume`.
+    subscription: The topic or pattern as it was subscribed, for `receive`.
+    group: The queue group for `receive`, or the name of the consumer for `consume`.
     """
 
     kind: Kind

@@ -45,16 +45,16 @@ class Operations(Requests):
     async def topics(
         self, pattern: str = "", *, offset: int = 0, limit: int = 1024, node: str = "", timeout_s: float = ASK_S
     ) -> TopicsAnswer:
-        """List what is subscribed to, and what has a retained value.
+        """List the topics that have subscribers or a retained value.
 
         Args:
-            pattern: only what it matches; empty: all.
-            offset: lines to leave out first.
-            limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            pattern: List only the topics that match this pattern. By default, all are listed.
+            offset: The number of topics to skip.
+            limit: The maximum number of topics, up to 1,024. `of` in the answer is the total.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The topics and patterns, ordered by topic; `of` is how many there are.
+            The topics and patterns, ordered by topic.
         """
         found: TopicsAnswer = await self.ask(
             topics_operations.LIST,
@@ -67,18 +67,18 @@ class Operations(Requests):
     async def clients(
         self, client: str = "", *, node: str = "", offset: int = 0, limit: int = 1024, after: str = "", timeout_s: float = ASK_S
     ) -> ClientsAnswer:
-        """List the connected clients with their queues, rates and slowness.
+        """List the connected clients with their queues and rates, and show which are slow.
 
         Args:
-            client: only this one; empty: all.
-            node: the node whose clients are listed; empty: those of the node that is asked.
-            offset: lines to leave out first.
-            limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
-            after: begin after this client id, the last one of the previous page. Unlike `offset`, it skips no client when
-                others leave.
-            timeout_s: seconds to wait for the answer.
+            client: List only the client with this id. By default, all are listed.
+            node: The node whose clients are listed. By default, the node that is asked.
+            offset: The number of clients to skip.
+            limit: The maximum number of clients, up to 1,024. `of` in the answer is the total.
+            after: Begin after this client id, which is the last one of the previous page. Unlike `offset`, this skips no client
+                when others leave.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The connected clients, ordered by client id; `of` is how many there are.
+            The connected clients, ordered by client id.
         """
         found: ClientsAnswer = await self.ask(
             routing_operations.CLIENTS,
@@ -92,9 +92,9 @@ class Operations(Requests):
         """End the session of a client.
 
         Args:
-            client: the client whose session is ended. It may connect again; revoke its token to keep it out.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            client: The client whose session is ended. It may connect again. To keep it out, revoke its token.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         await self.ask(
             routing_operations.DISCONNECT, routing_operations.DisconnectRequest(client=client), node=node, timeout_s=timeout_s
@@ -104,20 +104,21 @@ class Operations(Requests):
         """End the links to a node.
 
         Args:
-            peer: the node whose links here are ended. A channel that dials it dials again; remove the channel to keep it out.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            peer: The node whose links to this node are ended. A channel that dials it will dial again. To keep the node out,
+                remove that channel.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         await self.ask(routing_operations.UNLINK, routing_operations.UnlinkRequest(peer=peer), node=node, timeout_s=timeout_s)
 
     async def ping(self, target: str, wait_s: float = 2.0, *, node: str = "", timeout_s: float = ASK_S) -> PingAnswer:
-        """Ask another node for a sign of life, and measure how long it takes.
+        """Ping another node, and measure the round trip.
 
         Args:
-            target: the node that is to answer.
-            wait_s: seconds that it may take, at most 8.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            target: The node to ping.
+            wait_s: The seconds to wait for its answer, at most 8.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The result of a ping.
         Raises:
@@ -130,13 +131,13 @@ class Operations(Requests):
         return found
 
     async def trace(self, target: str, wait_s: float = 2.0, *, node: str = "", timeout_s: float = ASK_S) -> TraceAnswer:
-        """Follow the path to another node, each node on the way with its time.
+        """List the nodes on the path to another node, with the round trip to each.
 
         Args:
-            target: the node at the end of the path, which begins at the one that is asked.
-            wait_s: seconds that it may take, at most 8.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            target: The node at the end of the path. The path begins at the node that is asked.
+            wait_s: The seconds to wait for the answer, at most 8.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The path to a node, with its times.
         Raises:
@@ -152,13 +153,13 @@ class Operations(Requests):
         return found
 
     async def why(self, target: str, source: str = "", *, node: str = "", timeout_s: float = ASK_S) -> WhyAnswer:
-        """Say in words how one node reaches another, or what is missing and how to mend it.
+        """Explain how one node reaches another, or what is missing and how to repair it.
 
         Args:
-            target: the node to reach.
-            source: the node at which the path begins; empty: the one that answers.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            target: The node to reach.
+            source: The node at which the path begins. By default, the node that answers.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             An explanation of how one node reaches another.
         """
@@ -173,10 +174,10 @@ class Operations(Requests):
         """List the nodes that are registered at this signaling server.
 
         Args:
-            offset: nodes to skip.
-            limit: nodes at most.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            offset: The number of nodes to skip.
+            limit: The maximum number of nodes, up to 1,024. `of` in the answer is the total.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The registered nodes, ordered by id.
         Raises:
@@ -194,10 +195,10 @@ class Operations(Requests):
         """Measure whether UDP passes, the node's public address, and its kind of NAT.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            How a node reaches the world.
+            The result of a node's check of its network.
         Raises:
             NotFound: the name or id in the request does not exist.
             Unavailable: the node cannot serve this request now, for example because one of its processes restarts; send it
@@ -212,11 +213,11 @@ class Operations(Requests):
         """Link to a node through the signaling server, until this node stops or `links disconnect` ends it.
 
         Args:
-            target: id of a node that uses the same signaling server.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            target: The id of a node that uses the same signaling server.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            One link, or one channel without any.
+            One link, or one channel that has no link.
         Raises:
             NoRoute: no client with this id is connected; `majula clients` lists the connected ones.
         """
@@ -241,14 +242,15 @@ class Operations(Requests):
         """Create a token. Only this answer has its secret.
 
         Args:
-            scopes: `verb:pattern`, with a leading `-` to deny; deny has priority. `verb:*` is every name, `*:*` everything.
-            note: its purpose, for people.
-            clients: patterns of the client ids that its sessions may use.
-            expires_in_s: seconds from now; 0: never.
-            single_use: it is valid for one session only.
-            messages_per_s, bytes_per_s: limits for all its sessions together; 0: no limit of its own.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            scopes: The rights of the token, each written as `verb:pattern`. A leading `-` denies, and a denial has priority.
+                `verb:*` covers every name, and `*:*` covers everything.
+            note: The purpose of the token, for people.
+            clients: The patterns of the client ids that its sessions may use.
+            expires_in_s: The seconds from now until the token expires. By default, it never expires.
+            single_use: Make the token valid for one session only.
+            messages_per_s, bytes_per_s: The limit for all its sessions together. By default, the token has no limit of its own.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The new token.
         Raises:
@@ -274,12 +276,13 @@ class Operations(Requests):
         """List the tokens, without their secrets.
 
         Args:
-            offset: number of lines to skip.
-            limit: maximum number of lines, up to 1,024; `of` in the answer is the total.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            offset: The number of tokens to skip.
+            limit: The maximum number of tokens, up to 1,024. `of` in the answer is the total.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The tokens: those that the configuration declares, then the others by time of creation.
+            The tokens. Those that the configuration declares come first, and the others follow in the order of their
+            creation.
         """
         found: TokensAnswer = await self.ask(
             auth_operations.LIST, auth_operations.TokensRequest(offset=offset, limit=limit), node=node, timeout_s=timeout_s
@@ -290,9 +293,9 @@ class Operations(Requests):
         """Show one token, without its secret.
 
         Args:
-            token: the id of the token, or the name of a declared one.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            token: The id of the token, or the name of a token that the configuration declares.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             A token without its secret.
         """
@@ -305,9 +308,9 @@ class Operations(Requests):
         """Revoke a token. Its sessions, temporary tunnels, transfers, mapped paths and candidates at this node end.
 
         Args:
-            token: the id of the token, or the name of a declared one.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            token: The id of the token, or the name of a token that the configuration declares.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             A token after its revocation.
         Raises:
@@ -323,8 +326,8 @@ class Operations(Requests):
         """Show this node's id, key, authentication and certificate.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The identity of a node.
         """
@@ -337,9 +340,9 @@ class Operations(Requests):
         """Forget the key of a node, so that the next key that is seen for its id is kept.
 
         Args:
-            node_id: the node whose key is to be forgotten.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node_id: The node whose key is forgotten.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Raises:
             NotFound: the name or id in the request does not exist.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
@@ -352,11 +355,11 @@ class Operations(Requests):
         """Shut a node out of the mesh for good, at the authority. All nodes refuse its key from then on.
 
         Args:
-            node_id: the node to shut out. Every key that has had this id is removed.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node_id: The node to shut out. Every key that has had this id is removed.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            How far a removal has come.
+            The progress of a removal.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             NotFound: the name or id in the request does not exist.
@@ -374,12 +377,12 @@ class Operations(Requests):
         """Make an invite, with which a node gets a certificate of this mesh. It is shown only once.
 
         Args:
-            expires_in_s: seconds from now, a minute to a year.
-            node_id: the only node that may use it, or a pattern such as `garage-*`; empty: any name that has no rights of its
-                own at the authority.
-            uses: how many nodes may join with it.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            expires_in_s: The seconds from now until the invite expires. The range is a minute to a year.
+            node_id: The only node that may use the invite, or a pattern such as `garage-*`. By default, it admits any name that
+                has no rights of its own at the authority.
+            uses: The number of nodes that may join with the invite.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The new invite.
         Raises:
@@ -399,10 +402,10 @@ class Operations(Requests):
         """List the invites that can still be used, without their secrets.
 
         Args:
-            offset: number of lines to skip.
-            limit: maximum number of lines, up to 1,024; `of` in the answer is the total.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            offset: The number of invites to skip.
+            limit: The maximum number of invites, up to 1,024. `of` in the answer is the total.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The open invites, ordered by time of creation.
         Raises:
@@ -420,9 +423,9 @@ class Operations(Requests):
         """Revoke an invite. The nodes that have joined with it stay members.
 
         Args:
-            invite: the id of the invite.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            invite: The id of the invite.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             An invite without its secret.
         Raises:
@@ -441,13 +444,13 @@ class Operations(Requests):
     async def confirm_members(
         self, nodes: Sequence[str] = (), *, unexpired: bool = False, node: str = "", timeout_s: float = ASK_S
     ) -> ConfirmAnswer:
-        """Let members renew that joined under a former version, or before the authority was restored.
+        """Let members renew their certificates if they joined under a former version, or before the authority was restored.
 
         Args:
-            nodes: the members to confirm.
-            unexpired: also every member whose certificate has not expired.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            nodes: The members to confirm.
+            unexpired: Also confirm every member whose certificate has not expired.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The result of confirming members.
         Raises:
@@ -469,12 +472,12 @@ class Operations(Requests):
         """Show the current configuration, without secrets.
 
         Args:
-            defaults: include every default.
-            revision: an earlier one; 0: the current one.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            defaults: Include every default.
+            revision: An earlier revision to show. By default, the current one is shown.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            A configuration; secrets are shown as `***`.
+            A configuration. Its secrets are shown as `***`.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -499,15 +502,16 @@ class Operations(Requests):
         """Change the configuration as one transaction, or test a change.
 
         Args:
-            change: the keys to set, nested; null removes a key; an entry of a list is named by its port, group or position, as
-                in `{"majula_servers": {"18080": {"hosts": ["garage.local"]}}}`.
-            text: a whole file instead.
-            revision: the expected current one; any other is a conflict. 0: do not check.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            change: The keys to set, nested as in the file. Null removes a key. An entry of a list is named by its port, group
+                or position, as in `{"majula_servers": {"18080": {"hosts": ["garage.local"]}}}`.
+            text: The text of a whole file, in place of `change`.
+            revision: The revision that must be the current one. Any other is a conflict. By default, the revision is not
+                checked.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
@@ -527,11 +531,11 @@ class Operations(Requests):
         """Read the node's configuration file again and apply its changes.
 
         Args:
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -549,12 +553,12 @@ class Operations(Requests):
         """Restore an earlier revision of the configuration.
 
         Args:
-            revision: the one to restore; 0: the previous one.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            revision: The revision to restore. By default, the previous one.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -575,9 +579,9 @@ class Operations(Requests):
         """Let the node go on without a file that has vanished.
 
         Args:
-            file: the file as the finding `file_lost` names it, such as `auth/tokens.json`.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            file: The file as the finding `file_lost` names it, such as `auth/tokens.json`.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The result of accepting the loss of a file.
         Raises:
@@ -605,18 +609,18 @@ class Operations(Requests):
         """Add a channel, as a change of the configuration. The answer comes after the channel has started.
 
         Args:
-            type: `server` listens, `client` connects.
-            address: `host:port`.
-            name: a new one; empty: made from the address.
-            peer_id: the only peer that a client channel accepts; empty: any.
-            weight: factor for the cost of paths over it.
-            connections: the number of connections to one peer; all but the first carry bulk traffic.
-            options: further keys, as in the file.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            type: The side of the channel. A `server` listens, and a `client` connects.
+            address: The address, as `host:port`.
+            name: A name that no other channel has. By default, it is made from the address.
+            peer_id: The only peer that a client channel accepts. By default, it accepts any peer.
+            weight: The factor for the cost of paths over the channel.
+            connections: The number of connections to one peer. All but the first carry bulk traffic.
+            options: Further keys of the channel, written as in the file.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
@@ -645,13 +649,13 @@ class Operations(Requests):
         """Change a channel, as a change of the configuration. A new address restarts its links.
 
         Args:
-            name: the name of an existing channel, else NotFound.
-            change: the keys to set, as in the file, nested; null removes a key.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: The name of an existing channel. An unknown name is refused with `not_found`.
+            change: The keys to set, nested as in the file. Null removes a key.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
@@ -671,12 +675,12 @@ class Operations(Requests):
         """Remove a channel, as a change of the configuration. Its links end.
 
         Args:
-            name: the name of the channel. Its links end.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: The name of the channel. Its links end.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
@@ -706,17 +710,17 @@ class Operations(Requests):
         """Let other nodes use a folder, as a change of the configuration.
 
         Args:
-            path: a folder of the node, absolute.
-            to: nodes that may use it, beside those before; `*` matches any text.
-            write: these nodes may also copy files into it.
-            remove: withdraw it from these nodes; by default from all.
-            dry_run: show the result without changing anything.
-            outward_links: these nodes may also copy symbolic links into it that point out of the copy.
-            hard_links: they may also read files with several hard links.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            path: The absolute path of a folder of the node.
+            to: The nodes that may use the folder, in addition to those that already may. `*` matches any text.
+            write: Also let these nodes copy files into the folder.
+            remove: Withdraw the folder from the nodes of `to`. Without `to`, it is withdrawn from all nodes.
+            dry_run: Show the result, and change nothing.
+            outward_links: Also let these nodes copy symbolic links into the folder that point out of the copy.
+            hard_links: Also let these nodes read files that have several hard links.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -752,14 +756,14 @@ class Operations(Requests):
         """Give the clients of another node more scopes, as a change of the configuration.
 
         Args:
-            to: the node whose clients get the scopes; `*` matches any text.
-            scopes: the scopes, written like those of tokens; the node keeps its others.
-            remove: withdraw these scopes.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            to: The node whose clients get the scopes. `*` matches any text.
+            scopes: The scopes, written like those of tokens. The node keeps its other scopes.
+            remove: Withdraw these scopes.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -784,17 +788,17 @@ class Operations(Requests):
         node: str = "",
         timeout_s: float = ASK_S,
     ) -> ConfigChangeAnswer:
-        """Deny another node scopes, for what it does here and what it offers, as a change of the configuration.
+        """Deny scopes to another node, as a change of the configuration. A denial covers its requests and its offers.
 
         Args:
-            to: the node that is denied the scopes; `*` matches any text.
-            scopes: the scopes, written like those of tokens; the node keeps its others.
-            remove: lift these denials.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            to: The node that is denied the scopes. `*` matches any text.
+            scopes: The scopes, written like those of tokens. The node keeps its other scopes.
+            remove: Lift these denials.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -813,8 +817,8 @@ class Operations(Requests):
         """List the services that the node exposes and the folders that it shares.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The exposed services and shared folders, in the order of the file.
         """
@@ -840,19 +844,19 @@ class Operations(Requests):
         """Let a port of this node reach a service behind another node, as a change of the configuration.
 
         Args:
-            listen: `host:port` at this node, or a port of 127.0.0.1.
-            target: the node that connects to the service, and the address of the service as that node sees it: `garage:5432` or
-                `garage:10.0.0.7:5432`.
-            name: a new one; empty: made from the target.
-            proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
-            dry_run: show the result without changing anything.
-            protocol: the protocol of the service; `garage:53/udp` says the same.
-            at: another node that listens, for a service behind this one; empty: this one.
-            check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            listen: The address at which this node listens, as `host:port` or as a port of 127.0.0.1.
+            target: The node that connects to the service, and the address of the service as that node sees it. Examples are
+                `garage:5432` and `garage:10.0.0.7:5432`.
+            name: A name that no other tunnel has. By default, it is made from the target.
+            proxy_protocol: Tell the service the address of each program, by PROXY protocol version 2.
+            dry_run: Show the result, and change nothing.
+            protocol: The protocol of the service. A target such as `garage:53/udp` also sets it.
+            at: Another node that listens, for a service behind this node. By default, this node listens.
+            check: Warn if the service is not exposed, or if its node is unreachable. By default, only the REST API checks.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             Conflict: the name is in use, or another change came first; read the current state and try again.
             ConfigError: the configuration is invalid; `problems` has one line for each error, which begins with its place.
@@ -881,13 +885,13 @@ class Operations(Requests):
         """Remove a tunnel, as a change of the configuration.
 
         Args:
-            name: the name of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or
-                exposes something.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: The name of the tunnel, which may be a temporary one. Its connections stay open while the node has other
+                tunnels or exposes a service.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -915,15 +919,16 @@ class Operations(Requests):
         """Let tunnels of other nodes reach a service through this one, as a change of the configuration.
 
         Args:
-            target: what tunnels may reach through this node, by TCP and by UDP: a port of 127.0.0.1, an address such as
-                `10.0.0.7:5432`, or a network and a range of ports, `10.0.0.0/8:8000-8100`.
-            to: nodes whose tunnels may reach it, instead of those before; `*` matches any text.
-            remove: withdraw it from these nodes; by default from all.
-            dry_run: show the result without changing anything.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            target: The service that tunnels may reach through this node, by TCP and by UDP. It is a port of 127.0.0.1, an
+                address such as `10.0.0.7:5432`, or a network with a range of ports, such as `10.0.0.0/8:8000-8100`.
+            to: The nodes whose tunnels may reach the service. They replace the nodes that were allowed before. `*` matches any
+                text.
+            remove: Withdraw the service from the nodes of `to`. Without `to`, it is withdrawn from all nodes.
+            dry_run: Show the result, and change nothing.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The changes made, or with `dry_run` those that would be made.
+            The changes that were made, or that would be made without `dry_run`.
         Raises:
             NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
@@ -956,19 +961,19 @@ class Operations(Requests):
         """Let a port of this node reach a service behind another node for a time, without a change of the configuration.
 
         Args:
-            to: the node that connects to the service.
-            target: address of the service as that node sees it, or a port of its 127.0.0.1.
-            listen: a port of 127.0.0.1 at this node, or `host:port` where its `tunnel.listen` allows that; port 0 or empty: a
-                free one.
-            for_s: the port closes after this time, unless the same client repeats the request; 0 closes it now; null: it stays
-                open until it is removed or the node stops.
-            name: the name of the tunnel; empty: `temporary-` and the port.
-            proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
-            starts: false: the port stays closed until `tunnels.start`.
-            protocol: the protocol of the service; a target `53/udp` says the same.
-            check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            to: The node that connects to the service.
+            target: The address of the service as that node sees it, or a port of its 127.0.0.1.
+            listen: A port of 127.0.0.1 at this node, or `host:port` if the node's `tunnel.listen` allows that. By default, or
+                with port 0, the node chooses a free port.
+            for_s: The seconds after which the port closes, unless the same client repeats the request. With 0, it closes now.
+                With null, it stays open until the tunnel is removed or the node stops.
+            name: The name of the tunnel. By default, `temporary-` followed by the port.
+            proxy_protocol: Tell the service the address of each program, by PROXY protocol version 2.
+            starts: Open the port now. If it is false, the port stays closed until `tunnels.start`.
+            protocol: The protocol of the service. A target such as `53/udp` also sets it.
+            check: Warn if the service is not exposed, or if its node is unreachable. By default, only the REST API checks.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The temporary tunnel.
         Raises:
@@ -999,11 +1004,12 @@ class Operations(Requests):
         """List the file transfers that this node was asked for, with their progress.
 
         Args:
-            peer: only transfers with this node; empty: all.
-            id: only this one.
-            wait_s: answer at the next change, or after this time; at once if `id` has ended.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            peer: List only the transfers with this node. By default, all are listed.
+            id: List only the transfer with this id.
+            wait_s: The seconds to wait for the next change before answering. If the transfer `id` has ended, the answer comes
+                at once.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The transfers, the oldest first. Of those that have ended, the last 100 are kept.
         Raises:
@@ -1021,10 +1027,10 @@ class Operations(Requests):
         """Cancel a file transfer, and remove its partial files.
 
         Args:
-            id: the id of the transfer.
-            peer: its other node; needed only by a token that is limited to some nodes.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            id: The id of the transfer.
+            peer: The other node of the transfer. Only a token that is limited to some nodes needs it.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             One transfer.
         Raises:
@@ -1044,14 +1050,15 @@ class Operations(Requests):
         """List the folders that another node shares with this one, or the contents of one.
 
         Args:
-            peer: the other node.
-            path: a folder or file in its `files`, relative to the first entry; empty: list the shares.
-            after: `next` of the page before.
-            limit: most lines of the page.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            peer: The other node.
+            path: A folder or file within `files` of that node. A relative path starts at the first entry. By default, the
+                shares are listed.
+            after: The value of `next` from the previous page.
+            limit: The maximum number of entries on the page.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            Shares in the order of `files`, or the contents of a folder by name.
+            The shares in the order of `files`, or the contents of a folder, ordered by name.
         Raises:
             NotFound: the name or id in the request does not exist.
             NoSuchNode: the node is unknown or unreachable; `majula nodes` lists the reachable ones.
@@ -1069,8 +1076,8 @@ class Operations(Requests):
         """List the proxies, with the health and traffic of their targets.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The proxies, ordered by name.
         """
@@ -1083,9 +1090,9 @@ class Operations(Requests):
         """Remove a proxy.
 
         Args:
-            name: the name of the proxy.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: The name of the proxy.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Raises:
             NotFound: the name or id in the request does not exist.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
@@ -1098,8 +1105,8 @@ class Operations(Requests):
         """Show the configuration of nginx.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The configuration of nginx.
         Raises:
@@ -1116,10 +1123,11 @@ class Operations(Requests):
         """List the certificates of the proxies.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The configured certificates, in the order of the configuration; then the automatic ones, by host.
+            The certificates. The configured ones come first, in the order of the configuration. The automatic ones follow,
+            ordered by host.
         """
         found: CertificatesAnswer = await self.ask(
             proxy_operations.CERTIFICATES, proxy_operations.ProxiesRequest(), node=node, timeout_s=timeout_s
@@ -1130,8 +1138,8 @@ class Operations(Requests):
         """List the Raft groups of all reachable nodes, with their members and leaders.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The Raft groups, ordered by name.
         """
@@ -1146,13 +1154,13 @@ class Operations(Requests):
         """List the candidates of election groups at all reachable nodes.
 
         Args:
-            group: only this one; empty: all.
-            offset: candidates to skip.
-            limit: candidates at most.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            group: List only the candidates of this group. By default, all groups are listed.
+            offset: The number of candidates to skip.
+            limit: The maximum number of candidates, up to 1,024. `of` in the answer is the total.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The candidates by group, then in the order in which they get duty.
+            The candidates, ordered by group. Those of one group are in the order in which they get duty.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -1168,10 +1176,10 @@ class Operations(Requests):
         """List the stores that a node offers, with their sizes and the backlogs of their consumers.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The stores that this node offers, by name.
+            The stores that this node offers, ordered by name.
         """
         found: StoresAnswer = await self.ask(
             store_operations.LIST, store_operations.StoresRequest(), node=node, timeout_s=timeout_s
@@ -1184,10 +1192,10 @@ class Operations(Requests):
         """Let a store go on without the messages that its file or stream has lost.
 
         Args:
-            name: the name of the store.
-            wait_s: how long the copy of a damaged file may take; it goes on after that.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: The name of the store.
+            wait_s: The seconds to wait for the copy of a damaged file. The copy goes on after that time.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The loss that was accepted.
         Raises:
@@ -1208,10 +1216,10 @@ class Operations(Requests):
         """Delete all messages of a store.
 
         Args:
-            name: the name of the store; its dead letters are another store.
-            dry_run: only count.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: The name of the store. Its dead letters are another store.
+            dry_run: Count the messages, and delete none.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The result of a purge.
         Raises:
@@ -1231,11 +1239,11 @@ class Operations(Requests):
         """Remove a store and its dead letters from a node. Their files stay, unless the request deletes them.
 
         Args:
-            name: the name of the store; its dead letters go with it.
-            delete: also delete their SQLite files, also of a store that was removed before.
-            force: delete them even if messages wait in them, or cannot be counted.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: The name of the store. Its dead letters are removed with it.
+            delete: Also delete the SQLite files of both. This also works for a store that was removed earlier.
+            force: Delete the files even if messages wait in them, or if their messages cannot be counted.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The result of a removal.
         Raises:
@@ -1258,10 +1266,10 @@ class Operations(Requests):
         """Show the server, duty and counts of the bridge to NATS.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The bridge of one node. The counts begin with its process.
+            The bridge of one node. The counts begin at the start of its process.
         Raises:
             NotFound: the name or id in the request does not exist.
         """
@@ -1269,11 +1277,11 @@ class Operations(Requests):
         return found
 
     async def status(self, *, node: str = "", timeout_s: float = ASK_S) -> StatusAnswer:
-        """Show what is wrong, and every role: process, restarts and their reasons, figures.
+        """Show what is wrong with the node, and list every role with its process, its restarts and its figures.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The state of a node, its roles and its problems.
         """
@@ -1286,10 +1294,10 @@ class Operations(Requests):
         """Show what a client needs to know of this node.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            What a client needs to know of a node: version, protocol, surfaces, limits.
+            The version, protocol, transports and limits of a node, which a client needs to know.
         """
         found: InfoAnswer = await self.ask(
             telemetry_operations.INFO, telemetry_operations.InfoRequest(), node=node, timeout_s=timeout_s
@@ -1297,13 +1305,13 @@ class Operations(Requests):
         return found
 
     async def flight(self, *, node: str = "", timeout_s: float = ASK_S) -> FlightAnswer:
-        """Write and show the flight recorder: the last minutes of events.
+        """Write the flight recorder to a file, and show it. It has the events of the last minutes.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The last minutes of events and figures.
+            The events and figures of the last minutes.
         """
         found: FlightAnswer = await self.ask(
             telemetry_operations.FLIGHT, telemetry_operations.FlightRequest(), node=node, timeout_s=timeout_s
@@ -1322,11 +1330,11 @@ class Operations(Requests):
         """Set the log level of a role at run time.
 
         Args:
-            role: the role; `*`: all roles.
-            level: the lowest level that is logged.
-            for_s: seconds until the former level returns; 0: it does not.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            role: The role whose level is set. `*` stands for all roles.
+            level: The lowest level that is logged.
+            for_s: The seconds after which the former level returns. By default, the new level stays.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         await self.ask(
             telemetry_operations.LEVEL,
@@ -1339,9 +1347,9 @@ class Operations(Requests):
         """Show the stacks of a role's process.
 
         Args:
-            role: the role to inspect.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            role: The role to inspect.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The present stack of each thread in the role's process.
         """
@@ -1354,9 +1362,9 @@ class Operations(Requests):
         """List the tasks of a role.
 
         Args:
-            role: the role to inspect.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            role: The role to inspect.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The tasks of a role, and where each waits.
         """
@@ -1369,9 +1377,9 @@ class Operations(Requests):
         """List the queues of a role.
 
         Args:
-            role: the role to inspect.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            role: The role to inspect.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             The bounded queues of a role.
         """

@@ -60,7 +60,7 @@ class TypedChange(ChangeLine, Generic[T], frozen=True):
 
 
 class RaftGroup:
-    """Keys and values on which several nodes agree; made by `client.raft`.
+    """Keys and values on which several nodes agree. It is made by `client.raft`.
 
     A value is anything that JSON can express, bytes, a model or an array. Writes are repeated while the connection to the node is
     away, until their timeout, and carried out once. The error of a write has `outcome` in its detail: `not_applied` or
@@ -77,7 +77,7 @@ class RaftGroup:
 
     @property
     def name(self) -> str:
-        """Name of the group."""
+        """The name of the group."""
         return self._name
 
     @overload
@@ -90,12 +90,12 @@ class RaftGroup:
         """Get a value.
 
         Args:
-            key: 1 to 1,024 bytes of UTF-8.
-            local: answer from the nearest member, which may be behind. It is faster, and works without a majority.
-            type: convert the value to this type. None: no conversion.
-            timeout_s: seconds to wait for the answer.
+            key: The key, of 1 to 1,024 bytes of UTF-8.
+            local: Answer from the nearest member, which may be behind. It is faster, and works without a majority.
+            type: Convert the value to this type. By default, nothing is converted.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            `value`, and the `revision` of the write that set it; 0: there is no such key.
+            The `value`, and the `revision` of the write that set it. The revision is 0 if the key does not exist.
         Raises:
             NotFound: there is no such group.
             Unavailable: the group has no leader.
@@ -118,17 +118,18 @@ class RaftGroup:
         """Set a value. It is stored when this returns, and survives the loss of any minority of the group's nodes.
 
         Args:
-            key: 1 to 1,024 bytes of UTF-8.
-            value: anything that JSON can express, bytes, a model or an array.
-            expected: write only if the key has this revision; 0: only if it does not exist.
-            ttl_s: delete the key so many seconds after this write or its last `renew`, 0.1 at least; None: never.
-            duty: write only if no other duty has followed this one: a `lock`, or an election that this group backs.
-            timeout_s: seconds to wait for the answer.
+            key: The key, of 1 to 1,024 bytes of UTF-8.
+            value: Anything that JSON can express, bytes, a model or an array.
+            expected: Write only if the key has this revision. With 0, write only if the key does not exist.
+            ttl_s: Delete the key this many seconds after this write or its last `renew`, 0.1 at least. By default, it never
+                expires.
+            duty: Write only if no other duty has followed this one. The duty is a `lock`, or an election that this group backs.
+            timeout_s: The seconds to wait for the answer.
         Raises:
             Conflict: the key has another revision than `expected`; `revision` in the detail is the present one.
             LimitReached: the group is full.
-            NotFound, Unavailable: as `get`.
-            DeadlineExceeded: no answer in time; whether the value was written is unknown.
+            NotFound, Unavailable: see `get`.
+            DeadlineExceeded: no answer came in time; whether the value was written is unknown.
         """
         if ttl_s is not None or duty is not None:
             return await self._write([Change(key, value, expected=expected, ttl_s=ttl_s)], duty, timeout_s)
@@ -140,12 +141,12 @@ class RaftGroup:
         """Let the TTL of a key begin again. Its value and revision stay, and watches see nothing.
 
         Args:
-            key: a key that was written with `ttl_s`.
-            expected: the revision of that write, so as not to renew the key of another program.
-            timeout_s: seconds to wait for the answer.
+            key: A key that was written with `ttl_s`.
+            expected: The revision of that write, so as not to renew the key of another program.
+            timeout_s: The seconds to wait for the answer.
         Raises:
             Conflict: the key has expired, has no TTL, or has another revision than `expected`.
-            NotFound, Unavailable, DeadlineExceeded: as `put`.
+            NotFound, Unavailable, DeadlineExceeded: see `put`.
         """
         return await self._write([Change(key, expected=expected, renew=True)], None, timeout_s)
 
@@ -155,12 +156,12 @@ class RaftGroup:
         """Delete a key. It does not have to exist, unless `expected` says so.
 
         Args:
-            key: 1 to 1,024 bytes of UTF-8.
-            expected: delete only if the key has this revision.
-            duty: delete only if no other duty has followed this one, as in `put`.
-            timeout_s: seconds to wait for the answer.
+            key: The key, of 1 to 1,024 bytes of UTF-8.
+            expected: Delete only if the key has this revision.
+            duty: Delete only if no other duty has followed this one, as in `put`.
+            timeout_s: The seconds to wait for the answer.
         Raises:
-            Conflict, NotFound, Unavailable, DeadlineExceeded: as `put`.
+            Conflict, NotFound, Unavailable, DeadlineExceeded: see `put`.
         """
         if duty is not None:
             return await self._write([Change(key, delete=True, expected=expected)], duty, timeout_s)
@@ -174,14 +175,14 @@ class RaftGroup:
         """Delete all keys that begin with a prefix. More than 5,000 keys, 256 KiB of keys or 32 MiB take several writes.
 
         Args:
-            prefix: 1 to 1,024 bytes of UTF-8.
-            expected: revisions that any keys must have at each of these writes.
-            duty: delete only if no other duty has followed this one, as in `put`.
-            timeout_s: seconds to wait for each write.
+            prefix: The prefix, of 1 to 1,024 bytes of UTF-8.
+            expected: The revisions that any keys must have at each of these writes.
+            duty: Delete only if no other duty has followed this one, as in `put`.
+            timeout_s: The seconds to wait for each write.
         Returns:
             The `revision` of the last write, and how many keys were `deleted` in all.
         Raises:
-            Conflict, NotFound, Unavailable, DeadlineExceeded: as `put`, of the write that failed. `deleted` in the detail counts
+            Conflict, NotFound, Unavailable, DeadlineExceeded: see `put`, of the write that failed. `deleted` in the detail counts
                 the keys of the writes before it.
         """
         changes = [Change(key, expected=revision, check=True) for key, revision in (expected or {}).items()]
@@ -212,16 +213,16 @@ class RaftGroup:
         """Set and delete several keys together, or none of them.
 
         Args:
-            put: keys with their new values.
-            delete: keys to delete.
-            expected: revisions that these or any other keys must have; 0: the key must not exist.
-            ttl_s: the TTL of each key that is set, as in `put`.
-            duty: write only if no other duty has followed this one, as in `put`.
-            timeout_s: seconds to wait for the answer.
+            put: Keys with their new values.
+            delete: Keys to delete.
+            expected: The revisions that these or any other keys must have. With 0, a key must not exist.
+            ttl_s: The TTL of each key that is set, as in `put`.
+            duty: Write only if no other duty has followed this one, as in `put`.
+            timeout_s: The seconds to wait for the answer.
         Raises:
             Conflict: a key has another revision than expected, and nothing was changed; `key` and `revision` in the detail tell.
             InvalidRequest: a key is both set and deleted.
-            LimitReached, NotFound, Unavailable, DeadlineExceeded: as `put`.
+            LimitReached, NotFound, Unavailable, DeadlineExceeded: see `put`.
         """
         put, expected = put or {}, expected or {}
         deleted = (delete,) if isinstance(delete, str) else tuple(delete)
@@ -242,9 +243,10 @@ class RaftGroup:
         other resources.
 
         Args:
-            name: the name of the lock.
-            base_overtime_ms: silence after which a holder loses the lock; the same for all that want it.
-            wait_s: seconds to wait at most; 0: only try; None: without end.
+            name: The name of the lock.
+            base_overtime_ms: The silence after which a holder loses the lock. It must be the same for all programs that want the
+                lock.
+            wait_s: The maximum number of seconds to wait. With 0 it only tries, and with None it waits forever.
         Raises:
             DeadlineExceeded: another program holds the lock after `wait_s`; `holder` in the detail names it.
             Unavailable: after `wait_s`, the group cannot tell, as it has no majority.
@@ -272,12 +274,12 @@ class RaftGroup:
         All keys are of one revision, whatever is written meanwhile.
 
         Args:
-            prefix: only keys that begin with it.
-            local, type: read from the nearest member, and convert the values, as in `get`.
-            timeout_s: seconds to wait for each 1,000 keys.
+            prefix: Include only keys that begin with this prefix.
+            local, type: Read from the nearest member, and convert the values, as in `get`.
+            timeout_s: The seconds to wait for each 1,000 keys.
         Raises:
             Compacted: that revision is not kept any more, after a pause of a minute or a change of the leader. Begin again.
-            NotFound, Unavailable, InvalidRequest: as `get`.
+            NotFound, Unavailable, InvalidRequest: see `get`.
         """
         wanted = None if type is None else PayloadType(type)
         async for page in self._pages(prefix, local=local, is_one_revision=True, timeout_s=timeout_s):
@@ -303,13 +305,13 @@ class RaftGroup:
         Once the group has answered, the watch waits for it whenever it is away.
 
         Args:
-            prefix: only keys that begin with it.
-            present: begin with the present values. False: begin with the next change.
-            after: begin with the first change after this revision, in place of the present values, and leave none out.
-            type: convert the values to this type, as in `get`. The value of a deleted key is None.
+            prefix: Include only keys that begin with this prefix.
+            present: Begin with the present values. With False, begin with the next change.
+            after: Begin with the first change after this revision, in place of the present values, and leave none out.
+            type: Convert the values to this type, as in `get`. The value of a deleted key is None.
         Raises:
-            Compacted: only with `after`: keys with the prefix may have had changes that are not kept any more, or the
-                group was founded anew.
+            Compacted: with `after`, keys with the prefix may have had changes that are not kept any more, or the group was
+                founded anew.
             NotFound: there is no such group when the watch begins.
             ConnectionLost: the client was closed, or has no connection when the watch begins.
             InvalidRequest: a value does not fit `type`; `revision` in the detail is the one of its write.
@@ -354,8 +356,8 @@ class RaftGroup:
         """The state of the group.
 
         Args:
-            node: the member that answers; empty: the one of the client's node, else the leader.
-            timeout_s: seconds to wait for the answer.
+            node: The member that answers. By default, the one at the client's node, or else the leader.
+            timeout_s: The seconds to wait for the answer.
         Raises:
             NotFound: there is no such group, or the node has no member of it.
         """
@@ -366,8 +368,8 @@ class RaftGroup:
         """Found the group: write it into the file of each node, and wait until all of them vote. It can be repeated.
 
         Args:
-            nodes: its members.
-            timeout_s: seconds to wait for the leader.
+            nodes: Its members.
+            timeout_s: The seconds to wait for the leader.
         Raises:
             Conflict: the group exists with other members, or a node has files of a former one: see `destroy`.
             NoSuchNode: a node cannot be reached; no file was changed.
@@ -379,13 +381,14 @@ class RaftGroup:
         """Give a node a copy, let it vote, and update the files of all members. It can be repeated.
 
         Args:
-            node: the new member, or a member whose machine was set up anew.
-            timeout_s: seconds to wait until it has caught up.
+            node: The new member, or a member whose machine was set up anew.
+            timeout_s: The seconds to wait until it has caught up.
         Returns:
-            `leader`, `members`, and as `pending` each `node` whose file is behind, with the `command` to run there.
+            The `leader` and the `members`. `pending` lists each `node` whose file is out of date, with the `command` to run
+            there.
         Raises:
             Conflict: no living majority would be left, or a node is of an older version.
-            PermissionDenied: as `create`.
+            PermissionDenied: see `create`.
             Unavailable: the group has no leader, or the node has not caught up in time. It stays a learner.
         """
         return await MemberChange(self._name, self._ask, timeout_s).add(node)
@@ -394,10 +397,10 @@ class RaftGroup:
         """Remove a member, and update the files as `add_member` does. Its copy stays on disk. It can be repeated.
 
         Args:
-            node: the member. It may lead, or be dead.
-            timeout_s: seconds to wait for the group.
+            node: The member. It may lead, or be dead.
+            timeout_s: The seconds to wait for the group.
         Raises:
-            Conflict, Unavailable: as `add_member`.
+            Conflict, Unavailable: see `add_member`.
             NotFound: the node is neither a member nor in the mesh.
         """
         return await MemberChange(self._name, self._ask, timeout_s).remove(node)
@@ -406,8 +409,8 @@ class RaftGroup:
         """Let a member lead, until the next election.
 
         Args:
-            node: the new leader.
-            timeout_s: seconds to wait until it leads.
+            node: The new leader.
+            timeout_s: The seconds to wait until it leads.
         Raises:
             Conflict: the node does not vote, or cannot be reached.
             Unavailable: it has not taken over in time.
@@ -419,8 +422,8 @@ class RaftGroup:
         the group stops.
 
         Args:
-            node: the restored machine; empty: the client's node.
-            timeout_s: seconds to wait until it serves.
+            node: The restored machine. By default, the client's node.
+            timeout_s: The seconds to wait until it serves.
         Raises:
             Conflict: another group of this name is in sight, or this one is not of `majula restore`.
         """
@@ -431,9 +434,10 @@ class RaftGroup:
         If the group still waits for some of its founders, it returns at once, without a `leader`.
 
         Args:
-            dbpath: directory of the copy, below the `data_dir` of the node; empty: `raft/` and the name of the group.
-            node: the new learner; empty: the client's node.
-            timeout_s: seconds to wait for the copy.
+            dbpath: The directory of the copy, below the `data_dir` of the node. By default, `raft/` followed by the name of the
+                group.
+            node: The new learner. By default, the client's node.
+            timeout_s: The seconds to wait for the copy.
         Raises:
             NotFound: there is no such group.
             Conflict: the node votes in the group, or its member cannot work.
@@ -447,10 +451,10 @@ class RaftGroup:
         """Remove a node as a learner of the group. Its copy stays on disk.
 
         Args:
-            node: the learner; empty: the client's node.
-            timeout_s: seconds to wait for the answer.
+            node: The learner. By default, the client's node.
+            timeout_s: The seconds to wait for the answer.
         Raises:
-            NotFound: the node is no learner of the group.
+            NotFound: the node is not a learner of the group.
             Conflict: the node votes in the group.
         """
         await self._ask(raft.LEAVE, raft.LeaveRequest(self._name), node=node, timeout_s=timeout_s)
@@ -461,11 +465,12 @@ class RaftGroup:
         It can be repeated.
 
         Args:
-            node: take it down only at this node.
-            dry_run: only find out what each node has.
-            timeout_s: seconds to wait for the nodes.
+            node: Take it down only at this node.
+            dry_run: Only find out what each node has.
+            timeout_s: The seconds to wait for the nodes.
         Returns:
-            as `nodes`, what each `node` had, and the folders `aside`. As `pending`, those that could not be asked.
+            A report. `nodes` says what each `node` had, with the folders `aside`. `pending` lists the nodes that could not be
+            asked.
         Raises:
             NotFound: no node has or had such a group.
             Conflict: a member is of an older version; nothing was changed.

@@ -109,25 +109,25 @@ class Rpc(Session):
         deadline passes. Cancelling the task cancels the handler, which may have finished by then.
 
         Args:
-            function: its registered name.
-            arguments: a map becomes keyword arguments, any other value the only argument.
-            timeout_s: seconds from now, more than 0, at most 3,600; includes the time until there is a connection.
-            provider: client id of the provider, `init` for the node's own functions; empty: the gateway chooses.
-            node: node of the provider; empty: any.
-            idempotent: running the function twice does no harm: another provider is tried when one is lost.
-            headers: strings for the application; the handler reads them from `majula.current_call()`.
-            type: convert the result to this type. None: no conversion.
-            retry: how to repeat an idempotent call after a temporary failure; None: never.
+            function: The registered name of the function.
+            arguments: A map becomes keyword arguments. Any other value becomes the only argument.
+            timeout_s: The seconds until the deadline, more than 0 and at most 3,600. They include the wait for a connection.
+            provider: The client id of the provider, or `init` for the node's own functions. By default, the gateway chooses.
+            node: The node of the provider. By default, it may be at any node.
+            idempotent: Declare that running the function twice does no harm. Another provider is then tried when one is lost.
+            headers: Strings for the application. The handler reads them from `majula.current_call()`.
+            type: Convert the result to this type. By default, nothing is converted.
+            retry: The rule for repeating an idempotent call after a temporary failure. With None, it is never repeated.
         Raises:
-            DeadlineExceeded: no answer in `timeout_s`; whether the handler ran is unknown.
-            NoProvider: no client offers `function`; reported at once, except around a restart.
+            DeadlineExceeded: no answer came in `timeout_s`; whether the handler ran is unknown.
+            NoProvider: no client offers `function`. This is reported at once, except around a restart.
             InvalidRequest: the arguments do not fit; the message names the place, as `$.order.price`. Or the handler raised
                 `CallRefused`. `data` has what it attached, or the errors of Pydantic.
             RemoteError: the handler raised an exception, whose type and message the error has; or the result does not fit `type`.
             ProviderLost: the provider disconnected before it answered.
             ConnectionLost: the connection broke before the answer; whether the handler ran is unknown.
             Overloaded: every provider is full.
-            LimitReached: too many calls of this client are open or wait for room.
+            LimitReached: too many calls of this client are open or wait for buffer space.
             TooLarge: the arguments or the result are over the node's `message_bytes`.
         Promise: docs/promises.md, P9 to P11. Wire: docs/protocol.md, frames CALL, RESULT, CANCEL.
         """
@@ -246,18 +246,17 @@ class Rpc(Session):
         The loop ends only if the generator has ended. Otherwise it raises, after the items that have come.
 
         Args:
-            function: its registered name.
-            arguments: a map becomes keyword arguments, any other value the only argument.
-            timeout_s: seconds for the whole stream, at most 3,600.
-            first_timeout_s: seconds for its first item; None: `timeout_s`.
-            provider: client id of the provider; empty: the gateway chooses.
-            node: node of the provider; empty: any.
-            idempotent: another provider is tried when one is lost before the first item.
-            headers: strings for the application; the handler reads them from `majula.current_call()`.
-            type: convert each item to this type. None: no conversion.
+            function: The registered name of the function.
+            arguments: A map becomes keyword arguments. Any other value becomes the only argument.
+            timeout_s: The seconds for the whole stream, at most 3,600.
+            first_timeout_s: The seconds for its first item. By default, `timeout_s`.
+            provider: The client id of the provider. By default, the gateway chooses.
+            node: The node of the provider. By default, it may be at any node.
+            idempotent: Try another provider if one is lost before the first item.
+            headers: Strings for the application. The handler reads them from `majula.current_call()`.
+            type: Convert each item to this type. By default, nothing is converted.
         Raises:
-            MajulaError: as `call`.
-        Promise: docs/promises.md, P77. Wire: docs/protocol.md, "Streamed results".
+            MajulaError: see `call`. Promise: docs/promises.md, P77. Wire: docs/protocol.md, "Streamed results".
         """
         batches = self._stream_batches(function, arguments, timeout_s, first_timeout_s, provider, node, idempotent, headers, type)
         async with aclosing(batches):
@@ -272,7 +271,7 @@ class Rpc(Session):
     def rpc(self, /, *, name: str = "", note: str = "", idempotent: bool = False) -> Callable[[F], F]: ...
 
     def rpc(self, function: F | None = None, /, *, name: str = "", note: str = "", idempotent: bool = False) -> Any:
-        """Decorator: offer a function, plain or async. Its signature becomes the metadata that `services` lists.
+        """Offer a plain or async function, as a decorator. Its signature becomes the metadata that `services` lists.
 
         It can be called when the gateway has read it: after `await client.flush()`. `register` also reports a refusal.
         """
@@ -297,15 +296,15 @@ class Rpc(Session):
         """Offer a function. It replaces an earlier one with that name. Returns when it can be called at this client's gateway.
 
         Args:
-            name: 1-128 bytes without control characters.
-            function: plain (must not block the loop) or async.
-            note: description for people; empty: the first line of the docstring.
-            idempotent: running it twice does no harm.
-            sync: return only when it can be called at every gateway of every reachable node.
-            timeout_s: seconds to wait, also for a connection.
+            name: The name of the function, of 1-128 bytes without control characters.
+            function: A plain function, which must not block the loop, or an async one.
+            note: A description for people. By default, the first line of the docstring.
+            idempotent: Declare that running it twice does no harm.
+            sync: Return only when it can be called at every gateway of every reachable node.
+            timeout_s: The seconds to wait, including the wait for a connection.
         Raises:
-            DeadlineExceeded: not active in time; the function is withdrawn.
-            InvalidRequest, PermissionDenied, LimitReached, Unavailable: the gateway's refusal.
+            DeadlineExceeded: the function was not active in time, and is withdrawn.
+            InvalidRequest, PermissionDenied, LimitReached, Unavailable: the gateway has refused the request.
         """
         deadline = self._running_loop().time() + check_timeout(timeout_s)
         described = self._describe(function, name=name, note=note, idempotent=idempotent)
@@ -339,8 +338,8 @@ class Rpc(Session):
         """Stop offering a function, and return when its running calls are answered. An unknown name is ignored.
 
         Args:
-            name: the name under which it was registered.
-            timeout_s: seconds to wait for the calls.
+            name: The name under which it was registered.
+            timeout_s: The seconds to wait for the calls.
         Raises:
             DeadlineExceeded: some still run, and go on.
         """

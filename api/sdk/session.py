@@ -189,9 +189,9 @@ class Session:
     async def close(self) -> None:
         """End the session for good: write published messages and results, fail open calls with ConnectionLost, cancel handlers.
 
-        An async callback may finish the message that it works on, for 2 s at most. Workers of stores hand their messages back,
-        as at their `stop`. After a burst of publications, it waits up to 30 s until the gateway has read them.
-        The log says what is cut off. `drain` finishes everything before.
+        An async callback may finish the message that it works on, for 2 s at most. Workers of stores hand their messages back, as
+        at their `stop`. After a burst of publications, it waits up to 30 s until the gateway has read them. The log says what is
+        cut off. To finish everything first, use `drain`.
         """
         with contextlib.suppress(ConnectionLost):
             self._running_loop()

@@ -33,17 +33,18 @@ StateName = Literal["connecting", "connected", "disconnected", "slow", "closed"]
 class State(Struct, frozen=True):
     """One change of a connection's state.
 
-    name: `connecting` (an attempt begins), `connected` (every subscription and function is active again), `disconnected` (the
-        client tries again by itself after `retry_in_s`), `slow` (messages were lost, because the program was too slow or on
-        their way to it; the connection goes on), `closed` (for good).
-    reason: one sentence; empty for `connecting` and `connected`.
-    retry_in_s: seconds until the next attempt, for `disconnected`.
-    dropped: number of dropped messages, for `slow`.
-    topic: the subscription whose queue was full, for `slow`; empty: the gateway dropped the messages.
-    code: the code of the error that has closed the client, for `closed`; `unauthorized` if its token is no longer accepted.
-    between_nodes: for `slow`: the messages were lost on the way from another node, and this program was not too slow. Their
-        topics are not known, so it may have missed none. A gateway up to 0.4.0 never sets this.
-    count_unknown: for `slow`: any number of messages may be lost, also none. `dropped` is at least 1, but is not their number.
+    name: The state. With `connecting`, an attempt begins. With `connected`, every subscription and function is active again. With
+        `disconnected`, the client tries again by itself after `retry_in_s`. With `slow`, messages were lost because the program
+        was too slow, or on their way to it, and the connection goes on. `closed` is final.
+    reason: The reason, in one sentence. It is empty for `connecting` and `connected`.
+    retry_in_s: The seconds until the next attempt, for `disconnected`.
+    dropped: The number of dropped messages, for `slow`.
+    topic: The subscription whose queue was full, for `slow`. It is empty if the gateway dropped the messages.
+    code: The code of the error that has closed the client, for `closed`. It is `unauthorized` if its token is no longer accepted.
+    between_nodes: For `slow`, whether the messages were lost on the way from another node, and this program was not too slow.
+        Their topics are not known, so it may have missed none. A gateway up to 0.4.0 never sets this.
+    count_unknown: For `slow`, whether the number of lost messages is unknown. It may even be 0. `dropped` is then at least 1, but
+        is not their number.
     """
 
     name: StateName
@@ -60,23 +61,33 @@ StateCallback = Callable[[State], object]
 
 
 class Statistics(Struct, frozen=True):
-    """A snapshot. The counters start when the client is made.
+    """A snapshot of a client's counters. The counters start when the client is made.
 
-    phase: the phase of the session: normally `open`, else `dialling`, `greeting`, `restoring`, `leaving`, `waiting` or `closed`.
-    connections: connections made so far. reconnects: those that replaced another one.
-    rtt_ms: round trip of the last PING, which `flush` sends; 0: none yet.
-    published_messages: messages that are written, or waiting in the buffer. received_messages: messages for subscriptions.
-    sent_bytes, received_bytes: size of all frames, without the transport's own framing and TLS.
-    waiting_bytes: bytes in the buffer.
-    slow_notices: how often the state `slow` was reported. dropped_messages: the sum of its `dropped`.
-    refused: frames that the gateway refused, and that no call of this client waited for.
-    wishes: subscriptions and functions that the program wants. requests: requests without an answer yet.
-    open_calls: calls of this program without an answer yet. running_calls: calls that this program is answering.
-    served_calls, failed_calls: calls that this program answered with a result, and with an error of the handler.
-    private_sent: private messages of this client. private_delivered, private_undelivered: those with this outcome; `written`
-        counts as delivered. private_unacknowledged: those without an outcome yet.
-    private_received: private messages to this client. private_queued: those that wait for the program. private_repeated:
-        duplicates, which were dropped. private_failures: exceptions of the callback for private messages.
+    phase: The phase of the session. It is normally `open`, and otherwise `dialling`, `greeting`, `restoring`, `leaving`,
+        `waiting` or `closed`.
+    connections: The number of connections that were made so far.
+    reconnects: The number of connections that replaced another one.
+    rtt_ms: The round trip of the last PING, which `flush` sends. It is 0 before the first one.
+    published_messages: The number of messages that are written, or wait in the buffer.
+    received_messages: The number of messages for subscriptions.
+    sent_bytes, received_bytes: The size of all frames, without the transport's own framing and TLS.
+    waiting_bytes: The bytes in the buffer.
+    slow_notices: The number of times that the state `slow` was reported.
+    dropped_messages: The sum of `dropped` in these reports.
+    refused: The number of frames that the gateway refused, and that no call of this client waited for.
+    wishes: The number of subscriptions and functions that the program wants.
+    requests: The number of requests without an answer yet.
+    open_calls: The number of this program's calls without an answer yet.
+    running_calls: The number of calls that this program is answering.
+    served_calls: The number of calls that this program answered with a result.
+    failed_calls: The number of calls that it answered with an error of the handler.
+    private_sent: The number of private messages that this client has sent.
+    private_delivered, private_undelivered: The number of sent messages with this outcome. `written` counts as delivered.
+    private_unacknowledged: The number of sent messages without an outcome yet.
+    private_received: The number of private messages to this client.
+    private_queued: The number of received messages that wait for the program.
+    private_repeated: The number of duplicates, which were dropped.
+    private_failures: The number of exceptions of the callback for private messages.
     """
 
     phase: str

@@ -92,10 +92,10 @@ class Subscription:
     `on_state` as `slow`. Each message is handled in a fresh copy of the `contextvars` context in which the program subscribed.
 
     Attributes:
-        topic, pattern, queue: the values that the program subscribed with.
-        received: number of messages, including dropped ones.
-        dropped: number of messages that were dropped because the queue of this subscription was full.
-        failures: number of exceptions of the callback, and of messages that do not fit the type. The subscription goes on.
+        topic, pattern, queue: The values that the program subscribed with.
+        received: The number of messages, including dropped ones.
+        dropped: The number of messages that were dropped because the queue of this subscription was full.
+        failures: The number of exceptions of the callback, and of messages that do not fit the type. The subscription goes on.
     """
 
     def __init__(
@@ -155,7 +155,7 @@ class Subscription:
 
     @property
     def queued(self) -> int:
-        """Number of waiting messages."""
+        """The number of waiting messages."""
         return len(self._queue)
 
     @property
@@ -165,7 +165,8 @@ class Subscription:
 
     @property
     def unhandled(self) -> int:
-        """Number of received messages that the callback has not finished. 0 without a callback: an iterator still gets them."""
+        """The number of received messages that the callback has not finished. It is 0 without a callback, because an iterator
+        still gets them."""
         if self._consumer is None:
             return 0
         is_busy = not self._consumer.done() and not self._waiters
@@ -200,9 +201,9 @@ class Subscription:
         """Return the next message, without a loop.
 
         Args:
-            timeout_s: seconds to wait; None: no limit.
+            timeout_s: The seconds to wait. With None, there is no limit.
         Raises:
-            DeadlineExceeded: no message in time.
+            DeadlineExceeded: no message came in time.
             ConnectionLost: the subscription has ended, and no message waits.
             MajulaError: the gateway withdrew the subscription.
         """
@@ -241,7 +242,7 @@ class Subscription:
         Without a callback, return when no further message comes. An iterator gets the queued ones, then it ends.
 
         Args:
-            timeout_s: seconds to wait for the callback.
+            timeout_s: The seconds to wait for the callback.
         Raises:
             DeadlineExceeded: messages are left; the callback does not get them any more.
         """

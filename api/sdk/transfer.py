@@ -24,7 +24,7 @@ _PAUSE_S = 0.2
 
 
 class Transfer:
-    """A file transfer; made by `client.upload`, `client.download` and `client.watch_transfer`.
+    """A file transfer. It is made by `client.upload`, `client.download` and `client.watch_transfer`.
 
     `await` returns its last `TransferLine`, and `async for` gives one at each change. Both raise the error of a transfer that has
     failed or was cancelled, and both outlast lost connections and restarts of the node. The transfer goes on if the program stops

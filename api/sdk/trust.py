@@ -35,14 +35,14 @@ class UnknownCertificate(Distrusted):
 
 
 class Trust(Struct, frozen=True):
-    """How a client verifies its gateway.
+    """The settings with which a client verifies its gateway.
 
-    ca_file: PEM file of the authorities that may have signed a gateway's certificate; empty: the system's.
-    pin: SHA-256 of the gateway's certificate in hexadecimal, colons allowed. Only this certificate is accepted, whatever its
-        authority, name and dates.
-    server_name: the name in the certificate; empty: the host of the address.
-    node_user: name or number of a further user whose process may answer at a `unix:` address, beside this user and root.
-    plaintext: allow the token without TLS to other machines. MAJULA_PLAINTEXT=1 allows it too.
+    ca_file: A PEM file of the authorities that may have signed a gateway's certificate. By default, the system's authorities.
+    pin: The SHA-256 of the gateway's certificate in hexadecimal, with or without colons. Only this certificate is accepted,
+        whatever its authority, name and dates.
+    server_name: The name that the certificate must have. By default, the host of the address.
+    node_user: The name or number of a further user whose process may answer at a `unix:` address, beside this user and root.
+    plaintext: Allow the token without TLS to other machines. MAJULA_PLAINTEXT=1 allows it too.
     """
 
     ca_file: str = ""

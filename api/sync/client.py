@@ -55,28 +55,28 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Add a proxy, or replace it as a whole. Returns when it is served.
 
         Args:
-            name: the name of the proxy.
-            hosts: its host names; `*.example.org` too.
-            targets: the services: `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
+            name: The name of the proxy.
+            hosts: The host names that it serves. A wildcard such as `*.example.org` is allowed.
+            targets: The services. Each is `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
                 `majula.proxy.operations`.
-            path: it serves this path and those below it.
-            strip: the service gets the path without this prefix.
-            strategy: how a target is chosen; `client` keeps one address at one target.
-            check: a path that must answer with a status below 400. Without it, connecting suffices.
-            check_interval_s: seconds between the checks of a target.
-            check_timeout_s: seconds that one check may take.
-            check_failures: this many failed checks in a row take a target out.
-            idle_timeout_s: silence after which a request or WebSocket is cut; `timeout_s` of the entry.
-            networks: the networks that may use it, by default all.
-            verify: check the certificate of `https` targets.
-            tls_name: the name in that certificate, by default their host.
-            user: the name that visitors give with the password, by default `guest`.
-            password: the password that visitors need. If it is empty, they need none, or the current one if `user` is given.
-            grpc: the targets speak gRPC.
-            rewrite_host: the service gets its own address in the header `Host`, so its check of that name keeps nobody out.
-            dry_run: check everything, and change nothing.
-            node: the node of the proxy, by default this client's.
-            timeout_s: seconds to wait for the answer.
+            path: The path that the proxy serves, with all paths below it.
+            strip: Remove the prefix `path` before a request goes to the service.
+            strategy: The way in which a target is chosen. With `client`, each visitor's address stays at one target.
+            check: A path that must answer with a status below 400. Without it, connecting suffices.
+            check_interval_s: The seconds between the checks of a target.
+            check_timeout_s: The seconds that one check may take.
+            check_failures: The number of failed checks in a row after which a target gets no requests.
+            idle_timeout_s: The silence after which a request or WebSocket is closed. It is `timeout_s` of the entry.
+            networks: The networks that may use it, by default all.
+            verify: Check the certificate of `https` targets.
+            tls_name: The name in that certificate, by default their host.
+            user: The name that visitors give with the password, by default `guest`.
+            password: The password that visitors need. If it is empty, they need none, or the current one if `user` is given.
+            grpc: Speak gRPC to the targets.
+            rewrite_host: Send the service its own address in the header `Host`. Its check of that name then keeps nobody out.
+            dry_run: Check everything, and change nothing.
+            node: The node of the proxy, by default this client's.
+            timeout_s: The seconds to wait for the answer.
         Raises:
             InvalidRequest: a value is malformed, or a service is not exposed.
             Conflict: another proxy has the same host and path.
@@ -113,7 +113,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Return a handle for the keys and values of a Raft group. `raft_groups` lists the groups.
 
         Args:
-            group: name of the group, as the configuration of its nodes has it.
+            group: The name of the group, as the configuration of its nodes has it.
         """
         return RaftGroup(self._thread.call(self._async.raft, group), self._thread)
 
@@ -121,7 +121,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Return a handle for a store of messages at any node of the mesh. `stores` lists those of a node.
 
         Args:
-            name: the name of the store, as the configuration of its node has it.
+            name: The name of the store, as the configuration of its node has it.
         """
         return Store(self._thread.call(self._async.store, name), self._thread)
 
@@ -151,23 +151,25 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         engine is `nats`. A local store of another node is created too, but this client cannot use it.
 
         Args:
-            name: 1 to 59 letters, digits, _ and -.
-            kind: a `queue`, the default, deletes what is done; a `log` keeps it.
+            name: The name of the store, of 1 to 59 letters, digits, _ and -.
+            kind: A `queue`, the default, deletes messages that are done. A `log` keeps them.
             engine: `sqlite`, the default, or `nats` for JetStream.
-            max_bytes: beyond this size, a queue refuses messages, and a log drops its oldest. Default: 1 GiB.
-            max_age_s: older messages are deleted. Default: 0, never.
-            ack_s: a message is delivered again if its worker is silent for so long. Default: 30.
-            attempts: failures before a message is a dead letter, or 0 for no limit. Default: 5.
-            replicas: copies in JetStream. Default: 3.
-            capture: topics and patterns whose publications are stored too.
-            forward: the store to which the messages move on: of the mesh, or of JetStream if the node has the section `nats`.
-            local: only the programs of its node reach it, so every node may have one of this name. Default: false.
-            schedules: they add jobs at set times; each has `name`, `cron` and `topic`, and may have `timezone`, `payload` and
-                `shared`. If those of an existing store differ, they stay, and the client logs the warning `schedules.differ`.
-            update_schedules: add or replace the given schedules by their names instead. The store keeps its other schedules.
+            max_bytes: Beyond this size, a queue refuses messages, and a log drops its oldest. Default: 1 GiB.
+            max_age_s: Messages are deleted at this age. By default, or with 0, age is not limited.
+            ack_s: A message is delivered again if its worker is silent for this many seconds. Default: 30.
+            attempts: The number of failures that make a message a dead letter, or 0 for no limit. Default: 5.
+            replicas: The number of copies in JetStream. Default: 3.
+            capture: Topics and patterns whose publications are stored too.
+            forward: The store to which the messages move on. It is in the mesh, or in JetStream if the node has the section
+                `nats`.
+            local: Let only the programs of its node reach it. Then every node may have one of this name. Default: false.
+            schedules: The schedules that add jobs at set times. Each has `name`, `cron` and `topic`, and may have `timezone`,
+                `payload` and `shared`. If those of an existing store differ, they stay, and the client logs the warning
+                `schedules.differ`.
+            update_schedules: Add or replace the given schedules by their names instead. The store keeps its other schedules.
                 It restarts only if one differs.
-            node: the node that offers the store, by default this client's.
-            timeout_s: seconds to wait for each of its steps.
+            node: The node that offers the store, by default this client's.
+            timeout_s: The seconds to wait for each of its steps.
         Raises:
             Conflict: the store exists with another kind or other values of these settings, or at another node.
             InvalidRequest, ConfigError: a setting is invalid, or another node offers `NAME-dead`; nothing was changed.
@@ -202,12 +204,12 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         """Move dead letters back to their store, with the ids of their jobs. If it is interrupted, nothing is lost: repeat it.
 
         Args:
-            name: the name of the store, or of its dead letters.
-            sequences: the sequence numbers of the dead letters, by default all that exist now.
-            node: the node that offers the store, by default this client's.
-            timeout_s: seconds to wait for each of its requests.
+            name: The name of the store, or of its dead letters.
+            sequences: The sequence numbers of the dead letters, by default all that exist now.
+            node: The node that offers the store, by default this client's.
+            timeout_s: The seconds to wait for each of its requests.
         Returns:
-            `moved`, a number; `refused`, the letters that cannot go back; `missing`, the sequences that no letter has.
+            The number of `moved` letters, the `refused` ones that cannot go back, and the `missing` sequences that no letter has.
         Raises:
             LimitReached: the queue is full. The detail of every error has the three fields, as far as they are known.
             NotFound: the node has no such store, or the store has no dead letters of its own.
@@ -219,10 +221,10 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         unchanged.
 
         Args:
-            name: the name of the store; its dead letters are another store.
-            file: the path of the copy. Only its owner may read it. One that exists is replaced.
-            node: the node that offers the store, by default this client's.
-            timeout_s: seconds to wait for each of its requests.
+            name: The name of the store. Its dead letters are another store.
+            file: The path of the copy. Only its owner may read it. One that exists is replaced.
+            node: The node that offers the store, by default this client's.
+            timeout_s: The seconds to wait for each of its requests.
         Raises:
             InvalidRequest: the file cannot be written or is one of a node, or the store is on JetStream.
             Unavailable: the store is damaged, if the detail has `damage`.

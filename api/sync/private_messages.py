@@ -34,22 +34,25 @@ class PrivateMessages(Requests):
         Ctrl-C only ends the waiting.
 
         Args:
-            client: id of the receiver.
-            payload: bytes, sent as they are, or any value that msgpack can encode.
-            node: the receiver's node; empty: this client's if the receiver is there, otherwise the one that has it.
-            ttl_s: seconds in which it may be delivered, more than 0, at most 3,600.
-            wait_s: seconds after which to return `pending`; None: wait for the outcome. Waiting for room in the buffer does not
-                count.
-            headers: strings for the application.
+            client: The id of the receiver.
+            payload: Bytes, which are sent as they are, or any value that msgpack can encode.
+            node: The receiver's node. By default, this client's node if the receiver is there, and otherwise the node that has
+                it.
+            ttl_s: The seconds in which it may be delivered, more than 0 and at most 3,600.
+            wait_s: The seconds after which to return `pending`. With None, it waits for the outcome. Waiting for space in the
+                buffer does not count.
+            headers: Strings for the application.
         Returns:
-            `delivered`: the receiver's SDK has it. `written`: it was written to the socket of a receiver that does not
-            acknowledge (plain HTTP, the Go API). `pending`: neither after `wait_s`.
+            The outcome. It is `delivered` if the receiver's SDK has the message, and `written` if the message was written to the
+            socket of a receiver that does not acknowledge (plain HTTP, the Go API). It is `pending` if neither is true after
+            `wait_s`.
         Raises:
-            NoRoute: no client had that id for 5 s, or for `ttl_s` if that is less; or several other nodes had one: `nodes` names
-                them.
+            NoRoute: no client had that id for 5 s, or for `ttl_s` if that is less. Or several other nodes had one, and `nodes`
+                names them.
             NoSuchNode: `node` cannot be reached.
-            Expired: not acknowledged in `ttl_s`; whether it was received is unknown.
-            Overloaded: 1,024 messages or 4 MiB to that client waited for their receipts during all of `ttl_s`; not sent.
+            Expired: the message was not acknowledged in `ttl_s`; whether it was received is unknown.
+            Overloaded: 1,024 messages or 4 MiB to that client waited for their receipts during all of `ttl_s`. The message was
+                not sent.
             PermissionDenied: `scope` names the missing permission.
             InvalidRequest, TooLarge: the message cannot be sent.
             ConnectionLost: the client was closed; whether it was received is unknown.
@@ -66,14 +69,14 @@ class PrivateMessages(Requests):
         ttl_s: float = DEFAULT_TTL_S,
         headers: dict[str, str] | None = None,
     ) -> Future[str]:
-        """`send` that never waits.
+        """Send like `send`, but never wait.
 
         Returns:
             A future. Its result is `delivered`, `written`, `expired`, `no_route`, the code of a refusal, or `unknown` if the
             client was closed before. It never has an exception, so you may ignore it.
         Raises:
             Overloaded: 1,024 messages or 4 MiB to that client, or 64 MiB to all, wait for their receipts; nothing was queued.
-            InvalidRequest, TooLarge, ConnectionLost: as `send`.
+            InvalidRequest, TooLarge, ConnectionLost: see `send`.
         """
         return self._thread.future(self._async.send_nowait, client, payload, node=node, ttl_s=ttl_s, headers=headers)
 
@@ -89,14 +92,14 @@ class PrivateMessages(Requests):
         """Send a private message to every other client of a node, or of all nodes.
 
         Args:
-            payload, ttl_s, headers: the same as in `send`.
-            node: the node whose clients get it; empty: all nodes.
-            wait_s: seconds to wait for acknowledgements.
+            payload, ttl_s, headers: The same as in `send`.
+            node: The node whose clients get it. By default, the clients of all nodes get it.
+            wait_s: The seconds to wait for acknowledgements.
         Returns:
-            How many of `of` clients have the message (`delivered`), or had it written to their sockets (`written`).
+            The counts. Out of `of` clients, `delivered` have the message, and `written` had it written to their sockets.
         Raises:
             ConnectionLost: there is no connection, or it broke; some clients may have the message.
-            PermissionDenied, InvalidRequest, Overloaded: the gateway's refusal.
+            PermissionDenied, InvalidRequest, Overloaded: the gateway has refused the request.
         """
         return self._thread.wait(self._async.broadcast(payload, node=node, ttl_s=ttl_s, wait_s=wait_s, headers=headers))
 

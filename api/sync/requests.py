@@ -29,19 +29,19 @@ class Requests(Session):
         """Perform any declared operation. The other methods for operations call this one.
 
         Args:
-            operation: an operation from `majula.<package>.operations`; one that travels as a REQUEST.
-            request: an instance of the operation's `request` type.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            operation: An operation from `majula.<package>.operations` that travels as a REQUEST.
+            request: An instance of the operation's `request` type.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
             An instance of the operation's `answer` type, or None where it has none.
         Raises:
             ConnectionLost: there is no connection, or it broke.
-            DeadlineExceeded: no answer in `timeout_s`; whether the operation was performed is unknown.
+            DeadlineExceeded: no answer came in `timeout_s`; whether the operation was performed is unknown.
             Unavailable: the role that answers is not running just now.
             NoSuchNode: `node` is unknown or cannot be reached.
             PermissionDenied: the token lacks the scope that `scope` names, or `node` refuses clients of other nodes.
-            MajulaError: another refusal of the node.
+            MajulaError: the node has refused the request for another reason.
         """
         return self._thread.wait(self._async.ask(operation, request, node=node, timeout_s=timeout_s))
 
@@ -50,8 +50,8 @@ class Requests(Session):
     ) -> tuple[Service, ...]:
         """List the functions that can be called now, on any node, by provider and name. Empty arguments match everything.
 
-        A node lists functions of the provider `init` only for itself. offset: number of functions to skip. limit: maximum number
-        of functions; 0: all.
+        A node lists functions of the provider `init` only for itself. `offset` is the number of functions to skip. `limit` is the
+        maximum number of functions, and by default all are listed.
         """
         return self._thread.wait(
             self._async.services(provider, function, node=node, offset=offset, limit=limit, timeout_s=timeout_s)
@@ -63,11 +63,11 @@ class Requests(Session):
         """List the last events of the node, the newest last. To follow new ones, subscribe to `$SYS.>`.
 
         Args:
-            name: a name such as `client.connected`, or a pattern such as `client.*`; empty: all.
-            after: list only events with a higher number.
-            limit: maximum number of events.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: A name such as `client.connected`, or a pattern such as `client.*`. By default, all events are listed.
+            after: List only events with a higher number.
+            limit: The maximum number of events.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         return self._thread.wait(self._async.events(name, after=after, limit=limit, node=node, timeout_s=timeout_s))
 
@@ -81,11 +81,11 @@ class Requests(Session):
         """Record the messages between a role and other actors. Payloads are never shown.
 
         Args:
-            role: name of the role.
-            for_s: seconds to listen, at most 60.
-            limit: maximum number of lines, at most 1,024.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer, in addition to `for_s`.
+            role: The name of the role.
+            for_s: The seconds to listen, at most 60.
+            limit: The maximum number of lines, at most 1,024.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer, in addition to `for_s`.
         """
         return self._thread.wait(self._async.debug_tap(role, for_s=for_s, limit=limit, node=node, timeout_s=timeout_s))
 
@@ -95,30 +95,30 @@ class Requests(Session):
         """List the nodes of the mesh by id, with their health, reachability, cost and load.
 
         Args:
-            all: also absent members, with `last_seen`.
-            measure: ping up to 64 nodes that are behind others or idle, for `rtt_ms` and health. This takes up to a second.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            all: Also list absent members, with `last_seen`.
+            measure: Ping up to 64 nodes that are behind others or idle, for `rtt_ms` and health. This takes up to a second.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         return self._thread.wait(self._async.nodes(all=all, measure=measure, node=node, timeout_s=timeout_s))
 
     def links(self, peer: str = "", *, node: str = "", timeout_s: float = ASK_S) -> tuple[LinkLine, ...]:
-        """List the links of a node with state, round trip, loss, queue and rates; also channels without a link.
+        """List the links of a node with their state, round trip, loss, queue and rates, and the channels without a link.
 
         Args:
-            peer: only links to this node; empty: all.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            peer: List only the links to this node. By default, all are listed.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         return self._thread.wait(self._async.links(peer, node=node, timeout_s=timeout_s))
 
     def routes(self, destination: str = "", *, node: str = "", timeout_s: float = ASK_S) -> tuple[RouteLine, ...]:
-        """List the routes of a node to the others: next hop, cost, whole path.
+        """List the routes of a node to the others, with next hop, cost and whole path.
 
         Args:
-            destination: only the route to this node; empty: all.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            destination: List only the route to this node. By default, all are listed.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         return self._thread.wait(self._async.routes(destination, node=node, timeout_s=timeout_s))
 
@@ -126,9 +126,9 @@ class Requests(Session):
         """List the entries of the audit log, the newest first.
 
         Args:
-            before: list only entries with a lower number. 0: from the newest.
-            limit: maximum number of entries, at most 1,024.
-            timeout_s: seconds to wait for the answer.
+            before: List only entries with a lower number. By default, the list begins with the newest entry.
+            limit: The maximum number of entries, at most 1,024.
+            timeout_s: The seconds to wait for the answer.
         """
         return self._thread.wait(self._async.audit(before=before, limit=limit, timeout_s=timeout_s))
 
@@ -140,8 +140,8 @@ class Requests(Session):
         """List the configured channels in the order of the file. `links` shows their state.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         return self._thread.wait(self._async.channels(node=node, timeout_s=timeout_s))
 
@@ -149,8 +149,8 @@ class Requests(Session):
         """List the tunnels of a node, with their connections and last errors.
 
         Args:
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         """
         return self._thread.wait(self._async.tunnels(node=node, timeout_s=timeout_s))
 
@@ -158,11 +158,11 @@ class Requests(Session):
         """Connect to the service of a tunnel once.
 
         Args:
-            name: the name of the tunnel.
-            node: the node of the mesh that answers; empty: this client's.
-            timeout_s: seconds to wait for the answer.
+            name: The name of the tunnel.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
         Returns:
-            The reason why the service cannot be reached; empty: it can.
+            The reason why the service cannot be reached. It is empty if the service can be reached.
         Raises:
             NotFound: there is no such tunnel.
         """

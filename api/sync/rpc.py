@@ -64,25 +64,25 @@ class Rpc(Session):
         deadline passes. Ctrl-C cancels the handler, which may have finished by then.
 
         Args:
-            function: its registered name.
-            arguments: a map becomes keyword arguments, any other value the only argument.
-            timeout_s: seconds from now, more than 0, at most 3,600; includes the time until there is a connection.
-            provider: client id of the provider, `init` for the node's own functions; empty: the gateway chooses.
-            node: node of the provider; empty: any.
-            idempotent: running the function twice does no harm: another provider is tried when one is lost.
-            headers: strings for the application; the handler reads them from `majula.current_call()`.
-            type: convert the result to this type. None: no conversion.
-            retry: how to repeat an idempotent call after a temporary failure; None: never.
+            function: The registered name of the function.
+            arguments: A map becomes keyword arguments. Any other value becomes the only argument.
+            timeout_s: The seconds until the deadline, more than 0 and at most 3,600. They include the wait for a connection.
+            provider: The client id of the provider, or `init` for the node's own functions. By default, the gateway chooses.
+            node: The node of the provider. By default, it may be at any node.
+            idempotent: Declare that running the function twice does no harm. Another provider is then tried when one is lost.
+            headers: Strings for the application. The handler reads them from `majula.current_call()`.
+            type: Convert the result to this type. By default, nothing is converted.
+            retry: The rule for repeating an idempotent call after a temporary failure. With None, it is never repeated.
         Raises:
-            DeadlineExceeded: no answer in `timeout_s`; whether the handler ran is unknown.
-            NoProvider: no client offers `function`; reported at once, except around a restart.
+            DeadlineExceeded: no answer came in `timeout_s`; whether the handler ran is unknown.
+            NoProvider: no client offers `function`. This is reported at once, except around a restart.
             InvalidRequest: the arguments do not fit; the message names the place, as `$.order.price`. Or the handler raised
                 `CallRefused`. `data` has what it attached, or the errors of Pydantic.
             RemoteError: the handler raised an exception, whose type and message the error has; or the result does not fit `type`.
             ProviderLost: the provider disconnected before it answered.
             ConnectionLost: the connection broke before the answer; whether the handler ran is unknown.
             Overloaded: every provider is full.
-            LimitReached: too many calls of this client are open or wait for room.
+            LimitReached: too many calls of this client are open or wait for buffer space.
             TooLarge: the arguments or the result are over the node's `message_bytes`.
         Promise: docs/promises.md, P9 to P11. Wire: docs/protocol.md, frames CALL, RESULT, CANCEL.
         """
@@ -136,15 +136,15 @@ class Rpc(Session):
         """Offer a function. It replaces an earlier one with that name. Returns when it can be called at this client's gateway.
 
         Args:
-            name: 1-128 bytes without control characters.
-            function: a plain function; it runs in a callback thread.
-            note: description for people; empty: the first line of the docstring.
-            idempotent: running it twice does no harm.
-            sync: return only when it can be called at every gateway of every reachable node.
-            timeout_s: seconds to wait, also for a connection.
+            name: The name of the function, of 1-128 bytes without control characters.
+            function: A plain function. It runs in a callback thread.
+            note: A description for people. By default, the first line of the docstring.
+            idempotent: Declare that running it twice does no harm.
+            sync: Return only when it can be called at every gateway of every reachable node.
+            timeout_s: The seconds to wait, including the wait for a connection.
         Raises:
-            DeadlineExceeded: not active in time; the function is withdrawn.
-            InvalidRequest, PermissionDenied, LimitReached, Unavailable: the gateway's refusal.
+            DeadlineExceeded: the function was not active in time, and is withdrawn.
+            InvalidRequest, PermissionDenied, LimitReached, Unavailable: the gateway has refused the request.
         """
         self._thread.wait(
             self._async.register(
@@ -160,8 +160,8 @@ class Rpc(Session):
         """Stop offering a function, and return when its running calls are answered. An unknown name is ignored.
 
         Args:
-            name: the name under which it was registered.
-            timeout_s: seconds to wait for the calls.
+            name: The name under which it was registered.
+            timeout_s: The seconds to wait for the calls.
         Raises:
             DeadlineExceeded: some still run, and go on.
         """

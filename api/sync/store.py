@@ -19,7 +19,7 @@ from majula.store.operations import How, NewMessage, Selection, Start
 
 
 class Store(Wrapper[asynchronous.Store]):
-    """A queue or log of messages on disk, at any node of the mesh; made by `client.store(name)`.
+    """A queue or log of messages on disk, at any node of the mesh. It is made by `client.store(name)`.
 
     A request is repeated until its `timeout_s` while the store is away or busy. After that it raises the last error: `NoProvider`
     if no node offers the store. Promises: docs/guides/stores.md.
@@ -43,27 +43,29 @@ class Store(Wrapper[asynchronous.Store]):
         """Store a message, and return its sequence number once the store has confirmed it.
 
         Args:
-            topic: what the message is about: no blanks, wildcards or empty levels. Subscribers do not get the message.
-            payload: bytes, or any value that msgpack can encode.
-            id: a message with the same id is not stored again within two minutes. Empty: a random one.
-            headers: strings for the application.
-            delay_s: no worker gets it before so many seconds have passed, at most 366 days. Only for a queue on SQLite.
-            timeout_s: seconds to keep trying, at most 120.
+            topic: The topic of the message, without blanks, wildcards or empty levels. Subscribers do not get the message.
+            payload: Bytes, or any value that msgpack can encode.
+            id: The id of the message. Within two minutes, a message with the same id is not stored again. By default, a random
+                id.
+            headers: Strings for the application.
+            delay_s: The seconds that must pass before a worker gets the message, at most 366 days. Only a queue on SQLite
+                supports a delay.
+            timeout_s: The seconds to keep trying, at most 120.
         Raises:
             LimitReached: the queue is full.
             DiskFull, TooLarge, InvalidRequest, PermissionDenied: the message was refused.
-            NoProvider, Unavailable, DeadlineExceeded: no confirmation in time. If `outcome` in the detail is `unknown`, the
+            NoProvider, Unavailable, DeadlineExceeded: no confirmation came in time. If `outcome` in the detail is `unknown`, the
                 message may be stored; `ids` there has the id with which to repeat it.
         """
         return self._thread.wait(self._async.append(topic, payload, id=id, headers=headers, delay_s=delay_s, timeout_s=timeout_s))
 
     def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = PATIENCE_S) -> list[int]:
-        """Store up to 256 messages in order, with one call, and return their sequence numbers. Raises as `append`.
+        """Store up to 256 messages in order, with one call, and return their sequence numbers. It raises the errors of `append`.
 
         Args:
-            messages: `majula.NewMessage(topic, payload)` each, with `id`, `headers` and `delay_s` as for `append`; together
-                at most `message_bytes`. After an error, some may be stored.
-            timeout_s: seconds to keep trying, at most 120.
+            messages: The messages. Each is a `majula.NewMessage(topic, payload)`, with `id`, `headers` and `delay_s` as for
+                `append`. Together they may have at most `message_bytes`. After an error, some may be stored.
+            timeout_s: The seconds to keep trying, at most 120.
         """
         return self._thread.wait(self._async.append_many(messages, timeout_s=timeout_s))
 
@@ -91,23 +93,27 @@ class Store(Wrapper[asynchronous.Store]):
         A message that has lost two workers runs alone: the client's other handlers of stores finish first, for `ack_s` at most.
 
         Args:
-            consumer: the name under which the store keeps the progress. Workers with the same name share the messages.
-            handler: a plain function; it runs in a callback thread.
-            type: payloads are checked and converted to it. One that does not fit is a failure, and the handler is not called.
-            concurrency: most messages that this worker handles at one time, 1 to 1,000. It fetches no more than that, and
+            consumer: The name under which the store keeps the progress. Workers with the same name share the messages.
+            handler: A plain function. It runs in a callback thread.
+            type: The type to which payloads are checked and converted. One that does not fit is a failure, and the handler is not
+                called.
+            concurrency: The maximum number of messages that this worker handles at one time, 1 to 1,000.
+                It fetches no more than that, and
                 without `processes` no more than `threads` of the client. Functions and callbacks do not share its threads.
-            start: where a new consumer of a log begins: `first`, `new`, or a sequence number.
-            backoff_s: the pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
-            handler_timeout_s: None: no limit. Else seconds after which the attempt fails. Its thread goes
+            start: The place at which a new consumer of a log begins. It is `first`, `new`, or a sequence number.
+            backoff_s: The pause after the first failure of a message. It doubles with each attempt, up to 256 times as long.
+            handler_timeout_s: The seconds after which the attempt fails. Its thread goes
                 on, and counts against `concurrency` until it returns. Its result is ignored.
-            processes: run the handler in `concurrency` spawned child processes. One that dies fails only its own job. At
+                By default, an attempt has no time limit.
+            processes: Run the handler in `concurrency` spawned child processes. One that dies fails only its own job. At
                 `handler_timeout_s`, the handler gets `SystemExit` and 5 s to clean up, and its child is then killed; on Windows,
                 at once. The handler is a plain function at the top level of a module, and the program starts below
                 `if __name__ == "__main__":`. Context variables do not reach a child. While jobs are short, up to 64 more are
                 fetched; those that cannot begin within a second are handed back.
-            initializer: with `processes`, a function that each child calls before it imports the handler, as `django.setup`.
-            jobs_per_child: with `processes`, a child exits after this many jobs, and a new one replaces it. None: no limit.
-            timeout_s: seconds to wait for the store at the beginning.
+            initializer: With `processes`, a function that each child calls before it imports the handler, as `django.setup`.
+            jobs_per_child: With `processes`, a child exits after this many jobs, and a new one replaces it. By default, there is
+                no limit.
+            timeout_s: The seconds to wait for the store at the beginning.
         Raises:
             Conflict: the store is a queue, and has a consumer of another name.
             NoProvider, InvalidRequest, PermissionDenied: the first fetch has failed.
@@ -146,14 +152,14 @@ class Store(Wrapper[asynchronous.Store]):
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
 
         Args:
-            consumer, start: the consumer's name, and where a new one begins, as for `consume`.
-            limit: most messages, 1 to 256.
-            wait_s: seconds to wait for the first one, at most 60.
-            worker: a random name. With it, the program promises to settle a message that has `alone` as `alone` before it runs
+            consumer, start: The consumer's name, and where a new one begins, as for `consume`.
+            limit: The maximum number of messages, 1 to 256.
+            wait_s: The seconds to wait for the first one, at most 60.
+            worker: A random name. With it, the program promises to settle a message that has `alone` as `alone` before it runs
                 it. Without it, the store assumes that such a message runs alone at once.
-            numbered: if the answer is lost, its messages come again with the worker's next fetch, and not after `ack_s`. The
+            numbered: If the answer is lost, its messages come again with the worker's next fetch, and not after `ack_s`. The
                 worker must make all its fetches through this `Store` object, one after another.
-            timeout_s: further seconds to keep trying.
+            timeout_s: Further seconds to keep trying.
         Returns:
             A list of `StoredMessage`. Its attribute `ack_s` has the seconds in which to settle them.
         """
@@ -172,10 +178,11 @@ class Store(Wrapper[asynchronous.Store]):
         In a queue on SQLite, each job has its `state` and its `failures`.
 
         Args:
-            start: the lowest sequence number.
-            limit: most messages, 1 to 256.
-            only: show only the jobs that are `running`, or those that are `failing`: they have failed at least once. None: all.
-            timeout_s: seconds to keep trying.
+            start: The lowest sequence number.
+            limit: The maximum number of messages, 1 to 256.
+            only: Show only the jobs that are `running`, or those that are `failing`. A failing job has failed at least once. By
+                default, all are shown.
+            timeout_s: The seconds to keep trying.
         Raises:
             InvalidRequest: the store's node is too old, or `only` is given and the store is not a queue on SQLite.
         """
@@ -188,10 +195,11 @@ class Store(Wrapper[asynchronous.Store]):
         This request is not repeated for you. If you repeat it after an error, False may mean that the first one has succeeded.
 
         Args:
-            sequence: the job's number, from `append` or `peek`.
-            id: delete the job only if it has this id. After a restore, another job may have its number. None: any id.
-            node: the node that has the queue. Empty: this client's, or else the one that `services` shows.
-            timeout_s: seconds to wait for each answer.
+            sequence: The job's number, from `append` or `peek`.
+            id: Delete the job only if it has this id. After a restore, another job may have its number. By default, the id is not
+                checked.
+            node: The node that has the queue. By default, this client's node, or else the one that `services` shows.
+            timeout_s: The seconds to wait for each answer.
         Raises:
             InvalidRequest: the store is a log, or a node is too old.
             NotFound: the queue does not exist, or is at another node that this client cannot see.
@@ -219,14 +227,14 @@ class Store(Wrapper[asynchronous.Store]):
         It returns when the follow is in place.
 
         Args:
-            topic: a topic, or a pattern with `*` and `>`.
-            last: begin with so many stored messages.
-            after: begin after this cursor of a message or follower, and ignore `last`.
-            on_gap: the iteration calls it without arguments where messages may be missing, as after retention or a purge.
-                Without it, the iteration raises `Compacted` there, and the same follower can be iterated on.
-            type: payloads are checked and converted to it. A message that does not fit is logged and left out.
-            on_error: a plain function that the iteration calls with such a message and its error, instead of logging it.
-            timeout_s: seconds to wait for the store at the beginning. Its search for `last` may take longer.
+            topic: A topic, or a pattern with `*` and `>`.
+            last: The number of stored messages to begin with.
+            after: Begin after this cursor of a message or follower, and ignore `last`.
+            on_gap: A function that the iteration calls without arguments where messages may be missing, as after retention or a
+                purge. Without it, the iteration raises `Compacted` there, and the same follower can be iterated on.
+            type: The type to which payloads are checked and converted. A message that does not fit is logged and left out.
+            on_error: A plain function that the iteration calls with such a message and its error, instead of logging it.
+            timeout_s: The seconds to wait for the store at the beginning. Its search for `last` may take longer.
         Raises:
             InvalidRequest: the store is not a log on SQLite, the topic or cursor is malformed, or a node is too old.
             PermissionDenied: the token lacks `call:@store.NAME.follow` or `subscribe:` for the topic, or has lost it.
@@ -255,11 +263,11 @@ class Store(Wrapper[asynchronous.Store]):
         """Read earlier messages of a topic in a log, as for scrolling back. Rights and errors are those of `follow`.
 
         Args:
-            topic: a topic, or a pattern with `*` and `>`.
-            before: the cursor of a message or of an earlier result. None: the end of the log.
-            limit: the number of messages. Fewer come only at the log's beginning, or at a gap.
-            type: payloads are checked and converted to it. A message that does not fit is logged and left out.
-            timeout_s: seconds to keep trying, for each of its requests.
+            topic: A topic, or a pattern with `*` and `>`.
+            before: The cursor of a message or of an earlier result. By default, the last messages of the log are read.
+            limit: The number of messages. Fewer come only at the log's beginning, or at a gap.
+            type: The type to which payloads are checked and converted. A message that does not fit is logged and left out.
+            timeout_s: The seconds to keep trying, for each of its requests.
         Returns:
             A list of `LogMessage`, the oldest first, with the attributes `cursor`, `has_more` and `gap`.
         """
@@ -279,15 +287,16 @@ class Store(Wrapper[asynchronous.Store]):
         """Tell the store what became of fetched messages. The first verdict on a delivery stands, also within `consume`.
 
         Args:
-            consumer: the consumer that fetched them.
-            messages: the messages to settle, at most 1,000.
-            how: a verdict: `done`; `retry`: they have failed, deliver them again after `delay_s`; `postpone`: the same without
-                a failure; `give_up`: make them dead letters. Or `working`: their `ack_s` starts anew; `alone`: the same, and the
-                program now runs this message and no other; `beside`: the same, and that has ended.
-            delay_s: the delay for `retry` and `postpone`, at most a day.
-            error: for `retry` and `give_up`, why they failed. A dead letter keeps the first 1,000 characters.
-            worker: the fetch with this name returns now, if one waits. `messages` may be empty then.
-            timeout_s: seconds to keep trying.
+            consumer: The consumer that fetched them.
+            messages: The messages to settle, at most 1,000.
+            how: A verdict, or a sign of life. `done` ends the messages. `retry` counts a failure, and they are delivered again
+                after `delay_s`. `postpone` does the same without a failure. `give_up` makes them dead letters. `working`, `alone`
+                and `beside` restart their `ack_s`. `alone` also says that the program now runs this message and no other, and
+                `beside` takes that back.
+            delay_s: The delay for `retry` and `postpone`, at most a day.
+            error: The reason why they failed, for `retry` and `give_up`. A dead letter keeps the first 1,000 characters.
+            worker: The name of a worker. If a fetch with this name waits, it returns now. `messages` may be empty then.
+            timeout_s: The seconds to keep trying.
         Raises:
             InvalidRequest: a message is from `peek`, or the node is too old for `postpone` or `give_up`.
         """

@@ -24,16 +24,16 @@ class Topics(Session):
         soon as there is a connection.
 
         Args:
-            topic: dotted levels, at most 256 bytes.
-            payload: bytes, sent as they are, or any value that msgpack can encode.
-            retain: keep the message as the topic's last value; the payload `b""` removes that value.
-            ack: return only when the gateway has accepted the message.
-            headers: strings for the application.
+            topic: The topic, of at most 256 bytes. Dots separate its levels.
+            payload: Bytes, which are sent as they are, or any value that msgpack can encode.
+            retain: Keep the message as the topic's last value. The payload `b""` removes that value.
+            ack: Return only when the gateway has accepted the message.
+            headers: Strings for the application.
         Raises:
             InvalidRequest: the topic, payload or headers cannot be sent.
             TooLarge: the payload is over the gateway's `message_bytes` (default 1 MiB).
             Overloaded: the buffer is full and there is no connection.
-            DeadlineExceeded: with `ack`, no answer within 30 s, which include the wait for the buffer.
+            DeadlineExceeded: with `ack`, no answer came within 30 s, which include the wait for the buffer.
             ConnectionLost: with `ack`, the connection broke before the answer; or the client is closed.
         Promise: docs/promises.md, P1. Wire: docs/protocol.md, frame PUBLISH.
         """
@@ -42,11 +42,11 @@ class Topics(Session):
     def publish_nowait(
         self, topic: str, payload: object = b"", *, retain: bool = False, headers: dict[str, str] | None = None
     ) -> None:
-        """`publish` that never waits.
+        """Publish like `publish`, but never wait.
 
         Raises:
             Overloaded: the buffer is full; nothing was queued.
-            InvalidRequest, TooLarge, ConnectionLost: as `publish`.
+            InvalidRequest, TooLarge, ConnectionLost: see `publish`.
         """
         self._thread.call(self._async.publish_nowait, topic, payload, retain=retain, headers=headers)
 
@@ -67,21 +67,24 @@ class Topics(Session):
         """Receive the messages of a topic. Returns when the subscription is active at this client's gateway.
 
         Args:
-            topic: a topic, or a pattern: `*` matches one level, `>` as the last level all further ones.
-            callback: called with each `Message`, a plain function; None: iterate over the subscription.
-            queue: name of a queue group; each message goes to one of its members.
-            retained: receive the matching retained values first, and later the changes that did not come live.
-            sync: return only when it is active at every gateway of every reachable node.
-            pattern: whether `topic` is a pattern. None: if it contains `*` or `>`. False: these are literal.
-            max_queued: limit for messages that wait for an iterator or async callback.
-            type: convert payloads to this type. A message that does not fit goes to `on_error` instead. None: no conversion.
-            on_error: a plain function, called with the `Message` and the error when a payload does not fit `type` or the callback
-                raises. None: such errors are logged. The subscription counts them in `failures`.
-            timeout_s: seconds to wait, also for a connection.
+            topic: A topic or a pattern. In a pattern, `*` matches one level, and a final `>` matches all further ones.
+            callback: The function that gets each `Message`. It is a plain function. By default, you iterate over the
+                subscription.
+            queue: The name of a queue group. Each message goes to one of its members.
+            retained: Receive the matching retained values first, and later the changes that did not come live.
+            sync: Return only when it is active at every gateway of every reachable node.
+            pattern: Whether `topic` is a pattern. By default, it is one if it contains `*` or `>`. With False, these characters
+                are literal.
+            max_queued: The limit for messages that wait for an iterator or async callback.
+            type: Convert payloads to this type. A message that does not fit goes to `on_error` instead. By default, nothing is
+                converted.
+            on_error: A plain function that is called with the `Message` and the error when a payload does not fit `type` or the
+                callback raises. By default, such errors are logged. The subscription counts them in `failures`.
+            timeout_s: The seconds to wait, including the wait for a connection.
         Raises:
-            DeadlineExceeded: not active in time; the subscription is withdrawn.
-            InvalidRequest, PermissionDenied, LimitReached, Unavailable: the gateway's refusal.
-        Wire: docs/protocol.md, frame SUBSCRIBE.
+            DeadlineExceeded: the subscription was not active in time, and is withdrawn.
+            InvalidRequest, PermissionDenied, LimitReached, Unavailable: the gateway has refused the request. Wire:
+                docs/protocol.md, frame SUBSCRIBE.
         """
         return self._subscribed(
             self._thread.wait(
@@ -105,7 +108,7 @@ class Topics(Session):
         clients that are connected now.
 
         Args:
-            callback: called with each `Message`, as for `subscribe`; None: iterate.
+            callback: The function that gets each `Message`, as for `subscribe`. By default, you iterate over the subscription.
         """
         return self._subscribed(self._thread.wait(self._async.presence(self._in_runs(callback))))
 
@@ -115,6 +118,6 @@ class Topics(Session):
         that are known now.
 
         Args:
-            callback: called with each `Message`, as for `subscribe`; None: iterate.
+            callback: The function that gets each `Message`, as for `subscribe`. By default, you iterate over the subscription.
         """
         return self._subscribed(self._thread.wait(self._async.node_events(self._in_runs(callback))))

@@ -31,11 +31,13 @@ REMOTE_SCOPES = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "
 class TokenLine(msgspec.Struct, frozen=True):
     """A token without its secret.
 
-    id: its name in lists, logs and the audit. scopes: `verb:pattern`, with a leading `-` to deny; deny has priority.
-    clients: patterns of the client ids that its sessions may use. expires: RFC 3339, empty: never.
-    single_use: it is valid for one session only.
-    messages_per_s, bytes_per_s: limits for all its sessions together; 0: no limit of its own.
-    state: `active`, `expired`, `revoked`, `used`.
+    id: The name of the token in lists, logs and the audit.
+    scopes: Its rights, each written as `verb:pattern`. A leading `-` denies, and a denial has priority.
+    clients: The patterns of the client ids that its sessions may use.
+    expires: The time at which it expires, in RFC 3339 format. It is empty if the token never expires.
+    single_use: Whether the token is valid for one session only.
+    messages_per_s, bytes_per_s: The limit for all its sessions together. It is 0 if the token has no limit of its own.
+    state: One of `active`, `expired`, `revoked` and `used`.
     """
 
     id: str
@@ -55,9 +57,12 @@ class TokenLine(msgspec.Struct, frozen=True):
 class RevokedToken(TokenLine, frozen=True):
     """A token after its revocation.
 
-    kept: what stays: proxies, entries of the configuration and tokens that it has stored, and what it has started at other nodes.
-    unconfirmed: roles that did not confirm in time that they have ended what it had started; they do so when they are back.
-    not_stored: why the revocation is not on disk; empty: it is. Until the disk takes it, a restart of the node would undo it.
+    kept: The things that outlast the token. These are the proxies, configuration entries and tokens that it has stored, and
+        everything that it has started at other nodes.
+    unconfirmed: The roles that did not confirm in time that they have ended what the token had started. They end it when they are
+        back.
+    not_stored: The reason why the revocation is not on disk. Until it is, a restart of the node would undo it. The field is empty
+        if the revocation is stored.
     """
 
     kept: tuple[str, ...] = ()
@@ -66,13 +71,15 @@ class RevokedToken(TokenLine, frozen=True):
 
 
 class TokenCreateRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `tokens.create`. scopes: `verb:pattern`, with a leading `-` to deny; deny has priority.
-    `verb:*` is every name, `*:*` everything.
+    """A request for the operation `tokens.create`.
 
-    note: its purpose, for people.
-    clients: patterns of the client ids that its sessions may use. expires_in_s: seconds from now; 0: never.
-    single_use: it is valid for one session only.
-    messages_per_s, bytes_per_s: limits for all its sessions together; 0: no limit of its own.
+    scopes: The rights of the token, each written as `verb:pattern`. A leading `-` denies, and a denial has priority. `verb:*`
+        covers every name, and `*:*` covers everything.
+    note: The purpose of the token, for people.
+    clients: The patterns of the client ids that its sessions may use.
+    expires_in_s: The seconds from now until the token expires. By default, it never expires.
+    single_use: Make the token valid for one session only.
+    messages_per_s, bytes_per_s: The limit for all its sessions together. By default, the token has no limit of its own.
     """
 
     scopes: Annotated[tuple[ScopeText, ...], msgspec.Meta(min_length=1, max_length=SCOPES_MOST)]
@@ -85,7 +92,10 @@ class TokenCreateRequest(msgspec.Struct, frozen=True):
 
 
 class TokenCreateAnswer(msgspec.Struct, frozen=True):
-    """The new token. secret: the token itself, which cannot be shown again."""
+    """The new token.
+
+    secret: The token itself, which cannot be shown again.
+    """
 
     token: TokenLine
     secret: str
@@ -98,7 +108,8 @@ class TokenCreateAnswer(msgspec.Struct, frozen=True):
 class TokensRequest(msgspec.Struct, frozen=True):
     """A request for the operation `tokens.list`.
 
-    offset: number of lines to skip. limit: maximum number of lines, up to 1,024; `of` in the answer is the total.
+    offset: The number of tokens to skip.
+    limit: The maximum number of tokens, up to 1,024. `of` in the answer is the total.
     """
 
     offset: ListOffset = 0
@@ -106,14 +117,17 @@ class TokensRequest(msgspec.Struct, frozen=True):
 
 
 class TokensAnswer(msgspec.Struct, frozen=True):
-    """The tokens: those that the configuration declares, then the others by time of creation."""
+    """The tokens. Those that the configuration declares come first, and the others follow in the order of their creation."""
 
     tokens: tuple[TokenLine, ...]
     of: int
 
 
 class TokenRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `tokens.show` or `tokens.revoke`. token: the id of the token, or the name of a declared one."""
+    """A request for the operation `tokens.show` or `tokens.revoke`.
+
+    token: The id of the token, or the name of a token that the configuration declares.
+    """
 
     token: str
 
@@ -121,7 +135,8 @@ class TokenRequest(msgspec.Struct, frozen=True):
 class AuditRequest(msgspec.Struct, frozen=True):
     """A request for the entries of the audit log, the newest first.
 
-    before: only entries with lower numbers; 0: all. limit: maximum number, up to 1,024.
+    before: List only entries with a lower number. By default, the list begins with the newest entry.
+    limit: The maximum number of entries, up to 1,024.
     """
 
     before: ListOffset = 0
@@ -131,8 +146,10 @@ class AuditRequest(msgspec.Struct, frozen=True):
 class AuditEntry(msgspec.Struct, frozen=True):
     """One change.
 
-    who: the id of a token, `uid:1000` for the node's own user, `signal` or `file`. what: an operation's name. detail: the
-    details, without secrets.
+    who: The author of the change. It is the id of a token, a text such as `uid:1000` for the node's own user, `signal`, or
+        `file`.
+    what: The name of the operation.
+    detail: The details of the change, without secrets.
     """
 
     number: int
@@ -203,7 +220,7 @@ REVOKE = Operation(
 
 AUDIT = Operation(
     name="audit.list",
-    summary="Read the audit: who has changed what at this node.",
+    summary="Read the audit log, which records who has changed what at this node.",
     request=AuditRequest,
     answer=AuditAnswer,
     scope="admin",

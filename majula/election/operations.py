@@ -38,10 +38,14 @@ def is_lock(group: str, backed_by: str) -> bool:
 
 
 class ElectionJoinRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `elections.join`. group: the name of the group; it exists while it has candidates. candidate: a
-    name that no other program of this node uses; empty: the node itself, which needs no heartbeats. base_overtime_ms: silence
-    after which a candidate is given up; the same for the whole group. backed_by: a Raft group that decides, so that two duties
-    never overlap; empty: none."""
+    """A request for the operation `elections.join`.
+
+    group: The name of the group. A group exists while it has candidates.
+    candidate: A name that no other program of this node uses. By default, the node itself is the candidate, and needs no
+        heartbeats.
+    base_overtime_ms: The milliseconds of silence after which a candidate is removed. It must be the same for the whole group.
+    backed_by: A Raft group that decides who is on duty, so that two duties never overlap. By default, no Raft group is used.
+    """
 
     group: FunctionName
     candidate: ClientName = ""
@@ -50,9 +54,13 @@ class ElectionJoinRequest(msgspec.Struct, frozen=True):
 
 
 class ElectionStatusRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `elections.status`. group: the name of the group. candidate: the name under which it has
-    joined. token: the token of the last answer; if the candidate has another one now, the answer comes at once. wait_s: how long
-    to wait for a change; a third of `base_overtime_ms` at most is used."""
+    """A request for the operation `elections.status`.
+
+    group: The name of the group.
+    candidate: The name under which the candidate has joined.
+    token: The token of the last answer. If the candidate has another token now, the answer comes at once.
+    wait_s: The seconds to wait for a change. The node waits for a third of `base_overtime_ms` at most.
+    """
 
     group: FunctionName
     candidate: ClientName = ""
@@ -61,7 +69,12 @@ class ElectionStatusRequest(msgspec.Struct, frozen=True):
 
 
 class HeldDuty(msgspec.Struct, frozen=True):
-    """One duty. group: the name of its group. candidate: the name under which its holder has joined. token: its fencing token."""
+    """One duty.
+
+    group: The name of its group.
+    candidate: The name under which its holder has joined.
+    token: Its fencing token.
+    """
 
     group: FunctionName
     candidate: ClientName
@@ -69,8 +82,12 @@ class HeldDuty(msgspec.Struct, frozen=True):
 
 
 class HoldRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `elections.hold`. group: the group of one of the duties. duties: those of candidates that have
-    joined by this connection. wait_s: how long to wait for a change of one; a third of the shortest timeout at most is used."""
+    """A request for the operation `elections.hold`.
+
+    group: The group of one of the duties.
+    duties: The duties of candidates that have joined by this connection.
+    wait_s: The seconds to wait for a change of any of them. The node waits for a third of the shortest timeout at most.
+    """
 
     group: FunctionName
     duties: Annotated[tuple[HeldDuty, ...], msgspec.Meta(max_length=MOST_GROUPS)] = ()
@@ -78,17 +95,25 @@ class HoldRequest(msgspec.Struct, frozen=True):
 
 
 class HoldAnswer(msgspec.Struct, frozen=True):
-    """The duties in the order of the request. valid_s: how long each lasts without another heartbeat, counted from when the
-    request was sent; 0: the connection does not have this duty, and `elections.status` says why."""
+    """The duties in the order of the request.
+
+    valid_s: The seconds that each duty lasts without another heartbeat, counted from when the request was sent. With 0, the
+        connection does not have this duty, and `elections.status` says why.
+    """
 
     valid_s: tuple[float, ...]
 
 
 class ElectionEndRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `elections.giveup` or `elections.leave`. group: the name of the group. candidate: the name
-    under which it has joined. token: the token of a duty whose work has stopped. Without it, the next candidate of a group with
-    `backed_by` waits until the duty has expired. not_begun: for leaving: the candidate has begun no work since it has joined, so
-    a duty that it has just got ends at once."""
+    """A request for the operation `elections.giveup` or `elections.leave`.
+
+    group: The name of the group.
+    candidate: The name under which the candidate has joined.
+    token: The token of a duty whose work has stopped. Without it, the next candidate of a group with `backed_by` waits until the
+        duty has expired.
+    not_begun: Declare that a candidate that leaves has begun no work since it joined. A duty that it has just got then ends at
+        once.
+    """
 
     group: FunctionName
     candidate: ClientName = ""
@@ -101,16 +126,24 @@ Places = Annotated[dict[ClientName, Counter], msgspec.Meta(max_length=MOST_CANDI
 
 
 class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The candidates that wait for a duty. firsts: by node, the place of its first candidate. served: for nodes without one, the
-    place up to which their candidates have left."""
+    """The candidates that wait for a duty.
+
+    firsts: The place of the first candidate of each node.
+    served: For each node without a candidate, the place up to which its candidates have left.
+    """
 
     firsts: Places = {}
     served: Places = {}
 
 
 class PassRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `elections.pass`. group: the name of the group. backed_by: its Raft group. revision: the
-    revision of the key of a duty whose work has stopped. line: the first candidate of the asked node in it gets the duty."""
+    """A request for the operation `elections.pass`.
+
+    group: The name of the group.
+    backed_by: The Raft group that backs it.
+    revision: The revision of the key of a duty whose work has stopped.
+    line: The waiting candidates. The first one of the node that is asked gets the duty.
+    """
 
     group: FunctionName
     backed_by: ClientName
@@ -121,10 +154,14 @@ class PassRequest(msgspec.Struct, frozen=True):
 class CandidateAnswer(msgspec.Struct, frozen=True):
     """A candidate, as its node sees it.
 
-    candidate: `NODE/NAME`, or `NODE` for the node itself. state: `busy`: not all nodes know of it yet. token: the fencing token
-    of its duty; a later duty has one that sorts higher; empty: it is not on duty. valid_s: how long the duty lasts without
-    another heartbeat, counted from when the request was sent. holder: the candidate on duty; empty: none is known. heartbeats,
-    state_changes: their numbers since it has joined. problem: why the Raft group of `backed_by` decides nothing at the moment.
+    candidate: The name of the candidate, as `NODE/NAME`. It is `NODE` for the node itself.
+    state: The state of the candidate. It is `busy` while some nodes do not know of the candidate yet.
+    token: The fencing token of its duty. The token of a later duty sorts higher. It is empty if the candidate is not on duty.
+    valid_s: The seconds that the duty lasts without another heartbeat, counted from when the request was sent.
+    holder: The candidate that is on duty. It is empty if no holder is known.
+    heartbeats: The number of its heartbeats since it joined.
+    state_changes: The number of changes of its state since it joined.
+    problem: The reason why the Raft group of `backed_by` cannot decide at the moment.
     """
 
     group: str
@@ -143,7 +180,9 @@ class CandidateAnswer(msgspec.Struct, frozen=True):
 class ElectionsRequest(msgspec.Struct, frozen=True):
     """A request for the operation `elections.list`.
 
-    group: only this one; empty: all. offset: candidates to skip. limit: candidates at most.
+    group: List only the candidates of this group. By default, all groups are listed.
+    offset: The number of candidates to skip.
+    limit: The maximum number of candidates, up to 1,024. `of` in the answer is the total.
     """
 
     group: ClientName = ""
@@ -152,7 +191,11 @@ class ElectionsRequest(msgspec.Struct, frozen=True):
 
 
 class CandidateLine(msgspec.Struct, frozen=True):
-    """One candidate. candidate: its name at its node; empty: the node itself. token: the fencing token of its duty."""
+    """One candidate.
+
+    candidate: The name of the candidate at its node. It is empty for the node itself.
+    token: The fencing token of its duty.
+    """
 
     group: str
     node: str
@@ -164,8 +207,11 @@ class CandidateLine(msgspec.Struct, frozen=True):
 
 
 class ElectionsAnswer(msgspec.Struct, frozen=True):
-    """The candidates by group, then in the order in which they get duty. of: how many there are. warnings: one for each of these
-    groups in which `mesh.remote_policy` hides candidates of other nodes."""
+    """The candidates, ordered by group. Those of one group are in the order in which they get duty.
+
+    of: The total number of candidates.
+    warnings: One warning for each of these groups in which `mesh.remote_policy` hides candidates of other nodes.
+    """
 
     candidates: tuple[CandidateLine, ...]
     of: int
@@ -234,7 +280,7 @@ HOLD = Operation(
 
 GIVE_UP = Operation(
     name="elections.giveup",
-    summary="End the duty of a candidate. It stands by behind all others.",
+    summary="End the duty of a candidate. The candidate then stands by behind all others.",
     request=ElectionEndRequest,
     example='{"group": "demo", "candidate": "ada"}',
     answer=CandidateAnswer,
@@ -268,7 +314,7 @@ LEAVE = Operation(
 
 PASS = Operation(
     name="elections.pass",
-    summary="Between nodes: pass a duty that a Raft group backs to the next candidate.",
+    summary="Pass a duty that a Raft group backs to the next candidate. Nodes request this of each other.",
     request=PassRequest,
     answer=None,
     scope="elect",

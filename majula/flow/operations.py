@@ -18,10 +18,14 @@ Patience = Annotated[float, msgspec.Meta(ge=0, le=60)]
 
 
 class SendRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `messages.send`. client: id of the receiver. node: its node, empty: this one if the client is
-    here, otherwise the one that has it. message: any value.
+    """A request for the operation `messages.send`.
 
-    ttl_s: seconds in which it may be delivered, at most 3,600. wait_s: how long the answer may wait for a verdict.
+    client: The id of the receiver.
+    node: The node of the receiver. By default, it is this node if the receiver is here, and otherwise the node that has the
+        receiver.
+    message: The message, which may be any value.
+    ttl_s: The seconds in which the message may be delivered, at most 3,600.
+    wait_s: The seconds to wait for the outcome.
     """
 
     client: FunctionName
@@ -33,10 +37,13 @@ class SendRequest(msgspec.Struct, frozen=True):
 
 
 class SendAnswer(msgspec.Struct, frozen=True):
-    """The outcome of a private message. state: `delivered` (the receiver's SDK has it), `written` (to the socket of a receiver
-    that does not acknowledge), `expired`, `no_route` (nobody has that id), or `pending` after `wait_s`.
+    """The outcome of a private message.
 
-    nodes: where the client is, if `no_route` means that several other nodes have one of that id. Choose one as `node`.
+    state: The outcome. It is `delivered` if the receiver's SDK has the message, and `written` if the message was written to the
+        socket of a receiver that does not acknowledge. It is `expired` if `ttl_s` has passed, `no_route` if no client has that
+        id, and `pending` if the outcome is not known after `wait_s`.
+    nodes: The nodes that have a client with that id, if the state is `no_route` because several other nodes have one. Choose one
+        of them as `node`.
     """
 
     message_id: str
@@ -45,7 +52,7 @@ class SendAnswer(msgspec.Struct, frozen=True):
 
 
 class BroadcastRequest(msgspec.Struct, frozen=True):
-    """A message to every client of `node`; empty: of all nodes. The sender itself is left out."""
+    """A message to every client of `node`. Without `node`, it goes to the clients of all nodes. The sender does not get it."""
 
     message: Any = None
     node: ClientName = ""
@@ -55,9 +62,11 @@ class BroadcastRequest(msgspec.Struct, frozen=True):
 
 
 class BroadcastAnswer(msgspec.Struct, frozen=True):
-    """How many of `of` clients have the message (`delivered`), or had it written to their sockets (`written`), within `wait_s`.
+    """The outcome of a broadcast after `wait_s` at most. Out of `of` clients, `delivered` have the message, and `written` had it
+    written to their sockets.
 
-    nodes: how many nodes have answered for their clients. unreachable: nodes that have not, at most 64.
+    nodes: The number of nodes that have answered for their clients.
+    unreachable: The nodes that have not answered, at most 64.
     """
 
     message_id: str
@@ -69,26 +78,35 @@ class BroadcastAnswer(msgspec.Struct, frozen=True):
 
 
 class FindRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `messages.find`. client: the id of the client."""
+    """A request for the operation `messages.find`.
+
+    client: The id of the client.
+    """
 
     client: FunctionName
 
 
 class FindAnswer(msgspec.Struct, frozen=True):
-    """Whether a client is at this node. is_here: private messages to this client can be delivered at this node."""
+    """The result of a search for a client.
+
+    is_here: Whether private messages to this client can be delivered at this node.
+    """
 
     is_here: bool
 
 
 class ReceiveRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `messages.receive`. client: the client whose messages are read."""
+    """A request for the operation `messages.receive`.
+
+    client: The client whose messages are read.
+    """
 
     client: str = ""
 
 
 SEND = Operation(
     name="messages.send",
-    summary="Send a private message to one client: in order, once, and with a verdict.",
+    summary="Send a private message to one client. It is delivered in order and once, and the answer has the outcome.",
     request=SendRequest,
     example='{"client": "ada", "message": "hello"}',
     answer=SendAnswer,

@@ -12,10 +12,11 @@ from majula.rpc.operations import CallLine as CallLine  # noqa: PLC0414 - progra
 
 
 class SessionOpenRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `sessions.open`. client: the wanted client id; empty: the gateway makes one.
+    """A request for the operation `sessions.open`.
 
-    idle_s: seconds without a request or an open event stream after which the session ends, 1 to 600.
-    flows: the client numbers and acknowledges private messages itself, as `args.flows` of REGISTER_CLIENT.
+    client: The client id of the session. By default, the gateway makes one.
+    idle_s: The session ends after this many seconds without a request or an open event stream. The range is 1 to 600.
+    flows: Declare that the client numbers and acknowledges private messages itself, like `args.flows` of REGISTER_CLIENT.
     """
 
     client: ClientName = ""
@@ -24,9 +25,15 @@ class SessionOpenRequest(msgspec.Struct, frozen=True):
 
 
 class SessionOpenAnswer(msgspec.Struct, frozen=True):
-    """The new session. session: its name in the paths. secret: the value for the header `Majula-Session` of every request to it;
-    it also takes the client id over. msgpack: the gateway knows `args.msgpack` of REGISTER_CLIENT. message_bytes: the largest
-    payload. pending_calls: the most calls of the session that run at a time."""
+    """The new session.
+
+    session: The name of the session in paths.
+    secret: The value for the header `Majula-Session` of every request to the session. With it, a new session can also take over
+        the client id.
+    msgpack: Whether the gateway supports `args.msgpack` of REGISTER_CLIENT.
+    message_bytes: The size limit of a payload.
+    pending_calls: The maximum number of calls that the session may have open at a time.
+    """
 
     session: str
     client: str
@@ -39,7 +46,10 @@ class SessionOpenAnswer(msgspec.Struct, frozen=True):
 
 
 class SessionRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `sessions.close` or `sessions.events`. session: the name of the session."""
+    """A request for the operation `sessions.close` or `sessions.events`.
+
+    session: The name of the session.
+    """
 
     session: str
 
@@ -47,8 +57,8 @@ class SessionRequest(msgspec.Struct, frozen=True):
 class PackagesRequest(msgspec.Struct, frozen=True):
     """A request for the operation `sessions.packages`.
 
-    packages: the packages, as on the WebSocket (SUBSCRIBE, REGISTER_RPC, PUBLISH, RPC, RETURN_RESULT, SEND ...), each with an
-    `id`.
+    packages: The packages, each with an `id`. They are those of the WebSocket, such as SUBSCRIBE, REGISTER_RPC, PUBLISH, RPC,
+        RETURN_RESULT and SEND.
     """
 
     session: str
@@ -56,7 +66,10 @@ class PackagesRequest(msgspec.Struct, frozen=True):
 
 
 class PackagesAnswer(msgspec.Struct, frozen=True):
-    """The receipt for posted packages. taken: the number of accepted packages. Their answers come on the event stream."""
+    """The receipt for posted packages.
+
+    taken: The number of accepted packages. Their answers come on the event stream.
+    """
 
     taken: int
 
@@ -64,7 +77,7 @@ class PackagesAnswer(msgspec.Struct, frozen=True):
 class SessionRenewRequest(msgspec.Struct, frozen=True):
     """A request for the operation `sessions.renew`.
 
-    token: the new token, stored or signed; empty: nothing changes, and the answer describes the present one.
+    token: The new token, stored or signed. Without it, nothing changes, and the answer describes the present token.
     """
 
     token: str = ""
@@ -75,7 +88,10 @@ class SessionRenewRequest(msgspec.Struct, frozen=True):
 
 
 class EndedSubscription(msgspec.Struct, frozen=True):
-    """A subscription that the new token forbids, as SUBSCRIBE has named it. scope: the missing one, or the one that denies."""
+    """A subscription that the new token forbids, as SUBSCRIBE has named it.
+
+    scope: The scope that the token lacks, or the one that denies the subscription.
+    """
 
     topic: str
     pattern: bool
@@ -84,17 +100,22 @@ class EndedSubscription(msgspec.Struct, frozen=True):
 
 
 class EndedFunction(msgspec.Struct, frozen=True):
-    """A function that the new token does not allow the client to offer. scope: the missing one, or the one that denies."""
+    """A function that the new token does not allow the client to offer.
+
+    scope: The scope that the token lacks, or the one that denies the function.
+    """
 
     function: str
     scope: str
 
 
 class SessionRenewAnswer(msgspec.Struct, frozen=True):
-    """The session after a renewal of its token. expires_in_s: seconds until the session's token expires, by the node's clock; 0:
-    it has expired; null: it never does.
+    """The session after a renewal of its token.
 
-    ended_subscriptions, ended_functions: those that the gateway has ended, because the new token forbids them.
+    expires_in_s: The seconds until the session's token expires, by the node's clock. It is 0 if the token has expired, and null
+        if it never expires.
+    ended_subscriptions: The subscriptions that the gateway has ended, because the new token forbids them.
+    ended_functions: The functions that the gateway has withdrawn, because the new token forbids them.
     """
 
     expires_in_s: float | None
@@ -103,21 +124,28 @@ class SessionRenewAnswer(msgspec.Struct, frozen=True):
 
 
 class FetchRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `calls.fetch`. call: the name of the call. wait_s: seconds to wait for its end, at most 60."""
+    """A request for the operation `calls.fetch`.
+
+    call: The name of the call.
+    wait_s: The seconds to wait for the end of the call, at most 60.
+    """
 
     call: str
     wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
 
 
 class GiveUpRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `calls.cancel`. call: the name of the call."""
+    """A request for the operation `calls.cancel`.
+
+    call: The name of the call.
+    """
 
     call: str
 
 
 OPEN = Operation(
     name="sessions.open",
-    summary="Open a session over HTTP. With its event stream and packages it is a whole client.",
+    summary="Open a session over HTTP. With its event stream and its packages, it can do all that a client can.",
     request=SessionOpenRequest,
     answer=SessionOpenAnswer,
     scope="",
@@ -131,7 +159,7 @@ OPEN = Operation(
 
 CLOSE = Operation(
     name="sessions.close",
-    summary="End a session: its subscriptions, functions and open calls end.",
+    summary="End a session, with its subscriptions, functions and open calls.",
     request=SessionRequest,
     example='{"session": "SESSION"}',
     answer=None,
@@ -158,7 +186,7 @@ EVENTS = Operation(
 
 PACKAGES = Operation(
     name="sessions.packages",
-    summary="Send packages by a session, as a WebSocket client does.",
+    summary="Send packages through a session, as a WebSocket client does.",
     request=PackagesRequest,
     example='{"session": "SESSION", "packages": [{"method": "SUBSCRIBE", "topic": "news"}]}',
     answer=PackagesAnswer,

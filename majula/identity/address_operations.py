@@ -14,7 +14,8 @@ from majula.operations import Operation
 class AnnounceRequest(msgspec.Struct, frozen=True):
     """A request to tell the members the address of the public node.
 
-    awaited: members to wait for, beside the reachable ones. wait_s: seconds to wait for their answers at most.
+    awaited: The members to wait for, in addition to the reachable ones.
+    wait_s: The maximum number of seconds to wait for their answers.
     """
 
     awaited: tuple[str, ...] = ()
@@ -22,11 +23,13 @@ class AnnounceRequest(msgspec.Struct, frozen=True):
 
 
 class MemberAddress(msgspec.Struct, frozen=True):
-    """What a member has done about the address.
+    """The reaction of one member to the address.
 
-    state: `moved`: it is in the member's file and in force. `own`: the file has another one, written by hand. `unreachable`: the
-    member does not find this node there. `unstored`: it cannot change its file. `too_old`: its version knows no such notice.
-    `silent`: it has not answered. `offline`: it is not reachable. reason: the member's words; with `own`, its addresses.
+    state: The result. With `moved`, the address is in the member's file and in force. With `own`, the file has another address,
+        written by hand. With `unreachable`, the member does not find this node at the address. With `unstored`, it cannot change
+        its file. With `too_old`, its version does not know this notice. With `silent`, it has not answered. With `offline`, it is
+        not reachable.
+    reason: The member's own explanation. With `own`, it has the member's addresses.
     """
 
     node: str
@@ -37,7 +40,9 @@ class MemberAddress(msgspec.Struct, frozen=True):
 class AnnounceAnswer(msgspec.Struct, frozen=True):
     """The announced address, and what the members have done about it.
 
-    address: HOST:PORT. members: at most 1,000, those that have moved last. total: the number of all other members.
+    address: The address, as HOST:PORT.
+    members: At most 1,000 members. Those with the state `moved` come last.
+    total: The number of all members other than this node.
     """
 
     address: str

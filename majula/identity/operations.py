@@ -44,10 +44,15 @@ class IdentityRequest(msgspec.Struct, frozen=True):
 class IdentityAnswer(msgspec.Struct, frozen=True):
     """The identity of a node.
 
-    node_id: its id. key: its public key, 64 hexadecimal digits: what others write under `mesh.peers`.
-    fingerprint: the fingerprint of the key. mode: `token`, `pinned` or `authority`. certificate_expires: RFC 3339; empty: it has
-    no certificate. is_authority: it issues certificates. known: number of other nodes' keys that it keeps. authority: the node
-    that has issued its certificate; empty: not known.
+    node_id: The id of the node.
+    key: Its public key, as 64 hexadecimal digits. Other nodes write it under `mesh.peers`.
+    fingerprint: The fingerprint of the key.
+    mode: The way in which nodes authenticate each other. It is `token`, `pinned` or `authority`.
+    certificate_expires: The time at which its certificate expires, in RFC 3339 format. It is empty if the node has no
+        certificate.
+    is_authority: Whether this node issues certificates.
+    known: The number of other nodes' keys that it keeps.
+    authority: The node that has issued its certificate. It is empty if that node is unknown.
     """
 
     node_id: str
@@ -76,23 +81,32 @@ def invite_command(names: str, uses: int = 1) -> str:
 
 
 class ForgetRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `cluster.forget`. node_id: the node whose key is to be forgotten."""
+    """A request for the operation `cluster.forget`.
+
+    node_id: The node whose key is forgotten.
+    """
 
     node_id: NodeId
 
 
 class RemoveNodeRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `cluster.remove`. node_id: the node to shut out. Every key that has had this id is removed."""
+    """A request for the operation `cluster.remove`.
+
+    node_id: The node to shut out. Every key that has had this id is removed.
+    """
 
     node_id: NodeId
 
 
 class RemoveNodeAnswer(msgspec.Struct, frozen=True):
-    """How far a removal has come.
+    """The progress of a removal.
 
-    node_id: the removed node. keys: fingerprints of its keys. confirmed: nodes that have stored the removal and enforce it.
-    unconfirmed: all other members; they may still accept the node. raft_groups: those in which it still votes; null: unknown.
-    new_keys: those of `keys` that were not removed before this request.
+    node_id: The removed node.
+    keys: The fingerprints of its keys.
+    confirmed: The nodes that have stored the removal and enforce it.
+    unconfirmed: All other members. They may still accept the node.
+    raft_groups: The Raft groups in which the node still votes. It is null if they are unknown.
+    new_keys: The entries of `keys` that were not removed before this request.
     """
 
     node_id: str
@@ -123,9 +137,13 @@ class RemoveNodeAnswer(msgspec.Struct, frozen=True):
 
 
 class InviteRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `cluster.invite`. expires_in_s: seconds from now, a minute to a year. node_id: the only node
-    that may use it, or a pattern such as `garage-*`; empty: any name that has no rights of its own at the authority. uses: how
-    many nodes may join with it."""
+    """A request for the operation `cluster.invite`.
+
+    expires_in_s: The seconds from now until the invite expires. The range is a minute to a year.
+    node_id: The only node that may use the invite, or a pattern such as `garage-*`. By default, it admits any name that has no
+        rights of its own at the authority.
+    uses: The number of nodes that may join with the invite.
+    """
 
     expires_in_s: InviteLifetime = 3_600.0
     node_id: InvitedNames = ""
@@ -133,9 +151,14 @@ class InviteRequest(msgspec.Struct, frozen=True):
 
 
 class InviteAnswer(msgspec.Struct, frozen=True):
-    """The new invite. invite: its id, which is not secret. secret: the invite, shown only here. expires: RFC 3339.
-    invitation: the invite together with address, name and the authority's fingerprint, for `majula join`; empty: this node has no
-    section `public`."""
+    """The new invite.
+
+    invite: The id of the invite, which is not secret.
+    secret: The invite itself. Only this answer shows it.
+    expires: The time at which it expires, in RFC 3339 format.
+    invitation: The text for `majula join`. It has the invite, the address, the name and the authority's fingerprint. It is empty
+        if this node has no section `public`.
+    """
 
     invite: str
     secret: str
@@ -152,7 +175,8 @@ class InviteAnswer(msgspec.Struct, frozen=True):
 class InvitesRequest(msgspec.Struct, frozen=True):
     """A request for the operation `cluster.invites`.
 
-    offset: number of lines to skip. limit: maximum number of lines, up to 1,024; `of` in the answer is the total.
+    offset: The number of invites to skip.
+    limit: The maximum number of invites, up to 1,024. `of` in the answer is the total.
     """
 
     offset: ListOffset = 0
@@ -162,9 +186,12 @@ class InvitesRequest(msgspec.Struct, frozen=True):
 class InviteLine(msgspec.Struct, frozen=True):
     """An invite without its secret.
 
-    invite: its id. node_id: the name or pattern that it is for; empty: none. uses_left: how many more nodes it admits.
-    used_by: the nodes that have joined with it. expires: RFC 3339. made_by: who has made it, as `who` in the audit; empty: not
-    known.
+    invite: The id of the invite.
+    node_id: The name or pattern that the invite is for. It is empty if the invite names no node.
+    uses_left: The number of nodes that it still admits.
+    used_by: The nodes that have joined with it.
+    expires: The time at which it expires, in RFC 3339 format.
+    made_by: The author of the invite, written like `who` in the audit. It is empty if the author is unknown.
     """
 
     invite: str
@@ -176,14 +203,20 @@ class InviteLine(msgspec.Struct, frozen=True):
 
 
 class InvitesAnswer(msgspec.Struct, frozen=True):
-    """The open invites, ordered by time of creation. of: number of all open invites."""
+    """The open invites, ordered by time of creation.
+
+    of: The total number of open invites.
+    """
 
     invites: tuple[InviteLine, ...]
     of: int
 
 
 class RevokeInviteRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `cluster.revoke_invite`. invite: the id of the invite."""
+    """A request for the operation `cluster.revoke_invite`.
+
+    invite: The id of the invite.
+    """
 
     invite: InviteId
 
@@ -191,8 +224,12 @@ class RevokeInviteRequest(msgspec.Struct, frozen=True):
 class JoinRequest(msgspec.Struct, frozen=True):
     """A node's request for a certificate. It does not contain the invite itself.
 
-    invite: its name. node_id, key: the id and public key of the node that joins. nonce: 32 random bytes. mac: the MAC over these
-    four, by the invite. signature: a signature by the key.
+    invite: The id of the invite.
+    node_id: The id of the node that joins.
+    key: The public key of that node.
+    nonce: A value of 32 random bytes.
+    mac: The MAC over `invite`, `node_id`, `key` and `nonce`, made with the invite.
+    signature: A signature that is made with the node's key.
     """
 
     invite: Annotated[str, msgspec.Meta(pattern=rf"^[0-9a-f]{{16}}{END}")]
@@ -206,7 +243,10 @@ class JoinRequest(msgspec.Struct, frozen=True):
 class JoinAnswer(msgspec.Struct, frozen=True):
     """The certificate of a node that has joined.
 
-    certificate, authority: PEM. mac: the MAC over the request and both, by the invite. expires: RFC 3339.
+    certificate: The certificate of the node, as PEM.
+    authority: The certificate of the authority, as PEM.
+    mac: The MAC over the request and both certificates, made with the invite.
+    expires: The time at which the node's certificate expires, in RFC 3339 format.
     """
 
     certificate: str
@@ -218,8 +258,11 @@ class JoinAnswer(msgspec.Struct, frozen=True):
 class RenewRequest(msgspec.Struct, frozen=True):
     """A member's request for a new certificate.
 
-    node_id, key: the id and public key of the member. authority: the public key of its authority. nonce: 32 random bytes.
-    signature: a signature by the key.
+    node_id: The id of the member.
+    key: The public key of the member.
+    authority: The public key of its authority.
+    nonce: A value of 32 random bytes.
+    signature: A signature that is made with the member's key.
     """
 
     node_id: NodeId
@@ -232,7 +275,9 @@ class RenewRequest(msgspec.Struct, frozen=True):
 class RenewAnswer(msgspec.Struct, frozen=True):
     """The new certificate of a member.
 
-    certificate, authority: PEM. signature: a signature over the request and both, by the authority.
+    certificate: The certificate of the member, as PEM.
+    authority: The certificate of the authority, as PEM.
+    signature: The authority's signature over the request and both certificates.
     """
 
     certificate: str
@@ -243,7 +288,8 @@ class RenewAnswer(msgspec.Struct, frozen=True):
 class ConfirmRequest(msgspec.Struct, frozen=True):
     """A request for the operation `cluster.confirm`.
 
-    nodes: the members to confirm. unexpired: also every member whose certificate has not expired.
+    nodes: The members to confirm.
+    unexpired: Also confirm every member whose certificate has not expired.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -253,7 +299,8 @@ class ConfirmRequest(msgspec.Struct, frozen=True):
 class UnconfirmedMember(msgspec.Struct, frozen=True):
     """A member that cannot renew until it is confirmed.
 
-    fingerprint: the fingerprint of its key. certificate_expires: RFC 3339, of the last certificate that the authority knows.
+    fingerprint: The fingerprint of its key.
+    certificate_expires: The time at which its last certificate expires, as far as the authority knows, in RFC 3339 format.
     """
 
     node: str
@@ -264,7 +311,8 @@ class UnconfirmedMember(msgspec.Struct, frozen=True):
 class ConfirmAnswer(msgspec.Struct, frozen=True):
     """The result of confirming members.
 
-    confirmed: the members that this request has confirmed. waiting: the members that still do not renew, at most 1,000.
+    confirmed: The members that this request has confirmed.
+    waiting: The members that still cannot renew, at most 1,000.
     """
 
     confirmed: tuple[str, ...]
@@ -363,7 +411,7 @@ JOIN = Operation(
 
 RENEW = Operation(
     name="cluster.renew",
-    summary="Get a new certificate with a member's key. It needs no token; nodes request it by themselves.",
+    summary="Get a new certificate with a member's key. It needs no token. Nodes request it by themselves.",
     request=RenewRequest,
     answer=RenewAnswer,
     scope="",
@@ -374,7 +422,7 @@ RENEW = Operation(
 
 CONFIRM = Operation(
     name="cluster.confirm",
-    summary="Let members renew that joined under a former version, or before the authority was restored.",
+    summary="Let members renew their certificates if they joined under a former version, or before the authority was restored.",
     request=ConfirmRequest,
     answer=ConfirmAnswer,
     errors=(NotFound, Conflict, DiskFull),

@@ -14,12 +14,19 @@ class NatsRequest(msgspec.Struct, frozen=True):
 
 
 class NatsAnswer(msgspec.Struct, frozen=True):
-    """The bridge of one node. The counts begin with its process.
+    """The bridge of one node. The counts begin at the start of its process.
 
-    site: name of this mesh in NATS. server: the server to which it is connected; empty: none. on_duty: it moves the topics of its
-    site now. problem: what does not work, and why. exported, imported: messages of topics. waiting_bytes: the size of messages
-    that wait to be exported. calls_sent, calls_served: calls to NATS, and from it. refused: messages and calls that could not
-    cross, by reason. lost: messages that are known to be lost, by reason.
+    site: The name of this mesh in NATS.
+    server: The server to which the bridge is connected. It is empty while there is no connection.
+    on_duty: Whether this bridge moves the topics of its site now.
+    problem: A description of what does not work, and why.
+    exported: The number of topic messages that were sent to NATS.
+    imported: The number of topic messages that came from NATS.
+    waiting_bytes: The size of the messages that wait to be exported.
+    calls_sent: The number of calls that were sent to NATS.
+    calls_served: The number of calls that came from NATS.
+    refused: The number of messages and calls that could not cross the bridge, for each reason.
+    lost: The number of messages that are known to be lost, for each reason.
     """
 
     site: str

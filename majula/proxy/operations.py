@@ -23,8 +23,12 @@ _Text = Annotated[str, msgspec.Meta(max_length=512)]
 
 
 class ProxyTarget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A service behind a proxy. url: the URL of the service as its node sees it, `http(s)://host:port`. node: the node of the
-    service; its `tunnel.expose` must allow it; empty: this one. weight: its share of the requests."""
+    """A service behind a proxy.
+
+    url: The URL of the service as its node sees it, in the form `http(s)://host:port`.
+    node: The node of the service. Its `tunnel.expose` must allow the service. By default, it is this node.
+    weight: The target's share of the requests.
+    """
 
     url: _Text
     node: ClientName = ""
@@ -43,15 +47,29 @@ class _ProxyKeywords(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Proxy(_ProxyKeywords, frozen=True):
-    """The settings of a proxy. name: the name of the proxy. hosts: its host names; `*.example.org` too. targets: the services.
-    path: it serves this path and those below it. strip: the service gets the path without this prefix. strategy: `client` keeps
-    one address at one target. check: a path that must answer with a status below 400; empty: connecting suffices. timeout_s:
-    silence after which a request or WebSocket is cut. networks: the networks that may use it; empty: all. verify: check the
-    certificate of `https` targets. tls_name: the name in that certificate; empty: their host. check_interval_s: seconds between
-    the checks of a target; with the default, a lone one at another node is checked once a minute. check_timeout_s: seconds that
-    one check may take. check_failures: so many failed checks in a row take a target out. user: the name that visitors give with
-    the password; empty: they need none. grpc: the targets speak gRPC. rewrite_host: the service gets its own address in the
-    header `Host`, so its own check of that name keeps nobody out."""
+    """The settings of a proxy.
+
+    name: The name of the proxy.
+    hosts: The host names that the proxy serves. A wildcard such as `*.example.org` is allowed.
+    targets: The services that get the requests.
+    path: The path that the proxy serves, with all paths below it.
+    strip: Remove the prefix `path` before a request goes to the service.
+    strategy: The way in which a target is chosen. With `client`, each visitor's address stays at one target.
+    check: A path that a healthy target answers with a status below 400. By default, a target is healthy if it accepts a
+        connection.
+    timeout_s: The seconds of silence after which a request or WebSocket is closed.
+    networks: The networks that may use the proxy. By default, all may.
+    verify: Verify the certificate of `https` targets.
+    tls_name: The name that this certificate must have. By default, the host of the targets.
+    check_interval_s: The seconds between two checks of a target. With the default, a proxy's only target is checked once a minute
+        if it is at another node.
+    check_timeout_s: The seconds that one check may take.
+    check_failures: The number of failed checks in a row after which a target gets no requests.
+    user: The name that visitors give with the password. If it is empty and no password is set, visitors need no login.
+    grpc: Speak gRPC to the targets.
+    rewrite_host: Send the service its own address in the header `Host`. The service's own check of that header then keeps nobody
+        out.
+    """
 
     name: ProxyName
     hosts: Annotated[tuple[_Text, ...], msgspec.Meta(min_length=1, max_length=32)]
@@ -67,8 +85,11 @@ class Proxy(_ProxyKeywords, frozen=True):
 
 
 class ProxySetRequest(Proxy, frozen=True):
-    __doc__ = f"""{Proxy.__doc__} dry_run: check everything, and change nothing. password: what visitors must enter, as `user`,
-    or else as `guest`. Only its hash is stored. Empty with a `user`: the present one stays."""
+    __doc__ = f"""{Proxy.__doc__}
+    dry_run: Check everything, and change nothing.
+    password: The password that visitors must enter, with the name `user`, or else `guest`. Only its hash is stored. If it is
+        empty and `user` is given, the present password stays.
+    """
 
     dry_run: bool = False
     password: Annotated[str, msgspec.Meta(max_length=512, extra_json_schema={"format": "password"})] = ""
@@ -78,9 +99,13 @@ class ProxySetRequest(Proxy, frozen=True):
 
 
 class ProxyTraffic(msgspec.Struct):
-    """The traffic since the proxy manager has started. requests: their numbers by the class of their status, such as `2xx`.
-    seconds: the duration of all of them together, WebSockets apart. latency_ms: the mean of the last second with requests. error:
-    the last one."""
+    """The traffic since the start of the proxy manager.
+
+    requests: The number of requests for each class of status, such as `2xx`.
+    seconds: The total duration of these requests, without WebSockets.
+    latency_ms: The mean latency in the last second that had requests.
+    error: The last error.
+    """
 
     requests: dict[str, int] = {}
     seconds: float = 0.0
@@ -89,8 +114,12 @@ class ProxyTraffic(msgspec.Struct):
 
 
 class ProxyTargetLine(msgspec.Struct, frozen=True):
-    """One target. state: `down` after `check_failures` failed checks. error: the error of the last check. has_passed: a check has
-    succeeded. Without that, `up` says only that the target gets requests."""
+    """One target.
+
+    state: The health of the target. It is `down` after `check_failures` failed checks.
+    error: The error of the last check.
+    has_passed: Whether a check has succeeded. Until then, `up` says only that the target gets requests.
+    """
 
     node: str
     url: str
@@ -103,7 +132,8 @@ class ProxyTargetLine(msgspec.Struct, frozen=True):
 class ProxyLine(msgspec.Struct, frozen=True):
     """One proxy.
 
-    urls: the URLs at which it is served. certificate_expires: the first end of its hosts' certificates, RFC 3339.
+    urls: The URLs at which the proxy is served.
+    certificate_expires: The earliest time at which a certificate of its hosts expires, in RFC 3339 format.
     """
 
     name: str
@@ -135,29 +165,45 @@ class ProxiesRequest(msgspec.Struct, frozen=True):
 
 
 class ProxiesAnswer(msgspec.Struct, frozen=True):
-    """The proxies, ordered by name. problem: why nginx does not serve them as they are listed; empty: it does."""
+    """The proxies, ordered by name.
+
+    problem: The reason why nginx does not serve the proxies as they are listed. It is empty if nginx does.
+    """
 
     proxies: tuple[ProxyLine, ...]
     problem: str = ""
 
 
 class ProxyRemoveRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `proxies.remove`. name: the name of the proxy."""
+    """A request for the operation `proxies.remove`.
+
+    name: The name of the proxy.
+    """
 
     name: ProxyName
 
 
 class NginxAnswer(msgspec.Struct, frozen=True):
-    """The configuration of nginx. text: the configuration with which nginx runs."""
+    """The configuration of nginx.
+
+    text: The configuration with which nginx runs.
+    """
 
     text: str
 
 
 class CertificateLine(msgspec.Struct, frozen=True):
-    """An entry of `proxy.certificates`, or the automatic certificate of a host. names: the names that it covers. expires: RFC
-    3339. problem: why its files are not used. hosts: the hosts of proxies that get it, or wait for it. state: nginx has none
-    while it is `pending`, `failed` or `unobtainable`. error: the error of its files, or of its last order. next_order: RFC 3339;
-    empty if none can be made. next_order_reason: why it is then, or why there is none."""
+    """An entry of `proxy.certificates`, or the automatic certificate of a host.
+
+    names: The names that the certificate covers.
+    expires: The time at which it expires, in RFC 3339 format.
+    problem: The reason why its files are not used.
+    hosts: The hosts of proxies that use the certificate, or wait for it.
+    state: The state of the certificate. nginx does not have it while it is `pending`, `failed` or `unobtainable`.
+    error: The error of its files, or of its last order.
+    next_order: The time of the next order, in RFC 3339 format. It is empty if no order can be made.
+    next_order_reason: The reason for that time, or the reason why no order can be made.
+    """
 
     file: str
     names: tuple[str, ...]
@@ -171,9 +217,10 @@ class CertificateLine(msgspec.Struct, frozen=True):
 
 
 class CertificatesAnswer(msgspec.Struct, frozen=True):
-    """The configured certificates, in the order of the configuration; then the automatic ones, by host.
+    """The certificates. The configured ones come first, in the order of the configuration. The automatic ones follow, ordered by
+    host.
 
-    problem: why `proxy.acme` can order none at all.
+    problem: The reason why `proxy.acme` cannot order any certificate.
     """
 
     certificates: tuple[CertificateLine, ...]
@@ -181,17 +228,25 @@ class CertificatesAnswer(msgspec.Struct, frozen=True):
 
 
 class SiteRequest(msgspec.Struct, frozen=True):
-    """A request for `sites.show`, `sites.check` or `sites.remove`. host: the host name of the site, in lower case."""
+    """A request for `sites.show`, `sites.check` or `sites.remove`.
+
+    host: The host name of the site, in lower case.
+    """
 
     host: Annotated[str, msgspec.Meta(pattern=f"^{SITE_HOST}{END}", max_length=HOST_CHARACTERS)]
 
 
 class ServeRequest(SiteRequest, frozen=True):
-    """A request for the operation `sites.set`. host: the host name of the site, in lower case. url: the URL of the service at the
-    caller's node, `http://host:port`. user: the name that visitors give with the password; empty: the present one, or `guest`.
-    password: the password for visitors; empty: the present one stays. has_exposed: the caller has exposed the service for this
-    site, and wants to be told when it is `unused`. rewrite_host: the service gets its own address in the header `Host`; a node
-    without `sites.check` ignores this."""
+    """A request for the operation `sites.set`.
+
+    host: The host name of the site, in lower case.
+    url: The URL of the service at the caller's node, in the form `http://host:port`.
+    user: The name that visitors give with the password. By default, the present name stays. The first one is `guest`.
+    password: The password for visitors. By default, the present password stays.
+    has_exposed: Declare that the caller has exposed the service for this site. A later answer then names the service as `unused`
+        when no proxy needs it.
+    rewrite_host: Send the service its own address in the header `Host`. A node without `sites.check` ignores this.
+    """
 
     url: _Text
     user: _Text = ""
@@ -206,16 +261,22 @@ class ServeRequest(SiteRequest, frozen=True):
 class SiteChange(msgspec.Struct, frozen=True):
     """The result of setting or removing a site.
 
-    unused: `host:port` of a service that was exposed for the site, and that no proxy uses now.
+    unused: The `host:port` of a service that was exposed for the site, and that no proxy uses now.
     """
 
     unused: str
 
 
 class SiteLine(msgspec.Struct, frozen=True):
-    """One site. url: the URL at which it is served now. user: the name with which visitors log in. service_error: why its service
-    gets no requests. certificate: its state; empty: there is none. certificate_error: the last one. problem: why nginx does not
-    serve the site."""
+    """One site.
+
+    url: The URL at which the site is served now.
+    user: The name with which visitors log in.
+    service_error: The reason why its service gets no requests.
+    certificate: The state of its certificate. It is empty if the site has no certificate.
+    certificate_error: The last error of its certificate.
+    problem: The reason why nginx does not serve the site.
+    """
 
     url: str
     user: str
@@ -226,9 +287,14 @@ class SiteLine(msgspec.Struct, frozen=True):
 
 
 class SiteCheck(msgspec.Struct, frozen=True):
-    """How a service treats the name of its site. refused_path: a path that it refuses to visitors, but not under another
-    name; empty: none was found. status: the status of that refusal; 0: it closes the connection. error: why the service could
-    not be tried. needs_public_name: it is `rewrite_host` that causes the refusal."""
+    """The reaction of a service to the name of its site.
+
+    refused_path: A path that the service refuses to visitors, but serves under another name. It is empty if no such path was
+        found.
+    status: The HTTP status of that refusal. It is 0 if the service closes the connection.
+    error: The reason why the service could not be tried.
+    needs_public_name: Whether `rewrite_host` causes the refusal.
+    """
 
     refused_path: str = ""
     status: int = 0
@@ -237,9 +303,13 @@ class SiteCheck(msgspec.Struct, frozen=True):
 
 
 class MappedPath(msgspec.Struct, frozen=True):
-    """A path that is mapped to a service. path: a path at the root of this node's gateways; the service gets it unchanged. to:
-    the node of the service. url: the URL of the service, `http(s)://host:port`. args: query parameters that a request must
-    have."""
+    """A path that is mapped to a service.
+
+    path: A path at the root of this node's gateways. The service gets it unchanged.
+    to: The node of the service.
+    url: The URL of the service, in the form `http(s)://host:port`.
+    args: The query parameters that a request must have.
+    """
 
     path: _Text
     to: ClientName
@@ -248,7 +318,10 @@ class MappedPath(msgspec.Struct, frozen=True):
 
 
 class MappingAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The path as it was mapped. warning: why its service cannot be reached now."""
+    """The path as it was mapped.
+
+    warning: The reason why its service cannot be reached now.
+    """
 
     path: str
     to: str
@@ -335,7 +408,7 @@ CERTIFICATES = Operation(
 
 SERVE = Operation(
     name="sites.set",
-    summary="Serve a host from a service of the caller's own node, until that is removed or its right is withdrawn.",
+    summary="Serve a host from a service of the caller's own node, until the site is removed or the caller loses its right.",
     request=ServeRequest,
     example='{"host": "site.localhost", "url": "http://127.0.0.1:18000"}',
     answer=SiteChange,
@@ -403,7 +476,7 @@ MAPPINGS = Operation(
 
 MAP = Operation(
     name="mappings.start",
-    summary="Serve a path of the gateways with `auth: none` from a service; a session's mapping ends 30 s after it.",
+    summary="Serve a path of the gateways with `auth: none` from a service. A session's mapping ends 30 s after the session.",
     request=MappedPath,
     example='{"path": "/index.html", "to": "b", "url": "http://127.0.0.1:18000"}',
     answer=MappingAnswer,

@@ -17,7 +17,8 @@ BEING_READ = "the file is being read"
 class MemberRequest(msgspec.Struct, frozen=True):
     """A request for the operation `raft.add_member`, `raft.remove_member` or `raft.lead`.
 
-    group: name of the group. member: id of a node.
+    group: The name of the group.
+    member: The id of a node.
     """
 
     group: FunctionName
@@ -25,7 +26,11 @@ class MemberRequest(msgspec.Struct, frozen=True):
 
 
 class MembersAnswer(msgspec.Struct, frozen=True):
-    """The leader and the members of a group. leader: the node that leads. members: the nodes that vote."""
+    """The leader and the members of a group.
+
+    leader: The node that leads.
+    members: The nodes that vote.
+    """
 
     leader: str
     members: tuple[str, ...]
@@ -34,9 +39,11 @@ class MembersAnswer(msgspec.Struct, frozen=True):
 class ConfigureRequest(msgspec.Struct, frozen=True):
     """Write the entry of a group in this node's file. The node is a learner unless it is among the peers.
 
-    group: name of the group. peers: the voting members; empty: as the log at this node lists them. remove: delete the entry
-    instead; the copy stays on disk. limit_bytes, heartbeat_s, election_s: the group's settings, as in the file; null: unchanged.
-    dry_run: show the result without changing anything.
+    group: The name of the group.
+    peers: The voting members. By default, those that the log at this node lists.
+    remove: Delete the entry instead. The copy stays on disk.
+    limit_bytes, heartbeat_s, election_s: The group's setting of this name, as in the file. By default, it stays unchanged.
+    dry_run: Show the result, and change nothing.
     """
 
     group: FunctionName
@@ -51,7 +58,8 @@ class ConfigureRequest(msgspec.Struct, frozen=True):
 class DestroyRequest(msgspec.Struct, frozen=True):
     """Delete the entry of a group in this node's file, and put its files aside. Nothing is deleted from the disk.
 
-    group: name of the group. dry_run: show what the node has of it without changing anything.
+    group: The name of the group.
+    dry_run: Show what the node has of the group, and change nothing.
     """
 
     group: FunctionName
@@ -59,11 +67,15 @@ class DestroyRequest(msgspec.Struct, frozen=True):
 
 
 class DestroyAnswer(msgspec.Struct, frozen=True):
-    """What a node had of a group before the request, and where that is now.
+    """The entry and the files that a node had of a group before the request, and where the files are now.
 
-    node: its id. has_entry: its file named the group. copies: the directories with the group's files. identities: the identities
-    of those copies that no member had open. members: the voters by a copy, else the `peers` of the last entry. aside: the folders
-    into which the files were moved; `majula raft restore` reads them. earlier: those of earlier requests.
+    node: The id of the node.
+    has_entry: Whether the node's file named the group.
+    copies: The directories with the group's files.
+    identities: The identities of those copies that no member had open.
+    members: The voters that a copy lists, or else the `peers` of the last entry.
+    aside: The folders into which the files were moved. `majula raft restore` can read them.
+    earlier: The folders into which earlier requests moved files.
     """
 
     node: str
@@ -89,7 +101,7 @@ CONFIGURE = Operation(
 
 DESTROY = Operation(
     name="raft.destroy",
-    summary="Take a Raft group down at one node: delete its entry, and put its files aside.",
+    summary="Take a Raft group down at one node. This deletes its entry, and puts its files aside.",
     request=DestroyRequest,
     example='{"group": "demo"}',
     answer=DestroyAnswer,

@@ -48,7 +48,9 @@ State = Literal["leader", "follower", "candidate", "learner", "founding", "joini
 class GetRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """A request for the operation `raft.get`.
 
-    group: name of the group. key: the key to read. local: answer from the nearest member, which may be behind.
+    group: The name of the group.
+    key: The key to read.
+    local: Answer from the nearest member, which may be behind.
     """
 
     group: GroupName
@@ -57,10 +59,15 @@ class GetRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class GetAnswer(msgspec.Struct, frozen=True):
-    """The value of a key, with its revision. value: null if the key does not exist. revision: the revision of the write that set
-    it; 0: the key does not exist. age_s: with `local`, how long ago the member's copy was last current; else 0. at: the last
-    write that the answering member has applied. ttl_s: the TTL that the key was put with; null: it does not expire. left_s: what
-    is left of it, as that member estimates."""
+    """The value of a key, with its revision.
+
+    value: The value. It is null if the key does not exist.
+    revision: The revision of the write that set the value. It is 0 if the key does not exist.
+    age_s: With `local`, the seconds since the member's copy was last current. Otherwise it is 0.
+    at: The revision of the last write that the answering member has applied.
+    ttl_s: The TTL with which the key was put. It is null if the key does not expire.
+    left_s: The seconds that are left of the TTL, as the answering member estimates them.
+    """
 
     value: Any
     revision: int
@@ -71,9 +78,16 @@ class GetAnswer(msgspec.Struct, frozen=True):
 
 
 class ScanRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `raft.scan`. group: name of the group. prefix: only keys that begin with it. after: only keys
-    behind this one, for the next page. limit: keys at most. local: answer from the nearest member, which may be behind. at: for
-    the next page, the `at` of the first one, so that all are of that revision; 0: the present one."""
+    """A request for the operation `raft.scan`.
+
+    group: The name of the group.
+    prefix: List only keys that begin with this prefix.
+    after: List only keys that sort after this one. Use it to get the next page.
+    limit: The maximum number of keys.
+    local: Answer from the nearest member, which may be behind.
+    at: The revision at which to read. For a further page, pass the `at` of the first page, so that all pages are of one revision.
+        By default, the present revision is read.
+    """
 
     group: GroupName
     prefix: Prefix = ""
@@ -84,7 +98,10 @@ class ScanRequest(msgspec.Struct, frozen=True):
 
 
 class KeyLine(msgspec.Struct, frozen=True):
-    """One key with its value. revision: the revision of the write that set it."""
+    """One key with its value.
+
+    revision: The revision of the write that set the value.
+    """
 
     key: str
     value: Any
@@ -92,9 +109,13 @@ class KeyLine(msgspec.Struct, frozen=True):
 
 
 class ScanAnswer(msgspec.Struct, frozen=True):
-    """One page of keys with their values, ordered by the bytes of the keys. more: there are further keys; ask again with this
-    `at`, `after` the last one. at: the revision at which the keys had these values. age_s: the age of the member's copy, as in
-    the answer of `raft.get`. origin: names the count of revisions, as in the answer of `raft.changes`."""
+    """One page of keys with their values, ordered by the bytes of the keys.
+
+    more: Whether further keys follow. To get them, ask again with this `at`, and with the last key as `after`.
+    at: The revision at which the keys had these values.
+    age_s: The age of the member's copy, as in the answer of `raft.get`.
+    origin: The name of this numbering of revisions, as in the answer of `raft.changes`.
+    """
 
     keys: tuple[KeyLine, ...]
     more: bool
@@ -107,10 +128,12 @@ class ScanAnswer(msgspec.Struct, frozen=True):
 class Change(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Set, delete, renew or check a key.
 
-    expected: the revision that the key must have; 0: it must not exist; null: any. ttl_s: delete the key so long after this write
-    or its last renewal. renew: let the TTL begin again; value and revision stay. check: change nothing, only require `expected`
-    or `token`. token: with `check`, the key `elect/GROUP` must record the duty with this fencing token. prefix: with `delete`,
-    delete the keys that begin with `key`; see `more` in the answer.
+    expected: The revision that the key must have. With 0, the key must not exist. By default, any revision is accepted.
+    ttl_s: Delete the key this many seconds after this write, or after its last renewal.
+    renew: Restart the TTL of the key. Its value and revision stay.
+    check: Change nothing, and only require `expected` or `token`.
+    token: A fencing token. With `check`, the key `elect/GROUP` must record the duty that has this token.
+    prefix: With `delete`, delete the keys that begin with `key`. See `more` in the answer.
     """
 
     key: KeyText
@@ -125,9 +148,13 @@ class Change(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
 
 
 class WriteRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request for the operation `raft.write`. group: name of the group. changes: applied together, or none of them if a key has
-    another revision than expected. id: the id of this write, a new random text; a repeated request with the same one is applied
-    once. Empty: the gateway chooses it."""
+    """A request for the operation `raft.write`.
+
+    group: The name of the group.
+    changes: The changes, which are applied together. If a key has another revision than expected, no change is applied.
+    id: The id of this write, which is a new random text. A request that is repeated with the same id is applied once. By default,
+        the gateway chooses the id.
+    """
 
     group: GroupName
     changes: Annotated[tuple[Change, ...], msgspec.Meta(min_length=1, max_length=1_024)]
@@ -135,9 +162,15 @@ class WriteRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class PutRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request for the operation `raft.put`. group: name of the group. key: the key to set. value: any JSON value, or bytes.
-    expected: the revision that the key must have; 0: it must not exist; null: any. id: the id of this write, as in `raft.write`.
-    ttl_s: delete the key so long after this write or its last renewal; null: never."""
+    """A request for the operation `raft.put`.
+
+    group: The name of the group.
+    key: The key to set.
+    value: Any JSON value, or bytes.
+    expected: The revision that the key must have. With 0, the key must not exist. By default, any revision is accepted.
+    id: The id of this write, as in `raft.write`.
+    ttl_s: Delete the key this many seconds after this write, or after its last renewal. By default, the key never expires.
+    """
 
     group: GroupName
     key: KeyText
@@ -148,8 +181,13 @@ class PutRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class DeleteRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request for the operation `raft.delete`. group: name of the group. key: the key to delete. expected: the revision that
-    the key must have; null: any, and the key may be missing. id: the id of this write, as in `raft.write`."""
+    """A request for the operation `raft.delete`.
+
+    group: The name of the group.
+    key: The key to delete.
+    expected: The revision that the key must have. By default, any revision is accepted, and the key may be missing.
+    id: The id of this write, as in `raft.write`.
+    """
 
     group: GroupName
     key: KeyText
@@ -158,9 +196,13 @@ class DeleteRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class WriteAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The result of a write. revision: the revision of this write. durable: how many voting members are known to have it on disk,
-    of how many: `2/3`. deleted: how many keys of a prefix it has deleted. more: keys of the prefix are left, as one write deletes
-    5,000 at most; send another."""
+    """The result of a write.
+
+    revision: The revision of this write.
+    durable: The number of voting members that are known to have the write on disk, and the number of all voters, such as `2/3`.
+    deleted: The number of keys with the prefix that this write has deleted.
+    more: Whether keys with the prefix are left, because one write deletes 5,000 at most. Send another write to delete them.
+    """
 
     revision: int
     durable: str
@@ -169,10 +211,17 @@ class WriteAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ChangesRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `raft.changes`. group: name of the group. after: only changes behind this revision. prefix:
-    only changes of keys that begin with it. limit: changes at most. wait_s: how long to wait if there are none yet. local: ask
-    the nearest member, which may be behind. origin: the `origin` of the answer that gave `after`; a group that was founded anew
-    since then answers `compacted`."""
+    """A request for the operation `raft.changes`.
+
+    group: The name of the group.
+    after: List only the changes after this revision.
+    prefix: List only the changes of keys that begin with this prefix.
+    limit: The maximum number of changes.
+    wait_s: The seconds to wait if there are no changes yet.
+    local: Ask the nearest member, which may be behind.
+    origin: The `origin` of the answer from which `after` was taken. If the group was founded anew since then, it answers
+        `compacted`.
+    """
 
     group: GroupName
     after: Revision
@@ -193,9 +242,12 @@ class ChangeLine(msgspec.Struct, frozen=True):
 
 
 class ChangesAnswer(msgspec.Struct, frozen=True):
-    """The changes of keys, in their order. All changes of one write are in one answer. at: the revision after which to continue,
-    also if there are no changes. origin: names the count of revisions, which begins again if the group is destroyed and created;
-    empty: the member is of an older version."""
+    """The changes of keys, in their order. All changes of one write are in one answer.
+
+    at: The revision after which to continue, also if there are no changes.
+    origin: The name of this numbering of revisions. The numbering begins again if the group is destroyed and created anew. The
+        name is empty if the member has an older version.
+    """
 
     changes: tuple[ChangeLine, ...]
     at: int
@@ -207,9 +259,16 @@ class GroupsRequest(msgspec.Struct, frozen=True):
 
 
 class GroupLine(msgspec.Struct, frozen=True):
-    """One group. leader: node of its leader; empty: it has none at the moment. members: nodes that vote. learners: nodes that
-    only have a copy. missing: members that cannot be reached. problems: by node, what keeps its member from working.
-    warning: the machine on which its majority depends, and the next step; empty: it depends on no single one."""
+    """One group.
+
+    leader: The node of its leader. It is empty while the group has no leader.
+    members: The nodes that vote.
+    learners: The nodes that only have a copy.
+    missing: The members that cannot be reached.
+    problems: For each node with a problem, the reason why its member does not work.
+    warning: A text that names the machine on which the majority depends, and the next step. It is empty if the majority depends
+        on no single machine.
+    """
 
     group: str
     leader: str
@@ -232,17 +291,20 @@ class GroupsAnswer(msgspec.Struct, frozen=True):
 class StatusRequest(msgspec.Struct, frozen=True):
     """A request for the operation `raft.status` or `raft.confirm`.
 
-    group: name of the group. Without a node, the member at the client's node answers, else the leader, else any.
+    group: The name of the group. If the request names no node, the member at the client's node answers. Without such a member the
+        leader answers, or else any member.
     """
 
     group: GroupName
 
 
 class MemberLine(msgspec.Struct, frozen=True):
-    """One member, as the answering one knows it.
+    """One member, as the answering member knows it.
 
-    state: `joining`: it has lost its disk, and gets a copy; `missing`: it cannot be reached. behind: entries of the log that it
-    is known to lack; null: only the leader knows. problem: what keeps it from working; empty: nothing.
+    state: The state of the member. It is `joining` if the member has lost its disk and gets a copy, and `missing` if it cannot be
+        reached.
+    behind: The number of log entries that the member is known to lack. Only the leader knows it, so other members answer null.
+    problem: The reason why the member does not work. It is empty if the member works.
     """
 
     node: str
@@ -254,13 +316,25 @@ class MemberLine(msgspec.Struct, frozen=True):
 class StatusAnswer(msgspec.Struct, frozen=True):
     """A group, as one member sees it.
 
-    node: the answering member. state: what it is. leader: the node that leads; empty: none is known. term: the term of the
-    leadership. at: the last write that it has applied. keys, bytes: what it stores. limit_bytes: the most that it may store.
-    hash: a hash of all keys and values; members with equal `at` have the same. problem: what keeps the group from working, such
-    as missing members; empty: nothing. problem_kind: the same for programs, such as `no_majority`. warning: its file's `peers`
-    are behind, another group has its name, or the majority depends on one machine. identity: the identity of the group's
-    founding. voters: the members by its log. configured: the `peers` of its file. heartbeat_s, election_s: the settings, as in
-    its file. file_bytes: size of its database. sync_ms: the longest of its last writes to disk.
+    node: The node of the answering member.
+    state: The state of that member.
+    leader: The node that leads. It is empty if no leader is known.
+    term: The term of the leadership.
+    at: The revision of the last write that the member has applied.
+    keys: The number of keys that the member stores.
+    bytes: The size of its keys and values.
+    limit_bytes: The limit of that size.
+    hash: A hash of all keys and values. Members with the same `at` have the same hash.
+    problem: The reason why the group does not work, such as missing members. It is empty if the group works.
+    problem_kind: A code of that problem for programs, such as `no_majority`.
+    warning: A warning that the `peers` in the member's file are out of date, that another group has the same name, or that the
+        majority depends on one machine.
+    identity: The identity that the group got when it was founded.
+    voters: The voting members, as the member's log lists them.
+    configured: The `peers` in the member's file.
+    heartbeat_s, election_s: The setting of this name in the member's file.
+    file_bytes: The size of the member's database.
+    sync_ms: The duration of the slowest of its recent writes to disk.
     """
 
     group: str
@@ -287,10 +361,12 @@ class StatusAnswer(msgspec.Struct, frozen=True):
 
 
 class JoinRequest(msgspec.Struct, frozen=True):
-    """Make this node a learner of a group: it gets a copy, but does not vote.
+    """Make this node a learner of a group. A learner gets a copy, but does not vote.
 
-    group: name of the group. dbpath: directory below the node's `data_dir`; empty: `raft/GROUP`. peers: the voting members;
-    empty: as other nodes announce them. dry_run: show the result without changing anything.
+    group: The name of the group.
+    dbpath: The directory of the copy, below the node's `data_dir`. By default, `raft/GROUP`.
+    peers: The voting members. By default, those that other nodes announce.
+    dry_run: Show the result, and change nothing.
     """
 
     group: GroupName
@@ -300,16 +376,23 @@ class JoinRequest(msgspec.Struct, frozen=True):
 
 
 class LeaveRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `raft.leave`. group: name of a group of which this node is a learner. The copy stays on disk,
-    so that it can join again quickly. dry_run: show the result without changing anything."""
+    """A request for the operation `raft.leave`.
+
+    group: The name of a group of which this node is a learner. The copy stays on disk, so that the node can join again quickly.
+    dry_run: Show the result, and change nothing.
+    """
 
     group: GroupName
     dry_run: bool = False
 
 
 class BackupRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `raft.backup`. group: name of the group. copy: the number of the copy, from the first answer;
-    0: make a new one. position: the position of the part, from the last answer; 0: the first part."""
+    """A request for the operation `raft.backup`.
+
+    group: The name of the group.
+    copy: The number of the copy, from the first answer. By default, the member makes a new copy.
+    position: The position of the part, from the last answer. By default, the first part is read.
+    """
 
     group: GroupName
     copy: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
@@ -317,9 +400,14 @@ class BackupRequest(msgspec.Struct, frozen=True):
 
 
 class BackupAnswer(msgspec.Struct, frozen=True):
-    """One part of a copy of a group. copy: the number of the copy. It is kept for a minute after the last request. at: the last
-    write that it has. part: bytes that `majula raft restore` reads. position: the position of the next part. more: there is
-    one."""
+    """One part of a copy of a group.
+
+    copy: The number of the copy. The copy is kept for a minute after the last request.
+    at: The revision of the last write that the copy has.
+    part: The bytes of this part, in the form that `majula raft restore` reads.
+    position: The position of the next part.
+    more: Whether another part follows.
+    """
 
     copy: int
     at: int
@@ -497,7 +585,7 @@ BACKUP = Operation(
 
 CONFIRM = Operation(
     name="raft.confirm",
-    summary="Let a Raft group of `majula restore` serve, although nodes that may have a successor were not seen.",
+    summary="Let a Raft group serve after `majula restore`, without waiting for the nodes that may have a successor.",
     request=StatusRequest,
     example='{"group": "demo"}',
     answer=StatusAnswer,

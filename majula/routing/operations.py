@@ -17,11 +17,14 @@ Health = Literal["healthy", "degraded", "silent", "unknown", "unreachable"]
 
 
 class ClientsRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request for the operation `clients.list`. client: only this one; empty: all. node: the node whose clients are listed;
-    empty: those of the node that is asked.
+    """A request for the operation `clients.list`.
 
-    offset: lines to leave out first. limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
-    after: begin after this client id, the last one of the previous page. Unlike `offset`, it skips no client when others leave.
+    client: List only the client with this id. By default, all are listed.
+    node: The node whose clients are listed. By default, the node that is asked.
+    offset: The number of clients to skip.
+    limit: The maximum number of clients, up to 1,024. `of` in the answer is the total.
+    after: Begin after this client id, which is the last one of the previous page. Unlike `offset`, this skips no client when
+        others leave.
     """
 
     client: ClientName = ""
@@ -34,8 +37,10 @@ class ClientsRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 class ClientLine(msgspec.Struct, frozen=True):
     """One connected client. The figures are a second old at most.
 
-    surface: `native`, `websocket`, `seed`, `http`. token: id of its token, empty without. since: RFC 3339.
-    is_slow: it reads more slowly than it is sent to.
+    surface: The transport of the client, which is `native`, `websocket`, `seed` or `http`.
+    token: The id of its token. It is empty if the client has no token.
+    since: The time at which it connected, in RFC 3339 format.
+    is_slow: Whether the client reads its messages more slowly than they arrive.
     """
 
     client: str
@@ -57,7 +62,10 @@ class ClientLine(msgspec.Struct, frozen=True):
 
 
 class ClientsAnswer(msgspec.Struct, frozen=True):
-    """The connected clients, ordered by client id; `of` is how many there are."""
+    """The connected clients, ordered by client id.
+
+    of: The total number of clients.
+    """
 
     clients: tuple[ClientLine, ...]
     of: int
@@ -66,35 +74,50 @@ class ClientsAnswer(msgspec.Struct, frozen=True):
 class DisconnectRequest(msgspec.Struct, frozen=True):
     """A request for the operation `clients.disconnect`.
 
-    client: the client whose session is ended. It may connect again; revoke its token to keep it out.
+    client: The client whose session is ended. It may connect again. To keep it out, revoke its token.
     """
 
     client: ClientName
 
 
 class NodesRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request for the operation `nodes.list`. all: also members that have been absent for more than a minute, or were never
-    seen. measure: ping up to 64 nodes that are behind others or idle, for their `rtt_ms` and health; this takes up to a
-    second, or three behind a metered link."""
+    """A request for the operation `nodes.list`.
+
+    all: Also list members that have been absent for more than a minute, or were never seen.
+    measure: Ping up to 64 nodes that are behind others or idle, to get their `rtt_ms` and health. This takes up to a second, or
+        up to three behind a metered link.
+    """
 
     all: bool = False
     measure: bool = False
 
 
 class NodeLine(msgspec.Struct, frozen=True):
-    """One node of the mesh, as the node that answers sees it.
+    """One node of the mesh, as the answering node sees it.
 
-    clients: how many are attached to it; negative where that is not known. is_reachable: there is a path to it now. hops: links
-    on that path, 0 for the node itself. cost: the cost of the path, milliseconds and weights together. rtt_ms: the round trip of
-    the link to it; negative where it is no neighbour. next_hop: the neighbour over whom it is reached. boot_epoch: which start of
-    it. since: RFC 3339, when it became reachable, or unreachable. addresses: where it takes links. load: 0 (idle) to 1 and more.
-    cpu: the use of its processors, 0 to 1; cpu, lag_ms, queued_bytes, calls are told by it once a second at most; negative where
-    nothing was told, as behind a metered link.
-    health: `healthy` by a recent report of the node; `degraded`; `silent`: reachable, but its reports have
-    stopped; `unknown`; `unreachable`. reason: why it is not healthy. way: `direct`, or `relayed` by other nodes or the signaling
-    server. certificate_expires: RFC 3339; empty: it has none. last_seen: RFC 3339, when a path last led to it; empty: never.
-    neighbours: the nodes with which it has a link; empty in a mesh of more than 64 reachable nodes. is_metered: the path to it
-    has a link that is paid by the byte.
+    A node reports its `cpu`, `lag_ms`, `queued_bytes` and `calls` once a second at most. They are negative if it has not reported
+    them, as behind a metered link.
+
+    clients: The number of clients that are attached to the node. It is negative if that is unknown.
+    is_reachable: Whether a path leads to the node now.
+    hops: The number of links on that path. It is 0 for the answering node itself.
+    cost: The cost of the path, which combines milliseconds and weights.
+    rtt_ms: The round trip of the link to the node. It is negative if the node is not a neighbour, and no ping has measured it.
+    next_hop: The neighbour through which the node is reached.
+    boot_epoch: The number that identifies the present start of the node.
+    since: The time at which it became reachable or unreachable, in RFC 3339 format.
+    addresses: The addresses at which it accepts links.
+    load: Its load, from 0 for an idle node to 1 and more.
+    cpu: The use of its processors, from 0 to 1.
+    health: The health of the node. It is `healthy` or `degraded` according to a recent report of the node, and `silent` if the
+        node is reachable but its reports have stopped. Otherwise it is `unknown` or `unreachable`.
+    reason: The reason why the node is not healthy.
+    way: The kind of path. It is `direct`, or `relayed` by other nodes or by the signaling server.
+    certificate_expires: The time at which its certificate expires, in RFC 3339 format. It is empty if the node has no
+        certificate.
+    last_seen: The time at which a path last led to the node, in RFC 3339 format. It is empty if the node was never seen.
+    neighbours: The nodes with which it has a link. The list is empty in a mesh of more than 64 reachable nodes.
+    is_metered: Whether the path to the node has a link that is paid by the byte.
     """
 
     node: str
@@ -127,7 +150,7 @@ class NodeLine(msgspec.Struct, frozen=True):
 class NodesAnswer(msgspec.Struct, frozen=True):
     """The nodes of the mesh, ordered by node id.
 
-    absent: up to 16 unreachable members that only `all` lists; the last one to go comes first.
+    absent: Up to 16 unreachable members that only `all` lists. The one that left last comes first.
     """
 
     nodes: tuple[NodeLine, ...]
@@ -137,26 +160,39 @@ class NodesAnswer(msgspec.Struct, frozen=True):
 class LinksRequest(msgspec.Struct, frozen=True):
     """A request for the operation `links.list`.
 
-    peer: only the links to this node; empty: all, and the channels that nobody is connected by.
+    peer: List only the links to this node. By default, all links are listed, and also the channels that have no link.
     """
 
     peer: ClientName = ""
 
 
 class LinkLine(msgspec.Struct, frozen=True):
-    """One link, or one channel without any.
+    """One link, or one channel that has no link.
 
-    channel: the configured entry. peer: node at the other end; empty where nobody is connected. state: `up`, `stalled`
-    (nothing arrives at the moment), or of a channel:
-    `listening`, `dialing`, `waiting`, `covered` (another channel has a link to that node), `refused`. address: the address of the
-    other end, or the one listened on. is_dialed: this side has dialed. is_encrypted: TLS is spoken. since: RFC 3339. rtt_ms,
-    loss, clock_offset_ms: measured by heartbeats, loss 0 to 1. cost: what a path over it costs. queue_bytes, queue_frames:
-    waiting for the peer. is_slow: the queue is at its mark: publications wait, calls are refused. sent_bytes, received_bytes,
-    sent_frames, received_frames, dropped_frames: counted since it is up. reason: the cause of the last failure, or of the last
-    end. next_try_s: seconds until the channel dials again; negative: it does not. heartbeat_s, dead_after_s: seconds between two
-    heartbeats, and of silence after which the link stalls or ends: what both ends go by; 0: not known yet. protocol: `tcp` or
-    `kcp`. way: `direct`, or `relayed` by the signaling server; then `reason` says why. reason_code: for programs, the code with
-    which the `reason` of a channel begins, such as `key_removed`; empty if it has none.
+    channel: The name of the configured channel.
+    peer: The node at the other end. It is empty if no node is connected.
+    state: The state. A link is `up`, or `stalled` while nothing arrives. A channel is `listening`, `dialing`, `waiting`,
+        `refused`, or `covered` if another channel has a link to that node.
+    address: The address of the other end, or the address at which the channel listens.
+    is_dialed: Whether this side has dialed.
+    is_encrypted: Whether the link uses TLS.
+    since: The time at which the link came up, in RFC 3339 format.
+    rtt_ms: The round trip, as measured by heartbeats.
+    loss: The share of lost heartbeats, from 0 to 1.
+    clock_offset_ms: The offset between the clocks of both nodes, as measured by heartbeats.
+    cost: The cost of a path over this link.
+    queue_bytes, queue_frames: The amount that waits for the peer.
+    is_slow: Whether the queue has reached its high-water mark. Publications then wait, and calls are refused.
+    sent_bytes, received_bytes, sent_frames, received_frames, dropped_frames: The count since the link came up.
+    reason: The cause of the last failure, or of the last end of a link.
+    next_try_s: The seconds until the channel dials again. It is negative if the channel will not dial.
+    heartbeat_s: The seconds between two heartbeats, as both ends use them. It is 0 while that is not known yet.
+    dead_after_s: The seconds of silence after which the link stalls or ends, as both ends use them. It is 0 while that is not
+        known yet.
+    protocol: The protocol, `tcp` or `kcp`.
+    way: The kind of link. It is `direct`, or `relayed` by the signaling server. For a relayed link, `reason` says why.
+    reason_code: The code with which the `reason` of a channel begins, such as `key_removed`, for programs. It is empty if the
+        reason has no code.
     """
 
     channel: str
@@ -199,23 +235,30 @@ class LinksAnswer(msgspec.Struct, frozen=True):
 class UnlinkRequest(msgspec.Struct, frozen=True):
     """A request for the operation `links.disconnect`.
 
-    peer: the node whose links here are ended. A channel that dials it dials again; remove the channel to keep it out.
+    peer: The node whose links to this node are ended. A channel that dials it will dial again. To keep the node out, remove that
+        channel.
     """
 
     peer: FunctionName
 
 
 class RoutesRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `routes.list`. destination: only the route to this node; empty: all."""
+    """A request for the operation `routes.list`.
+
+    destination: List only the route to this node. By default, all routes are listed.
+    """
 
     destination: ClientName = ""
 
 
 class RouteLine(msgspec.Struct, frozen=True):
-    """How frames go to one node.
+    """The route of frames to one node.
 
-    next_hop: the neighbour that gets them. channel: the channel of the link to it. path: every node on the way, both ends
-    included. cost: milliseconds and weights together. losses: how often the path lost a link that it went over.
+    next_hop: The neighbour that gets the frames.
+    channel: The channel of the link to that neighbour.
+    path: Every node on the path, including both ends.
+    cost: The cost of the path, which combines milliseconds and weights.
+    losses: The number of times that the path has lost one of its links.
     """
 
     destination: str
@@ -236,7 +279,8 @@ class RoutesAnswer(msgspec.Struct, frozen=True):
 class PingRequest(msgspec.Struct, frozen=True):
     """A request for the operation `mesh.ping`.
 
-    target: the node that is to answer. wait_s: seconds that it may take, at most 8.
+    target: The node to ping.
+    wait_s: The seconds to wait for its answer, at most 8.
     """
 
     target: FunctionName
@@ -244,7 +288,10 @@ class PingRequest(msgspec.Struct, frozen=True):
 
 
 class PingAnswer(msgspec.Struct, frozen=True):
-    """The result of a ping. rtt_ms: the time from router to router and back."""
+    """The result of a ping.
+
+    rtt_ms: The time from router to router and back.
+    """
 
     target: str
     rtt_ms: float
@@ -252,9 +299,10 @@ class PingAnswer(msgspec.Struct, frozen=True):
 
 
 class TraceRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `mesh.trace`. target: the node at the end of the path, which begins at the one that is asked.
+    """A request for the operation `mesh.trace`.
 
-    wait_s: seconds that it may take, at most 8.
+    target: The node at the end of the path. The path begins at the node that is asked.
+    wait_s: The seconds to wait for the answer, at most 8.
     """
 
     target: FunctionName
@@ -262,10 +310,10 @@ class TraceRequest(msgspec.Struct, frozen=True):
 
 
 class TraceHop(msgspec.Struct, frozen=True):
-    """One node on the way.
+    """One node on the path.
 
-    rtt_ms: the time from the first node to this one and back; of a node on the way it is taken from two stamps of its own clock,
-    so that no two clocks have to agree.
+    rtt_ms: The time from the first node to this one and back. For an intermediate node, it is computed from two timestamps of
+        that node's own clock, so no two clocks have to agree.
     """
 
     node: str
@@ -275,7 +323,8 @@ class TraceHop(msgspec.Struct, frozen=True):
 class TraceAnswer(msgspec.Struct, frozen=True):
     """The path to a node, with its times.
 
-    hops: every node in order, the one that asked first. back: the nodes of the way back, where it was another one.
+    hops: Every node on the path in order, beginning with the node that asked.
+    back: The nodes of the return path, if that was a different one.
     """
 
     target: str
@@ -287,7 +336,8 @@ class TraceAnswer(msgspec.Struct, frozen=True):
 class WhyRequest(msgspec.Struct, frozen=True):
     """A request for the operation `mesh.why`.
 
-    target: the node to reach. source: the node at which the path begins; empty: the one that answers.
+    target: The node to reach.
+    source: The node at which the path begins. By default, the node that answers.
     """
 
     target: FunctionName
@@ -295,8 +345,11 @@ class WhyRequest(msgspec.Struct, frozen=True):
 
 
 class WhyAnswer(msgspec.Struct, frozen=True):
-    """An explanation of how one node reaches another. path: every node on the way; empty: there is none. words: sentences for
-    people: the path, or what is missing, why, and how to mend it."""
+    """An explanation of how one node reaches another.
+
+    path: Every node on the path. The list is empty if there is no path.
+    words: Sentences for people. They describe the path, or say what is missing, why, and how to repair it.
+    """
 
     is_reachable: bool
     path: tuple[str, ...]
@@ -305,7 +358,7 @@ class WhyAnswer(msgspec.Struct, frozen=True):
 
 CLIENTS = Operation(
     name="clients.list",
-    summary="List the connected clients with their queues, rates and slowness.",
+    summary="List the connected clients with their queues and rates, and show which are slow.",
     request=ClientsRequest,
     answer=ClientsAnswer,
     method="GET",
@@ -341,7 +394,7 @@ NODES = Operation(
 
 LINKS = Operation(
     name="links.list",
-    summary="List the links to other nodes: state, round trip, loss, queue, rates; and the channels without one.",
+    summary="List the links to other nodes with their state, round trip, loss, queue and rates, and the channels without a link.",
     request=LinksRequest,
     answer=LinksAnswer,
     method="GET",
@@ -377,7 +430,7 @@ ROUTES = Operation(
 
 PING = Operation(
     name="mesh.ping",
-    summary="Ask another node for a sign of life, and measure how long it takes.",
+    summary="Ping another node, and measure the round trip.",
     request=PingRequest,
     example='{"target": "b"}',
     answer=PingAnswer,
@@ -391,7 +444,7 @@ PING = Operation(
 
 TRACE = Operation(
     name="mesh.trace",
-    summary="Follow the path to another node, each node on the way with its time.",
+    summary="List the nodes on the path to another node, with the round trip to each.",
     request=TraceRequest,
     example='{"target": "b"}',
     answer=TraceAnswer,
@@ -405,7 +458,7 @@ TRACE = Operation(
 
 WHY = Operation(
     name="mesh.why",
-    summary="Say in words how one node reaches another, or what is missing and how to mend it.",
+    summary="Explain how one node reaches another, or what is missing and how to repair it.",
     request=WhyRequest,
     example='{"target": "b"}',
     answer=WhyAnswer,

@@ -21,10 +21,12 @@ from majula.wire.headers import Fault, Parameter
 
 
 class RegisterRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `rpc.register`. function: the name of the function. parameters, results, note: descriptions for
-    people and generators. idempotent: running it twice does no harm.
+    """A request for the operation `rpc.register`.
 
-    sync: answer when the function can be called at every gateway of every reachable node.
+    function: The name of the function.
+    parameters, results, note: A description for people and generators.
+    idempotent: Declare that running the function twice does no harm.
+    sync: Answer only when the function can be called at every gateway of every reachable node.
     """
 
     function: str
@@ -36,24 +38,36 @@ class RegisterRequest(msgspec.Struct, frozen=True):
 
 
 class RegisterAnswer(msgspec.Struct, frozen=True):
-    """The confirmation that a function is offered. guarantee: `gateway` (callable at this gateway) or `everywhere`."""
+    """The confirmation that a function is offered.
+
+    guarantee: The reach of the confirmation. With `gateway`, the function can be called at this gateway. With `everywhere`, it
+        can be called at all gateways.
+    """
 
     guarantee: str
 
 
 class UnregisterRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `rpc.unregister`. function: the name that was registered by this session."""
+    """A request for the operation `rpc.unregister`.
+
+    function: The name under which this session has registered the function.
+    """
 
     function: str
 
 
 class CallRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `rpc.call`. function: the name of the function. arguments: any value; most functions take an
-    object. provider: a client id or `init` (the node's own); empty: the gateway chooses. node: where the provider is; empty: any.
-    headers: handed on to the provider.
+    """A request for the operation `rpc.call`.
 
-    timeout_ms: the deadline travels with the call. idempotent: another provider may be tried after a failure.
-    wait: over HTTP alone: false answers at once with the call's name, its result is fetched by `calls.fetch`.
+    function: The name of the function.
+    arguments: The arguments, which may be any value. Most functions take an object.
+    provider: The client id of the provider, or `init` for the node's own functions. By default, the gateway chooses a provider.
+    node: The node of the provider. By default, it may be at any node.
+    headers: Strings that are passed on to the provider.
+    timeout_ms: The milliseconds until the deadline, which travels with the call.
+    idempotent: Allow the gateway to try another provider after a failure.
+    wait: Wait for the result. If it is false, the answer comes at once and has the name of the call, with which `calls.fetch`
+        gets the result. Only HTTP supports this.
     """
 
     function: FunctionName
@@ -67,14 +81,14 @@ class CallRequest(msgspec.Struct, frozen=True):
 
 
 class CallAnswer(msgspec.Struct, frozen=True):
-    """The outcome of a call: `result`, if `fault` is None. Exactly one answer or one fault comes before the deadline."""
+    """The outcome of a call. It is `result`, unless `fault` is set. Exactly one result or one fault comes before the deadline."""
 
     result: Any = None
     fault: Fault | None = None
 
 
 class ResultRequest(msgspec.Struct, frozen=True):
-    """What a provider answers to a call that it received."""
+    """A provider's answer to a call that it has received."""
 
     call: int
     result: Any = None
@@ -82,7 +96,10 @@ class ResultRequest(msgspec.Struct, frozen=True):
 
 
 class CancelRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `rpc.cancel`. call: the number of an open call of this session."""
+    """A request for the operation `rpc.cancel`.
+
+    call: The number of an open call of this session.
+    """
 
     call: int
 
@@ -90,7 +107,8 @@ class CancelRequest(msgspec.Struct, frozen=True):
 class ServicesRequest(msgspec.Struct, frozen=True):
     """A filter for the list of functions. Empty fields match everything.
 
-    offset: number of functions to skip. limit: maximum number of functions; 0: all.
+    offset: The number of functions to skip.
+    limit: The maximum number of functions. By default, all are listed.
     """
 
     provider: ClientName = ""
@@ -113,14 +131,21 @@ class Service(msgspec.Struct, frozen=True):
 
 
 class ServicesAnswer(msgspec.Struct, frozen=True):
-    """The functions that can be called now, ordered by provider and name. of: their number without `offset` and `limit`."""
+    """The functions that can be called now, ordered by provider and name.
+
+    of: The total number of these functions, regardless of `offset` and `limit`.
+    """
 
     services: tuple[Service, ...]
     of: int = 0
 
 
 class CallLine(msgspec.Struct, frozen=True):
-    """A call that was started over HTTP. call: its name in the path. state: `open`, `done`, `failed`, `cancelled`."""
+    """A call that was started over HTTP.
+
+    call: The name of the call in paths.
+    state: One of `open`, `done`, `failed` and `cancelled`.
+    """
 
     call: str
     state: str
@@ -130,7 +155,7 @@ class CallLine(msgspec.Struct, frozen=True):
 
 REGISTER = Operation(
     name="rpc.register",
-    summary="Offer a function; registering it again replaces it.",
+    summary="Offer a function. Registering it again replaces it.",
     request=RegisterRequest,
     answer=RegisterAnswer,
     scope="register",
@@ -143,7 +168,7 @@ REGISTER = Operation(
 
 UNREGISTER = Operation(
     name="rpc.unregister",
-    summary="Take a function back.",
+    summary="Stop offering a function.",
     request=UnregisterRequest,
     answer=None,
     scope="register",
@@ -156,7 +181,7 @@ UNREGISTER = Operation(
 
 CALL = Operation(
     name="rpc.call",
-    summary="Call a function and get its one answer or one clear error before the deadline.",
+    summary="Call a function. Exactly one result or one error comes before the deadline.",
     request=CallRequest,
     example='{"function": "add", "provider": "init", "arguments": {"a": 1, "b": 2}}',
     answer=CallAnswer,
@@ -186,7 +211,7 @@ RESULT = Operation(
 
 CANCEL = Operation(
     name="rpc.cancel",
-    summary="Give up an open call; the provider is told.",
+    summary="Cancel an open call. The provider is notified.",
     request=CancelRequest,
     answer=None,
     scope="call",
@@ -198,7 +223,7 @@ CANCEL = Operation(
 
 SERVICES = Operation(
     name="rpc.services",
-    summary="List the functions that can be called, with their providers and what they take and return.",
+    summary="List the functions that can be called, with their providers, parameters and results.",
     request=ServicesRequest,
     answer=ServicesAnswer,
     scope_field="provider",

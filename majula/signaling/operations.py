@@ -11,7 +11,11 @@ from majula.routing.operations import LinkLine
 
 
 class RegisteredRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `signaling.nodes`. offset: nodes to skip. limit: nodes at most."""
+    """A request for the operation `signaling.nodes`.
+
+    offset: The number of nodes to skip.
+    limit: The maximum number of nodes, up to 1,024. `of` in the answer is the total.
+    """
 
     offset: ListOffset = 0
     limit: ListLimit = 1_024
@@ -20,9 +24,14 @@ class RegisteredRequest(msgspec.Struct, frozen=True):
 class RegisteredLine(msgspec.Struct, frozen=True):
     """One node of a signaling server.
 
-    state: `online` or `offline`. since: RFC 3339. address: the address of its WebSocket. rtt_ms: the round trip of that
-    WebSocket. relayed_bytes: the bytes that it has sent over this connection. public, nat, loss: the results of its `netcheck`.
-    version: the version of Majula that it states. offers: the capabilities that it states, such as `forward.1`.
+    state: The state of the node, `online` or `offline`.
+    since: The time at which that state began, in RFC 3339 format.
+    address: The address of its WebSocket.
+    rtt_ms: The round trip of that WebSocket.
+    relayed_bytes: The bytes that the node has sent over this connection.
+    public, nat, loss: The value of this name from the node's `netcheck`.
+    version: The version of Majula that the node states.
+    offers: The capabilities that the node states, such as `forward.1`.
     """
 
     node: str
@@ -39,7 +48,11 @@ class RegisteredLine(msgspec.Struct, frozen=True):
 
 
 class RegisteredAnswer(msgspec.Struct, frozen=True):
-    """The registered nodes, ordered by id. of: how many there are. key: the server's public key."""
+    """The registered nodes, ordered by id.
+
+    of: The total number of nodes.
+    key: The server's public key.
+    """
 
     nodes: tuple[RegisteredLine, ...]
     of: int
@@ -51,12 +64,17 @@ class NetcheckRequest(msgspec.Struct, frozen=True):
 
 
 class NetcheckAnswer(msgspec.Struct, frozen=True):
-    """How a node reaches the world.
+    """The result of a node's check of its network.
 
-    server: address of the signaling server. udp: whether UDP passes to it and back. public: the node's address as the server sees
-    it, by IPv4 if possible. local: its own addresses. nat: `none`; `stable`: one public port for both ports of the server;
-    `changing`: another one for each; `blocked`: UDP does not pass; `unknown`: too few answers. direct_with: with which nodes
-    direct links are possible. rtt_ms: the round trip to the server. loss: the lost share of UDP requests to it, 0 to 1.
+    server: The address of the signaling server.
+    udp: Whether UDP passes to the server and back.
+    public: The node's address as the server sees it, by IPv4 if possible.
+    local: The node's own addresses.
+    nat: The kind of NAT. It is `none` without a NAT, `stable` if both ports of the server see the same public port, and
+        `changing` if each sees another one. It is `blocked` if UDP does not pass, and `unknown` if too few answers came.
+    direct_with: A description of the nodes with which direct links are possible.
+    rtt_ms: The round trip to the server.
+    loss: The share of UDP requests to the server that were lost, from 0 to 1.
     """
 
     server: str
@@ -70,7 +88,10 @@ class NetcheckAnswer(msgspec.Struct, frozen=True):
 
 
 class ConnectNodeRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `links.connect`. target: id of a node that uses the same signaling server."""
+    """A request for the operation `links.connect`.
+
+    target: The id of a node that uses the same signaling server.
+    """
 
     target: FunctionName
 

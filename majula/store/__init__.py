@@ -3,7 +3,8 @@
 A store is four functions, `@store.NAME.append`, `.fetch`, `.settle` and `.forget`. So routing, deadlines, transports and scopes
 are those of calls. In reading order:
 
-    operations   the arguments and results of the four functions, and the operations of operators
+    functions    the arguments and results of the four functions
+    operations   the routes that call them, and the operations of operators
     log_pages    what followers get of a log
     settings     what the configuration says of one store
     engine       what an engine does: it keeps messages, and the progress of each consumer

@@ -15,9 +15,13 @@ from majula.wire.values import to_inner_json
 class LogEntry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """A message of a log, as its followers get it.
 
-    topic, headers, id: the values that were appended. sequence: its number in the log. cursor: its place, for `after` and
-    `before`. stored_at: seconds since 1970. payload: its value, unless it has `data`. data: its bytes; base64 in JSON. An answer
-    in MessagePack has every payload here. encoding: what `data` is: 0 plain bytes, 1 MessagePack, 2 JSON.
+    topic, headers, id: The value that was appended.
+    sequence: The number of the message in the log.
+    cursor: The place of the message, for `after` and `before`.
+    stored_at: The time at which it was stored, in seconds since 1970.
+    payload: The value of the message, unless it has `data`.
+    data: The bytes of the message. In JSON they are base64. An answer in MessagePack has every payload here.
+    encoding: The encoding of `data`. It is 0 for plain bytes, 1 for MessagePack, and 2 for JSON.
     """
 
     topic: str
@@ -61,9 +65,10 @@ class ScanAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
 class HistoryAnswer(msgspec.Struct, frozen=True):
     """Earlier messages of a topic.
 
-    messages: the oldest first. They may be fewer than `limit`, or none, although there are more. cursor: `before` of the next
-    request. has_more: the log may have earlier ones. gap: the log no longer has the place of `before`, or has been
-    replaced, so messages may be missing.
+    messages: The messages, the oldest first. The list may be shorter than `limit`, or empty, although the log has more.
+    cursor: The value for `before` in the next request.
+    has_more: Whether the log may have earlier messages.
+    gap: Whether messages may be missing, because the log no longer has the place of `before`, or has been replaced.
     """
 
     messages: list[LogEntry]

@@ -1,12 +1,14 @@
-"""Declare the four functions of a store, the routes that call them, and the operations of its operator.
+"""Declare the routes that call a store's functions, and the operations of its operator.
 
-The argument of a function is a map with the fields of its request; its result is a map with those of its answer.
+`majula.store.functions` declares the functions themselves. Their names can be imported from here too.
 """
+
+# ruff: noqa: PLC0414 - `import X as X` exports a name
 
 from __future__ import annotations
 
 import re
-from typing import Annotated, Any, ClassVar, Final, Literal
+from typing import Annotated, ClassVar, Final, Literal
 
 import msgspec
 
@@ -25,75 +27,64 @@ from majula.errors import (
 )
 from majula.findings import Finding
 from majula.operations import END, ClientName, Operation
-from majula.store import cursors
+from majula.store.functions import DUPLICATES_S as DUPLICATES_S
+from majula.store.functions import ERROR_CHARACTERS as ERROR_CHARACTERS
+from majula.store.functions import FETCH_HEADER as FETCH_HEADER
+from majula.store.functions import ID_BYTES as ID_BYTES
+from majula.store.functions import LATEST_TIME as LATEST_TIME
+from majula.store.functions import LONGEST_DELAY_S as LONGEST_DELAY_S
+from majula.store.functions import LONGEST_RETRY_S as LONGEST_RETRY_S
+from majula.store.functions import MAX_PAGE_MESSAGES as MAX_PAGE_MESSAGES
+from majula.store.functions import MOST_CONSUMERS as MOST_CONSUMERS
+from majula.store.functions import MOST_MESSAGES as MOST_MESSAGES
+from majula.store.functions import MOST_UNSETTLED as MOST_UNSETTLED
+from majula.store.functions import NAME as NAME
+from majula.store.functions import PREFIX as PREFIX
+from majula.store.functions import AppendAnswer as AppendAnswer
+from majula.store.functions import AppendRequest as AppendRequest
+from majula.store.functions import CursorText as CursorText
+from majula.store.functions import DelaySeconds as DelaySeconds
+from majula.store.functions import FetchAnswer as FetchAnswer
+from majula.store.functions import FetchedMessage as FetchedMessage
+from majula.store.functions import FetchLimit as FetchLimit
+from majula.store.functions import FetchRequest as FetchRequest
+from majula.store.functions import ForgetRequest as ForgetRequest
+from majula.store.functions import How as How
+from majula.store.functions import JobState as JobState
+from majula.store.functions import Name as Name
+from majula.store.functions import NewMessage as NewMessage
+from majula.store.functions import NewMessages as NewMessages
+from majula.store.functions import Receipts as Receipts
+from majula.store.functions import RetrySeconds as RetrySeconds
+from majula.store.functions import Return as Return
+from majula.store.functions import Scan as Scan
+from majula.store.functions import Selection as Selection
+from majula.store.functions import SequenceNumber as SequenceNumber
+from majula.store.functions import SettleRequest as SettleRequest
+from majula.store.functions import Start as Start
+from majula.store.functions import Verb as Verb
+from majula.store.functions import WaitSeconds as WaitSeconds
+from majula.store.functions import Worker as Worker
+from majula.store.functions import function_of as function_of
 from majula.store.log_pages import HistoryAnswer
 from majula.wire.reserved import DEAD_SUFFIX
-
-PREFIX: Final = "@store."
-"""The functions of the store NAME are `@store.NAME.VERB`."""
 
 DEAD: Final = DEAD_SUFFIX
 """The dead letters of the store NAME go to the store `NAME-dead`."""
 
-MOST_MESSAGES: Final = 256
-"""The most messages of one append or fetch."""
-MOST_UNSETTLED: Final = 1_000
-"""Messages that the workers of one consumer hold. At this number, its fetches get no new ones. JetStream also counts those that
-wait for a retry."""
-MOST_CONSUMERS: Final = 1_000
-"""The most consumers of one store."""
-ID_BYTES: Final = 128
-"""The size limit of a message's id."""
-DUPLICATES_S: Final = 120.0
-"""How long after its message was stored an id is not stored again."""
-LONGEST_DELAY_S: Final = 366 * 86_400.0
-"""The longest delay of an append."""
-LONGEST_RETRY_S: Final = 86_400
-"""The longest delay of a `settle`."""
-LATEST_TIME: Final = 1e10
-"""The latest time that a sender may state, in seconds since 1970. Every client can show it as a date."""
-ERROR_CHARACTERS: Final = 1_000
-"""How many characters of its error a dead letter keeps."""
 MAX_LAST: Final = 1_000_000_000
 MAX_FOLLOWS: Final = 256
 """The most that one session follows at a time. Its open requests for a history count too."""
-MAX_PAGE_MESSAGES: Final = 1_024
-"""The most messages of one read for followers."""
 SCAN_S: Final = 30.0
-"""The time for such a read. It shares a slow link with others; a link that is lost fails it earlier."""
+"""The time for one read for followers. It shares a slow link with others; a link that is lost fails it earlier."""
 
-NAME: Final = f"^[A-Za-z0-9_-]{{1,64}}{END}"
-"""The pattern of the names of stores and consumers. JetStream accepts the same names."""
-
-Verb = Literal["append", "fetch", "settle", "forget"]
 Kind = Literal["queue", "log"]
-Return = Literal["retry", "postpone", "give_up"]
-"""The verdicts on a message that is not done."""
-How = Literal["done", Return, "working", "alone", "beside"]
-JobState = Literal["", "waiting", "delayed", "running", "given_up"]
-Selection = Literal["running", "failing"]
-"""The jobs that a `peek` can find without reading the others."""
-Name = Annotated[str, msgspec.Meta(pattern=NAME)]
-SequenceNumber = Annotated[int, msgspec.Meta(ge=1, le=1 << 53)]
-Start = Literal["first", "new"] | SequenceNumber
-Worker = Annotated[str, msgspec.Meta(max_length=64)]
-DelaySeconds = Annotated[float, msgspec.Meta(ge=0, le=LONGEST_DELAY_S)]
-RetrySeconds = Annotated[float, msgspec.Meta(ge=0, le=LONGEST_RETRY_S)]
-WaitSeconds = Annotated[float, msgspec.Meta(ge=0, le=60)]
-FetchLimit = Annotated[int, msgspec.Meta(ge=1, le=MOST_MESSAGES)]
-Receipts = Annotated[list[str], msgspec.Meta(max_length=MOST_UNSETTLED)]
-# These patterns are for the OpenAPI document. The gateway checks the texts itself, with more precise errors.
+# This pattern is for the OpenAPI document. The gateway checks the text itself, with more precise errors.
 _LEVEL = r"(?:[^\u0000-\u0020\u007f-\u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000.*>]+|\*)"
 _FOLLOWED = rf"^(?:{_LEVEL}\.)*(?:{_LEVEL}|>){END}"
 FollowedTopic = Annotated[str, msgspec.Meta(min_length=1, max_length=256, extra_json_schema={"pattern": _FOLLOWED})]
-CursorText = Annotated[str, msgspec.Meta(max_length=64, extra_json_schema={"pattern": cursors.OPTIONAL_PATTERN})]
 Slot = Annotated[int, msgspec.Meta(ge=0, le=MAX_FOLLOWS - 1)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=MAX_LAST)]
-
-
-def function_of(store: str, verb: Literal[Verb, "follow"]) -> str:
-    """The name by which a function of a store is called. `follow` is only the object of a scope."""
-    return f"{PREFIX}{store}.{verb}"
 
 
 def name_problem(store: str) -> str:
@@ -108,154 +99,6 @@ def accept_command(store: str) -> str:
     return f"majula {ACCEPT_LOSS.cli} {'-- ' if store.startswith('-') else ''}{store}"
 
 
-class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, gc=False):
-    """A message to store.
-
-    topic: a literal topic without blanks and empty levels. payload: any value. data: bytes instead of a value; base64 in JSON.
-    headers: strings for the application. id: within two minutes, a message with the same id is not stored again; empty: none.
-    delay_s: no consumer gets it before so many seconds have passed; only in a queue on SQLite. repeat_key: it takes the place of
-    `id` in the search for a repetition, and is not delivered. at: set by `forward`, and delivered as `source_stored_at`; the id
-    of such a message repeats only ids from the same node. source_node: ignored, unless another store of the same node sets it.
-    """
-
-    topic: str
-    payload: Any = None
-    data: bytes | None = None
-    headers: dict[str, str] | None = None
-    id: str = ""
-    delay_s: DelaySeconds = 0.0
-    repeat_key: str = ""
-    at: Annotated[float, msgspec.Meta(ge=0, le=LATEST_TIME)] | None = None
-    source_node: str = ""
-
-
-NewMessages = Annotated[list[NewMessage], msgspec.Meta(min_length=1, max_length=MOST_MESSAGES)]
-
-
-class AppendRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to store messages.
-
-    messages: 1 to 256, stored in this order. After an error, some may be stored: repeat them with the same ids.
-    """
-
-    messages: NewMessages
-
-
-class AppendAnswer(msgspec.Struct, frozen=True):
-    """The confirmation that messages are stored.
-
-    sequences: the number of each message in the store, from 1; for a repeated id, that of the first message with it.
-    """
-
-    sequences: list[int]
-
-
-FETCH_HEADER: Final = "majula-fetch"
-"""A header of a worker's fetch: its number, and that of the last one that was answered. Older stores would refuse a field."""
-
-
-class Scan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A gateway's read of a log for its followers. The result is a `ScanAnswer`.
-
-    how: `forward` reads the messages after the cursor, and `backward` those before its message. `seek` only counts those.
-    topic: a topic or pattern; empty: all. cursor: where to begin; empty, unless `forward`: at the end of the log. limit: the most
-    messages. until: the last sequence that `forward` reads.
-    """
-
-    how: Literal["forward", "backward", "seek"]
-    topic: Annotated[str, msgspec.Meta(max_length=256)] = ""
-    cursor: CursorText = ""
-    limit: Annotated[int, msgspec.Meta(ge=0, le=MAX_PAGE_MESSAGES)] = MAX_PAGE_MESSAGES
-    until: Annotated[int, msgspec.Meta(ge=0)] | None = None
-
-
-class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A request for messages of a store. consumer: workers that give the same name share the messages. limit: most messages.
-    wait_s: how long to wait for the first one; the call needs a longer timeout. start: where a new consumer of a log begins: at
-    the `first` message that is kept, at `new` ones, or at a sequence. worker: a random name of a worker that keeps to `alone`; a
-    `settle` with it ends the wait. peek: show the messages from `start` on, and take none; it needs no `consumer`.
-    scan: a peek of gateways, for the followers of a log. only: a peek shows only the `running` or the `failing` jobs."""
-
-    consumer: Name = ""
-    limit: FetchLimit = 1
-    wait_s: WaitSeconds = 0.0
-    start: Start = "first"
-    worker: Worker = ""
-    peek: bool = False
-    scan: Scan | None = None
-    only: Selection | None = None
-
-
-class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
-    """A message for a consumer.
-
-    sequence: its number in the store. attempt: 1 at its first delivery to this consumer. receipt: identifies this delivery, for
-    `settle`. payload: its value, unless it has `data`. data: its bytes, if it is no value; base64 in JSON. stored_at: seconds
-    since 1970. alone: two of its workers fell silent, so it may have killed them; the answer has no other message, and the worker
-    should run no other beside it. due_at: in a `peek`, when its retry or else its delay is due; else 0. failures: earlier
-    deliveries that count against it; a node of version 0.3 does not say. is_last_attempt: a `retry` would make it a dead letter.
-    source_node: the node whose program or `forward` has appended it, as the mesh has proven; empty: unknown. source_stored_at:
-    when the store that has forwarded it got it, by the clock of that node; 0: it was not forwarded.
-    state: in a `peek` of a queue on SQLite, `waiting` for a worker, `delayed` until `due_at`, `running` at a worker, or
-    `given_up` while its dead letter is not stored yet; else empty. A `peek` has no attempts and receipts.
-    """
-
-    sequence: int
-    attempt: int
-    receipt: str
-    topic: str
-    payload: Any = None
-    data: bytes | None = None
-    headers: dict[str, str] | None = None
-    id: str = ""
-    stored_at: float = 0.0
-    alone: bool = False
-    due_at: float = 0.0
-    failures: int | None = None
-    is_last_attempt: bool = False
-    source_node: str = ""
-    source_stored_at: float = 0.0
-    state: str = ""
-
-
-class FetchAnswer(msgspec.Struct, frozen=True):
-    """The messages of one fetch.
-
-    messages: may be empty although some wait. ack_s: a message that is not settled within this time is delivered again.
-    """
-
-    messages: list[FetchedMessage]
-    ack_s: float
-
-
-class SettleRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A report on what became of fetched messages. receipts: the receipts of those messages. how: a verdict, or a sign of life.
-    error: why they failed; a dead letter keeps it. worker: its fetch, if one waits, returns now. The result is null.
-
-    The first verdict on a delivery stands. `done`: never deliver it again; `retry`: it has failed, deliver it again after
-    `delay_s`; `postpone`: the same without a failure; `give_up`: make it a dead letter now.
-
-    With a sign of life, `ack_s` starts anew. `working`: only that; `alone`: the worker now runs this message and no other, so its
-    silence would count as a failure; `beside`: `alone` no longer holds.
-    """
-
-    consumer: Name
-    receipts: Receipts
-    how: How = "done"
-    delay_s: RetrySeconds = 0.0
-    error: str = ""
-    worker: Worker = ""
-
-
-class ForgetRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to forget a consumer.
-
-    consumer: the store forgets its progress; no message is deleted. The result is null, also for an unknown name.
-    """
-
-    consumer: Name
-
-
 class StoreRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The parameters that all routes of one store have."""
 
@@ -266,8 +109,10 @@ class StoreRequest(msgspec.Struct, frozen=True, kw_only=True):
 class StoreAppendRequest(StoreRequest, frozen=True):
     """A request for the operation `stores.append`.
 
-    name: the name of the store. node: the node that must serve it. By default, any node may.
-    messages: 1 to 256, stored in this order. After an error, some may be stored: repeat them with the same ids.
+    name: The name of the store.
+    node: The node that must serve the request. By default, any node may.
+    messages: From 1 to 256 messages, which are stored in this order. After an error, some may be stored, so repeat them with the
+        same ids.
     """
 
     messages: NewMessages
@@ -276,10 +121,14 @@ class StoreAppendRequest(StoreRequest, frozen=True):
 class StoreFetchRequest(StoreRequest, frozen=True):
     """A request for the operation `stores.fetch`.
 
-    name: the name of the store. node: the node that must serve it. By default, any node may.
-    consumer: workers that give the same name share the messages. limit: the most messages to take. wait_s: how long to wait for
-    the first one. start: where a new consumer of a log begins: at the `first` message, at `new` ones, or at a sequence.
-    worker: a random name, for a worker that runs several jobs at once and reports `alone`.
+    name: The name of the store.
+    node: The node that must serve the request. By default, any node may.
+    consumer: The name of the consumer. Workers that give the same name share the messages.
+    limit: The maximum number of messages to take.
+    wait_s: The seconds to wait for the first message.
+    start: The place at which a new consumer of a log begins. It is `first` for the oldest message, `new` for new messages, or a
+        sequence.
+    worker: A random name, for a worker that runs several jobs at once and reports `alone`.
     """
 
     consumer: Name
@@ -292,11 +141,15 @@ class StoreFetchRequest(StoreRequest, frozen=True):
 class StoreSettleRequest(StoreRequest, frozen=True):
     """A request for the operation `stores.settle`.
 
-    name: the name of the store. node: the node that must serve it. By default, any node may.
-    consumer: the consumer of the fetch. receipts: the receipts of the messages. how: `done` ends a job, `retry` counts a failure,
-    `postpone` hands it back without one, and `give_up` makes it a dead letter. The others renew the lease for `ack_s`.
-    delay_s: after `retry` or `postpone`, the seconds until the next delivery. error: why the jobs failed; a dead letter keeps it.
-    worker: a waiting fetch with this name returns now.
+    name: The name of the store.
+    node: The node that must serve the request. By default, any node may.
+    consumer: The consumer that fetched the messages.
+    receipts: The receipts of the messages.
+    how: The report. `done` ends a job, `retry` counts a failure, `postpone` hands the job back without a failure, and `give_up`
+        makes it a dead letter. The other values renew the lease for `ack_s`.
+    delay_s: The seconds until the next delivery, after `retry` or `postpone`.
+    error: The reason why the jobs failed. A dead letter keeps it.
+    worker: The name of a worker. If a fetch with this name waits, it returns now.
     """
 
     consumer: Name
@@ -310,10 +163,12 @@ class StoreSettleRequest(StoreRequest, frozen=True):
 class StorePeekRequest(StoreRequest, frozen=True):
     """A request for the operation `stores.peek`.
 
-    name: the name of the store. node: the node that must serve it. By default, any node may.
-    start: the lowest sequence to show. limit: the most messages to show. The answer may have fewer although more follow.
-    only: show only the jobs that are `running`, or those that are `failing`: they have failed at least once. It needs a queue
-    on SQLite.
+    name: The name of the store.
+    node: The node that must serve the request. By default, any node may.
+    start: The lowest sequence to show.
+    limit: The maximum number of messages to show. The answer may have fewer although more follow.
+    only: Show only the jobs that are `running`, or only those that are `failing`. A failing job has failed at least once. This
+        needs a queue on SQLite.
     """
 
     start: SequenceNumber = 1
@@ -324,9 +179,12 @@ class StorePeekRequest(StoreRequest, frozen=True):
 class FollowRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A request for the operation `stores.follow`. Without `last` and `after`, only new messages come.
 
-    name: the name of a log. topic: a topic, or a pattern with `*` and `>`. last: begin with so many stored messages.
-    after: begin after this cursor, and ignore `last`. slot: tells apart the follows of one session that have the same `name` and
-    `topic`. A request with the same three replaces the earlier one.
+    name: The name of a log.
+    topic: A topic, or a pattern with `*` and `>`.
+    last: The number of stored messages to begin with.
+    after: Begin after this cursor, and ignore `last`.
+    slot: A number that distinguishes follows of one session with the same `name` and `topic`. A request in which all three are
+        the same replaces the earlier one.
     """
 
     name: Name
@@ -337,13 +195,19 @@ class FollowRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkn
 
 
 class FollowAnswer(msgspec.Struct, frozen=True):
-    """The store has answered, and the messages follow. cursor: where they begin; empty while the store searches for `last`."""
+    """The confirmation that the store has answered. The messages follow it.
+
+    cursor: The place at which the messages begin. It is empty while the store searches for `last`.
+    """
 
     cursor: str
 
 
 class UnfollowRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request for the operation `stores.unfollow`. name, topic, slot: as in the request for `stores.follow`."""
+    """A request for the operation `stores.unfollow`.
+
+    name, topic, slot: The same value as in the request for `stores.follow`.
+    """
 
     name: Name
     topic: FollowedTopic
@@ -353,8 +217,11 @@ class UnfollowRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 class HistoryRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A request for the operation `stores.history`.
 
-    name: the name of a log. topic: a topic, or a pattern with `*` and `>`. before: the cursor of a message or of an earlier
-    answer; empty: the end of the log. limit: the most messages.
+    name: The name of a log.
+    topic: A topic, or a pattern with `*` and `>`.
+    before: The cursor of a message or of an earlier answer. The answer has messages before it. By default, it has the last
+        messages of the log.
+    limit: The maximum number of messages.
     """
 
     name: Name
@@ -364,8 +231,13 @@ class HistoryRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unk
 
 
 class ConsumerLine(msgspec.Struct, frozen=True):
-    """One consumer. backlog: messages that it has not finished. unsettled: those of them that it has fetched. oldest_s: age of
-    the oldest of them; 0: there is none. most_unsettled: at this number, it gets no new messages."""
+    """One consumer.
+
+    backlog: The number of messages that the consumer has not finished.
+    unsettled: The number of messages in the backlog that it has fetched.
+    oldest_s: The age of the oldest message in the backlog, in seconds. It is 0 if the backlog is empty.
+    most_unsettled: The number of unsettled messages at which the consumer gets no new ones.
+    """
 
     name: str
     backlog: int
@@ -375,8 +247,11 @@ class ConsumerLine(msgspec.Struct, frozen=True):
 
 
 class ScheduleLine(msgspec.Struct, frozen=True):
-    """One schedule of a queue, as it is configured. next_time: when its next job is due, by RFC 3339 with the offset of its time
-    zone. It is in the past while the store refuses that job; empty: the store does not work, or the clock is not set."""
+    """One schedule of a queue, as it is configured.
+
+    next_time: The time at which its next job is due, in RFC 3339 format with the offset of its time zone. It is in the past while
+        the store refuses that job. It is empty if the store does not work, or if the clock is not set.
+    """
 
     name: str
     cron: str
@@ -388,11 +263,17 @@ class ScheduleLine(msgspec.Struct, frozen=True):
 class StoreLine(msgspec.Struct, frozen=True):
     """One store that this node offers.
 
-    engine: `sqlite` or `nats`. messages, bytes: what it keeps. last_sequence: the sequence number of the newest message ever
-    stored. oldest_s: age of the oldest message that it keeps; a delayed one counts from when it is due. problem: why it does not
-    work as configured; empty: it does. unread_deleted: messages that it has deleted for size or age before they were consumed.
-    findings: `problem`, and where its limits stop or delete messages. delayed: its messages with a delay that were not delivered
-    yet. local: only the programs of its node reach it. schedules: they add jobs at set times.
+    engine: The engine, `sqlite` or `nats`.
+    messages: The number of messages that the store keeps.
+    bytes: The size of these messages.
+    last_sequence: The sequence of the newest message that was ever stored.
+    oldest_s: The age of the oldest message that the store keeps, in seconds. A delayed message counts from when it is due.
+    problem: The reason why the store does not work as configured. It is empty if the store works.
+    unread_deleted: The number of messages that were deleted for size or age before they were consumed.
+    findings: The findings of the store. They include `problem`, and the limits that stop or delete messages.
+    delayed: The number of messages with a delay that were not delivered yet.
+    local: Whether only the programs of its node can reach the store.
+    schedules: The schedules that add jobs at set times.
     """
 
     name: str
@@ -417,7 +298,7 @@ class StoresRequest(msgspec.Struct, frozen=True):
 
 
 class StoresAnswer(msgspec.Struct, frozen=True):
-    """The stores that this node offers, by name."""
+    """The stores that this node offers, ordered by name."""
 
     stores: tuple[StoreLine, ...]
 
@@ -425,7 +306,8 @@ class StoresAnswer(msgspec.Struct, frozen=True):
 class AcceptLossRequest(msgspec.Struct, frozen=True):
     """A request for the operation `stores.accept_loss`.
 
-    name: the name of the store. wait_s: how long the copy of a damaged file may take; it goes on after that.
+    name: The name of the store.
+    wait_s: The seconds to wait for the copy of a damaged file. The copy goes on after that time.
     """
 
     name: Name
@@ -433,7 +315,10 @@ class AcceptLossRequest(msgspec.Struct, frozen=True):
 
 
 class AcceptLossAnswer(msgspec.Struct, frozen=True):
-    """The loss that was accepted. loss: what was lost, for people; empty: the store knows of no loss, and nothing was changed."""
+    """The loss that was accepted.
+
+    loss: A description of what was lost, for people. It is empty if the store knows of no loss. Then nothing was changed.
+    """
 
     loss: str
 
@@ -443,11 +328,13 @@ WHOLE_STORE_S: Final = 60.0
 
 
 class RetryRequest(msgspec.Struct, frozen=True):
-    """A request to move dead letters back, which works for some seconds. Repeat it with `start` and `last` of its answer, until
-    that `start` is 0.
+    """A request to move dead letters back. One request works for some seconds. Repeat it with `start` and `last` of its answer,
+    until that `start` is 0.
 
-    name: the name of the store, or of its dead letters. sequences: the sequence numbers of dead letters; empty: all. start: leave
-    out the letters before this sequence. last: leave out those behind it; 0: those that come after this request.
+    name: The name of the store, or of its dead letters.
+    sequences: The sequences of the dead letters to retry. By default, all are retried.
+    start: The lowest sequence to retry.
+    last: The highest sequence to retry. By default, the newest at the time of the request.
     """
 
     name: Name
@@ -461,17 +348,19 @@ class RetryRequest(msgspec.Struct, frozen=True):
 
 
 class RefusedLetter(msgspec.Struct, frozen=True):
-    """A dead letter that cannot go back. It stays."""
+    """A dead letter that cannot go back. It stays among the dead letters."""
 
     sequence: int
     reason: str
 
 
 class RetryAnswer(msgspec.Struct, frozen=True):
-    """What this request has done. An error has the first three fields in its detail.
+    """The result of this request. An error has `moved`, `refused` and `missing` in its detail.
 
-    moved: dead letters that are back in their store. refused: those that cannot go back. missing: sequences of the request that
-    no dead letter has. start, last: the values for the next request; a `start` of 0: none is needed.
+    moved: The number of dead letters that are back in their store.
+    refused: The dead letters that cannot go back.
+    missing: The requested sequences that no dead letter has.
+    start, last: The value for the next request. If `start` is 0, no further request is needed.
     """
 
     moved: int
@@ -484,7 +373,8 @@ class RetryAnswer(msgspec.Struct, frozen=True):
 class PurgeRequest(msgspec.Struct, frozen=True):
     """A request for the operation `stores.purge`.
 
-    name: the name of the store; its dead letters are another store. dry_run: only count.
+    name: The name of the store. Its dead letters are another store.
+    dry_run: Count the messages, and delete none.
     """
 
     name: Name
@@ -493,7 +383,10 @@ class PurgeRequest(msgspec.Struct, frozen=True):
 
 
 class PurgeAnswer(msgspec.Struct, frozen=True):
-    """The result of a purge. messages: how many were deleted, or with `dry_run` would be."""
+    """The result of a purge.
+
+    messages: The number of messages that were deleted, or that would be deleted without `dry_run`.
+    """
 
     messages: int
 
@@ -501,8 +394,9 @@ class PurgeAnswer(msgspec.Struct, frozen=True):
 class DeleteRequest(msgspec.Struct, frozen=True):
     """A request for the operation `stores.delete`.
 
-    name: the name of a queue; its dead letters are the queue NAME-dead. sequence: the job's number, from `append` or `peek`.
-    id: delete the job only if it has this id. After a restore, another job may have its number.
+    name: The name of a queue. Its dead letters are the queue NAME-dead.
+    sequence: The job's number, from `append` or `peek`.
+    id: Delete the job only if it has this id. After a restore, another job may have its number.
     """
 
     name: Name
@@ -513,8 +407,9 @@ class DeleteRequest(msgspec.Struct, frozen=True):
 class DeleteAnswer(msgspec.Struct, frozen=True):
     """The result of a deletion.
 
-    deleted: the job was there. False: it is done, dead or deleted already, or the job with this number has another id.
-    was_running: a worker had the job, and its handler goes on. JetStream does not say.
+    deleted: Whether the job was there. It is false if the job is already done, dead or deleted, or if the job with this number
+        has another id.
+    was_running: Whether a worker had the job. Its handler goes on. JetStream does not report this.
     """
 
     deleted: bool
@@ -522,9 +417,13 @@ class DeleteAnswer(msgspec.Struct, frozen=True):
 
 
 class BackupRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request for the operation `stores.backup`. name: the name of the store. copy: the number of the copy, from the first
-    answer; 0: begin a new one. position: the bytes read so far. damaged: report that this copy has failed its check; the answer
-    is empty, and the node's status names the damage."""
+    """A request for the operation `stores.backup`.
+
+    name: The name of the store.
+    copy: The number of the copy, from the first answer. By default, the store begins a new copy.
+    position: The number of bytes that were read so far.
+    damaged: Report that this copy has failed its check. The answer is then empty, and the node's status names the damage.
+    """
 
     name: Name
     copy: Annotated[int, msgspec.Meta(ge=0, le=1 << 62)] = 0
@@ -534,8 +433,13 @@ class BackupRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class BackupAnswer(msgspec.Struct, frozen=True):
-    """One part of a copy of a store's file. copy: the number of the copy. It is kept for a minute after the last request. part:
-    the bytes of the file from `position` on. size: the size of the whole file. messages: how many the file has."""
+    """One part of a copy of a store's file.
+
+    copy: The number of the copy. The copy is kept for a minute after the last request.
+    part: The bytes of the file from `position` on.
+    size: The size of the whole file, in bytes.
+    messages: The number of messages in the file.
+    """
 
     copy: int
     part: bytes
@@ -546,8 +450,9 @@ class BackupAnswer(msgspec.Struct, frozen=True):
 class RemoveRequest(msgspec.Struct, frozen=True):
     """A request for the operation `stores.remove`.
 
-    name: the name of the store; its dead letters go with it. delete: also delete their SQLite files, also of a store that was
-    removed before. force: delete them even if messages wait in them, or cannot be counted.
+    name: The name of the store. Its dead letters are removed with it.
+    delete: Also delete the SQLite files of both. This also works for a store that was removed earlier.
+    force: Delete the files even if messages wait in them, or if their messages cannot be counted.
     """
 
     name: Name
@@ -557,8 +462,12 @@ class RemoveRequest(msgspec.Struct, frozen=True):
 
 
 class RemovedStore(msgspec.Struct, frozen=True):
-    """A store that its node no longer offers. file: the path of its SQLite file; empty: it has none, as on JetStream, where the
-    stream stays. waiting: its messages that were not consumed; null: they could not be counted. is_deleted: the file is gone."""
+    """A store that its node no longer offers.
+
+    file: The path of its SQLite file. It is empty if the store has no file, as on JetStream, where the stream stays.
+    waiting: The number of its messages that were not consumed. It is null if they could not be counted.
+    is_deleted: Whether the file is gone.
+    """
 
     name: str
     file: str
@@ -567,7 +476,10 @@ class RemovedStore(msgspec.Struct, frozen=True):
 
 
 class RemoveAnswer(msgspec.Struct, frozen=True):
-    """The result of a removal. stores: the store, and that of its dead letters."""
+    """The result of a removal.
+
+    stores: The store, and the store of its dead letters.
+    """
 
     stores: tuple[RemovedStore, ...]
 

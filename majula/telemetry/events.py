@@ -43,7 +43,7 @@ _FINDING = {
     "code": "see [findings](findings.md)",
     "level": "`problem` or `warning`",
     "offender": "the role that it concerns",
-    "subject": "the proxy, tunnel, file or the like; may be empty",
+    "subject": "the proxy, tunnel, file or the like that it concerns, if any",
     "reason": "its text",
 }
 _TEMPORARY = {
@@ -51,20 +51,20 @@ _TEMPORARY = {
     "listen": "its address",
     "node": "the node that connects to the service",
     "at": "the node that listens, if it is another one",
-    "who": "who has requested it there",
+    "who": "the caller that has requested it there",
 }
 _CANDIDATE = {"group": "name of the election group", "candidate": "`NODE/NAME`, or `NODE` for the node itself"}
-_TARGET = {"proxy": "its name", "node": "of the service", "url": "of the service"}
+_TARGET = {"proxy": "the name of the proxy", "node": "the node of the service", "url": "the URL of the service"}
 
 EVENTS: Final[Mapping[str, EventType]] = {
     "auth.failed": EventType(
         "warning",
         "A client presented a token that is unknown, revoked or expired.",
         {
-            "address": "of the client",
+            "address": "the client's address",
             "gateway": "the gateway",
             "reason": "what is wrong with the token",
-            "repeated": "further failures since the last report; there is one a minute at most",
+            "repeated": "further failures since the last report (reports come once a minute at most)",
         },
     ),
     "child.died": EventType("error", "A role has ended unexpectedly.", _CHILD, dumps=True),
@@ -95,7 +95,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "client_id": "its id",
             "gateway": "the gateway",
             "reason": "the reason, as text",
-            "agent": "its program; empty if it left while the router was away",
+            "agent": "its program (empty if it left while the router was away)",
         },
     ),
     "client.slow": EventType(
@@ -119,16 +119,20 @@ EVENTS: Final[Mapping[str, EventType]] = {
         },
     ),
     "config.inactive": EventType(
-        "warning", "Parts of the configuration have no effect. Only nodes of earlier versions report it.", {"reason": "the parts"}
+        "warning",
+        "Parts of the configuration have no effect. Only nodes of earlier versions report it.",
+        {"reason": "the parts without effect"},
     ),
     "config.refused": EventType(
         "error",
         "A changed configuration is invalid; the old one stays in use.",
         {"reason": "what is wrong", "source": "where the change came from"},
     ),
-    "config.warning": EventType("warning", "A setting is probably a mistake.", {"reason": "which, and why"}),
+    "config.warning": EventType("warning", "A setting is probably a mistake.", {"reason": "the setting, and why it looks wrong"}),
     "election.lost": EventType(
-        "info", "The duty of a candidate has ended.", {**_CANDIDATE, "token": "of the duty", "reason": "the reason, as text"}
+        "info",
+        "The duty of a candidate has ended.",
+        {**_CANDIDATE, "token": "the fencing token of the duty", "reason": "the reason, as text"},
     ),
     "election.split": EventType(
         "warning",
@@ -140,7 +144,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "The Raft group that backs an election group does not answer, so a candidate can neither get nor keep duty.",
         {**_CANDIDATE, "reason": "the reason, as text"},
     ),
-    "election.won": EventType("info", "A candidate is on duty.", {**_CANDIDATE, "token": "of the duty"}),
+    "election.won": EventType("info", "A candidate is on duty.", {**_CANDIDATE, "token": "the fencing token of the duty"}),
     "finding.ended": EventType("info", "A finding is over.", _FINDING),
     "finding.started": EventType("warning", "The node has a new finding.", _FINDING),
     "flight.dumped": EventType("info", "The flight recorder was written.", {"file": "its path", "reason": "the reason"}),
@@ -183,7 +187,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
     ),
     "link.congested": EventType(
         "warning",
-        "A node does not read fast enough: in the full queue, publications wait and calls are refused.",
+        "A node does not read fast enough. While its queue is full, publications wait and calls are refused.",
         {"peer": "the node", "channel": "the channel", "waiting_bytes": "bytes that wait for it"},
     ),
     "link.down": EventType(
@@ -192,7 +196,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {
             "peer": "the node",
             "channel": "the channel",
-            "address": "of the node",
+            "address": "the node's address",
             "reason": "closed, reset, silent, duplicate, draining and so on",
             "silent_s": "seconds since its last byte",
         },
@@ -201,10 +205,10 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "error",
         "Frames that no honest node sends were dropped.",
         {
-            "peer": "the node that sent them; for broken_seal: the node that they claim as origin",
+            "peer": "the node that sent them, or for broken_seal the node that they claim as origin",
             "channel": "the channel",
             "reason": "forged, malformed, unsealed or broken_seal",
-            "count": "how many within a second",
+            "count": "their number within one second",
         },
     ),
     "link.port_search": EventType(
@@ -213,7 +217,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {
             "peer": "the other node",
             "host": "its public IP address",
-            "datagrams": "how many this node has sent",
+            "datagrams": "the number of datagrams that this node has sent",
             "found": "1 if the link is direct, else 0",
         },
     ),
@@ -221,9 +225,9 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "warning",
         "A link was refused by one of its two nodes.",
         {
-            "peer": "the id that the node claims; empty: it has not sent one",
+            "peer": "the id that the node claims (empty if it has not sent one)",
             "channel": "the channel",
-            "address": "of the node",
+            "address": "the node's address",
             "reason": "the code",
             "detail": "the reason, as text",
             "by": "this node's id, or `peer`",
@@ -246,12 +250,12 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "channel": "the channel",
             "address": "where it came from",
             "reason": "not_listed, too_often, too_many, or the TLS error",
-            "repeated": "further refusals since the last report; there is one a minute at most",
+            "repeated": "further refusals since the last report (reports come once a minute at most)",
         },
     ),
     "link.unreachable": EventType(
         "warning",
-        "A channel cannot connect to its peer. Reported once a minute.",
+        "A channel cannot connect to its peer. This is reported once a minute.",
         {
             "peer": "the expected node",
             "channel": "the channel",
@@ -260,12 +264,12 @@ EVENTS: Final[Mapping[str, EventType]] = {
         },
     ),
     "link.up": EventType(
-        "info", "A link to a node is open.", {"peer": "the node", "channel": "the channel", "address": "of the node"}
+        "info", "A link to a node is open.", {"peer": "the node", "channel": "the channel", "address": "the node's address"}
     ),
     "link.way_changed": EventType(
         "info",
         "A link through the signaling server takes another way.",
-        {"peer": "the other node", "way": "`direct` or `relayed`", "address": "of the other node, or of the server"},
+        {"peer": "the other node", "way": "`direct` or `relayed`", "address": "the address of the other node, or of the server"},
     ),
     "log.level_changed": EventType(
         "info",
@@ -282,10 +286,10 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "warning",
         "Messages have not crossed the bridge to NATS. If their number is unknown, it may be 0.",
         {
-            "subject": "of one of them, if it is known",
+            "subject": "the subject of one of them, if it is known",
             "reason": "`buffer`, `slow`, `gap`, `duty`, `node` or `mesh`",
-            "messages": "how many, or `unknown`",
-            "repeated": "further ones since the last report; there is one a minute at most",
+            "messages": "their number, or `unknown`",
+            "repeated": "further occurrences since the last report (reports come once a minute at most)",
         },
     ),
     "nats.refused": EventType(
@@ -293,31 +297,33 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "The bridge or the NATS server has refused a message, a call or a subscription.",
         {
             "subject": "its subject",
-            "code": "of the error",
+            "code": "the code of the error",
             "reason": "the reason, as text",
-            "repeated": "further ones since the last report; there is one a minute at most",
+            "repeated": "further occurrences since the last report (reports come once a minute at most)",
         },
     ),
     "node.announcement_refused": EventType(
         "error",
         "An announcement of another node was refused.",
         {
-            "id": "the node that it claims as origin; empty: it cannot be read",
-            "peer": "the neighbour that sent it; empty for no_room, which is not its fault",
-            "reason": "as in the names of the metrics `majula_routing_refused_*`",
-            "repeated": "further refusals since the last report; there is one a minute at most for a neighbour and a reason",
+            "id": "the node that it claims as origin (empty if that cannot be read)",
+            "peer": "the neighbour that sent it (empty for no_room, which is not its fault)",
+            "reason": "the reason, as in the names of the metrics `majula_routing_refused_*`",
+            "repeated": "further refusals since the last report (once a minute at most for each neighbour and reason)",
         },
     ),
     "node.certificate_ends": EventType(
         "warning",
         "The certificate of this node expires soon and was not renewed; `majula status` says why.",
-        {"expires": "the time", "days": "days until then"},
+        {"expires": "the time at which it expires", "days": "days until then"},
     ),
-    "node.certificate_renewed": EventType("info", "This node uses a new certificate.", {"expires": "its end"}),
+    "node.certificate_renewed": EventType(
+        "info", "This node uses a new certificate.", {"expires": "the time at which it expires"}
+    ),
     "node.certified": EventType(
         "info",
         "The authority has issued a certificate to a node.",
-        {"node": "its id", "address": "of the node", "key": "fingerprint of its key", "invite": "name of the invite"},
+        {"node": "its id", "address": "the node's address", "key": "fingerprint of its key", "invite": "name of the invite"},
     ),
     "node.draining": EventType(
         "info", "The node accepts no new work and finishes what is in flight.", {"deadline_s": "seconds until the deadline"}
@@ -342,7 +348,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "A node was refused, because its key differs from the first one that was seen for its id.",
         {
             "node": "its id",
-            "address": "of the node",
+            "address": "the node's address",
             "key": "fingerprint of the new key",
             "known_key": "fingerprint of the known key",
         },
@@ -356,7 +362,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "node.key_seen": EventType(
         "info",
         "A node has connected for the first time, and its key is kept.",
-        {"node": "its id", "address": "of the node", "key": "fingerprint of its key"},
+        {"node": "its id", "address": "the node's address", "key": "fingerprint of its key"},
     ),
     "node.keys_not_kept": EventType(
         "error",
@@ -370,7 +376,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "node.left": EventType(
         "info",
         "A node has been unreachable for so long that it is forgotten until it returns.",
-        {"id": "its id", "after_s": "seconds"},
+        {"id": "its id", "after_s": "seconds for which it was unreachable"},
     ),
     "node.not_drained": EventType("warning", "Work was still in flight at the deadline.", {"reason": "the reason, as text"}),
     "node.ready": EventType("info", "Every role of the node is ready.", {"after_s": "seconds since its start"}),
@@ -395,7 +401,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
         {
             "node": "the other node",
             "scope": "the missing scope",
-            "repeated": "further ones since the last report; there is one a minute at most",
+            "repeated": "further occurrences since the last report (reports come once a minute at most)",
         },
     ),
     "node.stopped": EventType("info", "The node has stopped as requested."),
@@ -406,8 +412,8 @@ EVENTS: Final[Mapping[str, EventType]] = {
     ),
     "proxy.certificate_expiring": EventType(
         "warning",
-        "A certificate of the proxy ends within 14 days, and within a sixth of its lifetime. It is said once a day.",
-        {"file": "its file", "expires": "RFC 3339"},
+        "A certificate of the proxy ends within 14 days, and within a sixth of its lifetime. This is reported once a day.",
+        {"file": "its file", "expires": "the time at which it expires, in RFC 3339 format"},
     ),
     "proxy.certificate_obtained": EventType("info", "The ACME authority has issued a certificate.", {"host": "its host"}),
     "proxy.certificate_refused": EventType(
@@ -423,19 +429,21 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "proxy.order_failed": EventType(
         "warning",
         "A certificate could not be obtained or renewed. A former one stays.",
-        {"host": "its host", "reason": "the reason, as text", "retry": "the time of the next order, RFC 3339"},
+        {"host": "its host", "reason": "the reason, as text", "retry": "the time of the next order, in RFC 3339 format"},
     ),
     "proxy.reloaded": EventType("info", "nginx has a new configuration.", {"revision": "a hash of it"}),
     "proxy.started": EventType(
         "info", "nginx was started, started again or updated.", {"revision": "a hash of its configuration"}
     ),
     "proxy.target_down": EventType(
-        "warning", "A target has failed two checks, and gets no requests.", {**_TARGET, "reason": "the reason, as text"}
+        "warning",
+        "A target has failed `check_failures` checks in a row, and gets no requests.",
+        {**_TARGET, "reason": "the reason, as text"},
     ),
     "proxy.target_up": EventType("info", "A target gets requests again.", _TARGET),
     "raft.disk_full": EventType(
         "error",
-        "A member of a Raft group has no room on its disk. Until it has, it neither votes nor acknowledges writes.",
+        "A member of a Raft group has no space on its disk. Until it has, it neither votes nor acknowledges writes.",
         {"group": "name of the group", "reason": "the reason, as text"},
     ),
     "raft.leader": EventType(
@@ -465,8 +473,8 @@ EVENTS: Final[Mapping[str, EventType]] = {
     ),
     "raft.stranger": EventType(
         "warning",
-        "Frames for a Raft group of a node were dropped: it is no member, and `mesh.remote_policy` allows it no copy.",
-        {"group": "name of the group", "id": "the other node", "repeated": "further ones since the last report"},
+        "A node's frames for a Raft group were dropped. The node is not a member, and `mesh.remote_policy` allows it no copy.",
+        {"group": "name of the group", "id": "the other node", "repeated": "further occurrences since the last report"},
     ),
     "signaling.addresses_not_kept": EventType(
         "warning", "`peer_addresses.json` cannot be read or written.", {"reason": "the reason"}
@@ -475,28 +483,34 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "info", "A node has lost its connection to this signaling server.", {"id": "the node", "reason": "the reason, as text"}
     ),
     "signaling.online": EventType(
-        "info", "A node has registered at this signaling server.", {"id": "the node", "address": "of its WebSocket"}
+        "info", "A node has registered at this signaling server.", {"id": "the node", "address": "the address of its WebSocket"}
     ),
     "signaling.port_refused": EventType(
         "warning",
         "`signaling_server.local_port` cannot be used, so the node uses a free port.",
-        {"port": "the configured one", "reason": "the reason, as text"},
+        {"port": "the configured port", "reason": "the reason, as text"},
     ),
     "signaling.refused": EventType(
         "warning",
         "This signaling server has refused a node, or ended its connection.",
-        {"address": "of the node", "reason": "the reason, as text", "repeated": "further ones since the last report"},
+        {
+            "address": "the node's address",
+            "reason": "the reason, as text",
+            "repeated": "further occurrences since the last report",
+        },
     ),
-    "signaling.registered": EventType("info", "This node is registered at its signaling server.", {"url": "of the server"}),
+    "signaling.registered": EventType(
+        "info", "This node is registered at its signaling server.", {"url": "the URL of the server"}
+    ),
     "signaling.unreachable": EventType(
         "warning",
         "This node cannot use its signaling server. Direct links stay.",
-        {"url": "of the server", "reason": "the reason, as text"},
+        {"url": "the URL of the server", "reason": "the reason, as text"},
     ),
     "signaling.wrong_node": EventType(
         "warning",
         "The signaling server has connected another node than it named. The link was refused.",
-        {"url": "of the server", "reason": "the reason, as text"},
+        {"url": "the URL of the server", "reason": "the reason, as text"},
     ),
     "store.loss_accepted": EventType(
         "warning",
@@ -505,8 +519,8 @@ EVENTS: Final[Mapping[str, EventType]] = {
     ),
     "store.lost_unread": EventType(
         "error",
-        "A store has deleted messages for their size or age before they were consumed. At most one event in ten seconds.",
-        {"store": "its name", "messages": "how many so far, as in `majula_store_unread_deleted_total`"},
+        "A store has deleted messages for size or age before they were consumed. This is reported every ten seconds at most.",
+        {"store": "its name", "messages": "their number so far, as in `majula_store_unread_deleted_total`"},
     ),
     "store.problem": EventType(
         "error",
@@ -520,11 +534,11 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "info",
         "A file transfer that this node was asked for has ended.",
         {
-            "id": "of the transfer",
+            "id": "the id of the transfer",
             "peer": "the other node",
             "state": "`done`, `failed` or `cancelled`",
-            "bytes": "that were done",
-            "reason": "of a failure",
+            "bytes": "the bytes that were done",
+            "reason": "the reason, if it has failed",
         },
     ),
     "transfer.not_stored": EventType(
@@ -545,7 +559,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "target": "address of the service",
             "node": "the node at the other end",
             "reason": "the reason, as text",
-            "repeated": "further ones since the last report; there is one a minute at most",
+            "repeated": "further occurrences since the last report (reports come once a minute at most)",
         },
     ),
     "tunnel.opened": EventType("info", "The port of a temporary tunnel was opened.", _TEMPORARY),

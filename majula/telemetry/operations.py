@@ -19,7 +19,7 @@ class StatusRequest(msgspec.Struct, frozen=True):
 
 
 class Ending(msgspec.Struct, frozen=True):
-    """One past end of a role: how many seconds ago, why, which start of it."""
+    """One past end of a role. It says how many seconds ago the role ended, why, and which of its starts that was."""
 
     ago_s: float
     reason: str
@@ -29,11 +29,18 @@ class Ending(msgspec.Struct, frozen=True):
 class RoleLine(msgspec.Struct, frozen=True):
     """One role, as its supervisor sees it.
 
-    state: `starting`, `running`, `waiting`, `quarantined`, `stopping`, `stopped`. last_exit: why it ended last.
-    statistics: its own figures. is_fresh: false if its supervisor does not respond. up_s: seconds, negative if it does not run.
-    retry_in_s: seconds, negative if no restart is planned. deaths: the last 8, newest first. queues: bytes that wait for other
-    roles. findings: what it reports itself. planned_restarts: how many of `restarts` a changed setting has caused; they are no
-    faults. planned_stops: the last 8 of these, newest first. is_changing: it stops or starts because a setting has changed.
+    state: One of `starting`, `running`, `waiting`, `quarantined`, `stopping` and `stopped`.
+    last_exit: The reason why the role last ended.
+    statistics: The figures that the role reports.
+    is_fresh: Whether this line is current. It is false if the role's supervisor does not respond.
+    up_s: The seconds for which the role has been running. It is negative if the role does not run.
+    retry_in_s: The seconds until its restart. It is negative if no restart is planned.
+    deaths: Its last 8 deaths, the newest first.
+    queues: The bytes that wait for each other role.
+    findings: The findings that the role itself reports.
+    planned_restarts: The number of `restarts` that a changed setting has caused. They are not faults.
+    planned_stops: The last 8 stops for a changed setting, the newest first.
+    is_changing: Whether the role is stopping or starting because a setting has changed.
     """
 
     role: str
@@ -77,11 +84,18 @@ class SlowPeer(msgspec.Struct, frozen=True):
 
 
 class StatusAnswer(msgspec.Struct, frozen=True):
-    """The state of a node, its roles and its problems. state: `starting`, `serving`, `degraded` (a role is in quarantine),
-    `recovering`, `draining`, `stopping`. insecure: listeners without the protection that they could have. slow_clients,
-    slow_peers: those that do not read fast enough, at most 64 of each. peers: the nodes with a link to this one. findings:
-    everything that is wrong, the gravest first. problem: the problems among them as one text, also while the node is `serving`;
-    empty: it is healthy. warnings: the others, as texts.
+    """The state of a node, its roles and its problems.
+
+    state: One of `starting`, `serving`, `degraded`, `recovering`, `draining` and `stopping`. It is `degraded` while a role is in
+        quarantine.
+    insecure: The listeners that lack a protection that they could have.
+    slow_clients: The clients that do not read fast enough, at most 64.
+    slow_peers: The linked nodes that do not read fast enough, at most 64.
+    peers: The nodes that have a link to this one.
+    findings: Everything that is wrong, the most severe first.
+    problem: The problems among the findings, as one text. The node may have problems while it is `serving`. The text is empty if
+        the node is healthy.
+    warnings: The other findings, as texts.
     """
 
     node: str
@@ -103,7 +117,7 @@ class InfoRequest(msgspec.Struct, frozen=True):
 
 
 class InfoAnswer(msgspec.Struct, frozen=True):
-    """What a client needs to know of a node: version, protocol, surfaces, limits."""
+    """The version, protocol, transports and limits of a node, which a client needs to know."""
 
     node: str
     version: str
@@ -116,7 +130,9 @@ class InfoAnswer(msgspec.Struct, frozen=True):
 class EventsRequest(msgspec.Struct, frozen=True):
     """A request for the last events, the newest last.
 
-    name: `client.connected`, a pattern such as `client.*`; empty: all. after: number of an event seen.
+    name: The name of an event, such as `client.connected`, or a pattern such as `client.*`. By default, all events are listed.
+    after: List only events with a higher number.
+    limit: The maximum number of events, up to 1,024.
     """
 
     name: PatternText = ""
@@ -125,7 +141,7 @@ class EventsRequest(msgspec.Struct, frozen=True):
 
 
 class EventLine(msgspec.Struct, frozen=True):
-    """One event; it is also published on the topic `$SYS.<name>`."""
+    """One event. It is also published on the topic `$SYS.<name>`."""
 
     number: int
     at: str
@@ -148,11 +164,15 @@ class EventsAnswer(msgspec.Struct, frozen=True):
 
 
 class FlightRequest(msgspec.Struct, frozen=True):
-    """The last minutes of events and figures."""
+    """A request for the events and figures of the last minutes."""
 
 
 class FlightAnswer(msgspec.Struct, frozen=True):
-    """The last minutes of events and figures. seconds: how far they go back. file: path on the node, mode 0600."""
+    """The events and figures of the last minutes.
+
+    seconds: The number of seconds that they cover.
+    file: The path of the written file on the node. The file has the mode 0600.
+    """
 
     seconds: float
     events: tuple[EventLine, ...]
@@ -164,15 +184,20 @@ class MetricsRequest(msgspec.Struct, frozen=True):
 
 
 class MetricsAnswer(msgspec.Struct, frozen=True):
-    """The metrics of a node. text: the metrics in the Prometheus text format."""
+    """The metrics of a node.
+
+    text: The metrics in the Prometheus text format.
+    """
 
     text: str
 
 
 class LevelRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `log.level`. role: the role; `*`: all roles. level: the lowest level that is logged.
+    """A request for the operation `log.level`.
 
-    for_s: seconds until the former level returns; 0: it does not.
+    role: The role whose level is set. `*` stands for all roles.
+    level: The lowest level that is logged.
+    for_s: The seconds after which the former level returns. By default, the new level stays.
     """
 
     role: str
@@ -181,7 +206,10 @@ class LevelRequest(msgspec.Struct, frozen=True):
 
 
 class RoleRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `debug.stacks`, `debug.tasks` or `debug.queues`. role: the role to inspect."""
+    """A request for the operation `debug.stacks`, `debug.tasks` or `debug.queues`.
+
+    role: The role to inspect.
+    """
 
     role: str
 
@@ -201,7 +229,10 @@ class TaskLine(msgspec.Struct, frozen=True):
 
 
 class TasksAnswer(msgspec.Struct, frozen=True):
-    """The tasks of a role, and where each waits. of: how many there are."""
+    """The tasks of a role, and where each waits.
+
+    of: The total number of tasks.
+    """
 
     role: str
     tasks: tuple[TaskLine, ...]
@@ -209,7 +240,7 @@ class TasksAnswer(msgspec.Struct, frozen=True):
 
 
 class QueueLine(msgspec.Struct, frozen=True):
-    """One bounded queue: its target, its content and its limit."""
+    """One bounded queue, with its target, its content and its limit."""
 
     name: str
     bytes: int
@@ -227,7 +258,9 @@ class QueuesAnswer(msgspec.Struct, frozen=True):
 class TapRequest(msgspec.Struct, frozen=True):
     """A request for the operation `debug.tap`.
 
-    role: the role. for_s: seconds to listen, at most 60. limit: how many messages to show, at most 1,024.
+    role: The role whose messages are shown.
+    for_s: The seconds to listen, at most 60.
+    limit: The maximum number of messages to show, up to 1,024.
     """
 
     role: str
@@ -253,7 +286,7 @@ class TapAnswer(msgspec.Struct, frozen=True):
 
 STATUS = Operation(
     name="status.show",
-    summary="Show what is wrong, and every role: process, restarts and their reasons, figures.",
+    summary="Show what is wrong with the node, and list every role with its process, its restarts and its figures.",
     request=StatusRequest,
     answer=StatusAnswer,
     method="GET",
@@ -297,7 +330,7 @@ METRICS = Operation(
 
 FLIGHT = Operation(
     name="debug.flight",
-    summary="Write and show the flight recorder: the last minutes of events.",
+    summary="Write the flight recorder to a file, and show it. It has the events of the last minutes.",
     request=FlightRequest,
     answer=FlightAnswer,
     idempotent=True,

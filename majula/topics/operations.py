@@ -14,8 +14,10 @@ from majula.wire import headers
 class PublishRequest(msgspec.Struct, frozen=True):
     """A request for the operation `topics.publish`.
 
-    topic: dotted levels. message: any value. retain: keep it as the topic's last value; `{"base64": ""}` then
-    removes that value. ack: answer once it is taken.
+    topic: The topic, whose levels are separated by dots.
+    message: The message, which may be any value.
+    retain: Keep the message as the topic's last value. The message `{"base64": ""}` then removes that value.
+    ack: Answer when the gateway has accepted the message.
     """
 
     topic: TopicName
@@ -28,7 +30,7 @@ class PublishRequest(msgspec.Struct, frozen=True):
 class PublishAnswer(msgspec.Struct, frozen=True):
     """The confirmation of a publication.
 
-    status is `published`: the gateway took the message and sends it on (at most once to each subscriber).
+    status: This field is always `published`. The gateway has accepted the message, and sends it to each subscriber at most once.
     """
 
     status: str
@@ -36,11 +38,13 @@ class PublishAnswer(msgspec.Struct, frozen=True):
 
 
 class SubscribeRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `topics.subscribe`. topic: a literal topic, or with `pattern` one in which `*` is any one level
-    and a last `>` all that follows.
+    """A request for the operation `topics.subscribe`.
 
-    queue: name of a queue group; each message goes to one member. retained: send the retained values that match first.
-    sync: answer when the subscription is active at every gateway of every reachable node.
+    topic: A literal topic, or a pattern if `pattern` is set. In a pattern, `*` matches any one level, and a final `>` matches all
+        further levels.
+    queue: The name of a queue group. Each message goes to one member of the group.
+    retained: Send the matching retained values first.
+    sync: Answer only when the subscription is active at every gateway of every reachable node.
     """
 
     topic: str
@@ -51,7 +55,11 @@ class SubscribeRequest(msgspec.Struct, frozen=True):
 
 
 class SubscribeAnswer(msgspec.Struct, frozen=True):
-    """The confirmation of a subscription. guarantee: `gateway` (active at this gateway) or `everywhere`."""
+    """The confirmation of a subscription.
+
+    guarantee: The reach of the confirmation. With `gateway`, the subscription is active at this gateway. With `everywhere`, it is
+        active at all gateways.
+    """
 
     guarantee: str
 
@@ -65,9 +73,11 @@ class UnsubscribeRequest(msgspec.Struct, frozen=True):
 
 
 class TopicsRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `topics.list`. pattern: only what it matches; empty: all.
+    """A request for the operation `topics.list`.
 
-    offset: lines to leave out first. limit: lines at most, 1,024 or fewer; `of` in the answer is how many there are.
+    pattern: List only the topics that match this pattern. By default, all are listed.
+    offset: The number of topics to skip.
+    limit: The maximum number of topics, up to 1,024. `of` in the answer is the total.
     """
 
     pattern: PatternText = ""
@@ -76,10 +86,12 @@ class TopicsRequest(msgspec.Struct, frozen=True):
 
 
 class TopicLine(msgspec.Struct, frozen=True):
-    """A topic or pattern that somebody subscribes to, or that has a retained value.
+    """A topic or pattern that has a subscriber or a retained value.
 
-    subscribers: gateways of this node that have subscribers. queues: its queue groups. retained_bytes: the size of its retained
-    value, 0: none. nodes: other nodes that have subscribers.
+    subscribers: The gateways of this node that have subscribers.
+    queues: Its queue groups.
+    retained_bytes: The size of its retained value. It is 0 if the topic has no retained value.
+    nodes: The other nodes that have subscribers.
     """
 
     topic: str
@@ -91,7 +103,10 @@ class TopicLine(msgspec.Struct, frozen=True):
 
 
 class TopicsAnswer(msgspec.Struct, frozen=True):
-    """The topics and patterns, ordered by topic; `of` is how many there are."""
+    """The topics and patterns, ordered by topic.
+
+    of: The total number of topics and patterns.
+    """
 
     topics: tuple[TopicLine, ...]
     of: int
@@ -99,7 +114,7 @@ class TopicsAnswer(msgspec.Struct, frozen=True):
 
 PUBLISH = Operation(
     name="topics.publish",
-    summary="Publish a message to all subscribers of a topic, at most once each, in order per publisher.",
+    summary="Publish a message to all subscribers of a topic. Each gets it at most once, in the order of its publisher.",
     request=PublishRequest,
     example='{"topic": "news", "message": {"text": "hello"}}',
     answer=PublishAnswer,
@@ -115,7 +130,7 @@ PUBLISH = Operation(
 
 SUBSCRIBE = Operation(
     name="topics.subscribe",
-    summary="Receive what is published to a topic, or to all topics that match a pattern.",
+    summary="Receive the messages of a topic, or of all topics that match a pattern.",
     request=SubscribeRequest,
     example='{"topic": "news"}',
     answer=SubscribeAnswer,
@@ -145,7 +160,7 @@ UNSUBSCRIBE = Operation(
 
 LIST = Operation(
     name="topics.list",
-    summary="List what is subscribed to, and what has a retained value.",
+    summary="List the topics that have subscribers or a retained value.",
     request=TopicsRequest,
     answer=TopicsAnswer,
     method="GET",

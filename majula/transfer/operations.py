@@ -25,14 +25,23 @@ NO_TIMES = "the target does not keep modification times"
 
 
 class TransferStartRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `transfers.start`. direction: `upload` copies to the other node. peer: the other node.
-    local_path, remote_path: a file or folder; relative to the first entry of `files` of that node. A target that ends with `/` is
-    the folder in which the copy gets the source's name. overwrite: replace files that exist. wait_s: how long to wait until both
-    nodes have agreed, so that a refusal is the answer; later ones stand in the list. perms: copy modes exactly, also to files
-    that the target has already. outward_links: a download may make symbolic links that point out of the copy; for an upload the
-    other node's share decides. exclude: patterns of what is not to be copied, such as `*.log` or `/build/`. dry_run: change
-    nothing, and report `changes`. id: the id of the transfer; empty: a random one. While the node lists it, the same request
-    returns that transfer, and another one is a conflict."""
+    """A request for the operation `transfers.start`.
+
+    direction: The direction of the copy. `upload` copies to the other node, and `download` copies from it.
+    peer: The other node.
+    local_path, remote_path: A file or folder. A relative path starts at the first entry of `files` of its node. A target that
+        ends with `/` is a folder, in which the copy gets the name of the source.
+    overwrite: Replace files that exist.
+    wait_s: The seconds to wait until both nodes have agreed. A refusal within this time is the answer. A later refusal appears in
+        the list of transfers.
+    perms: Copy modes exactly, also to files that the target has already.
+    outward_links: Let a download make symbolic links that point out of the copy. For an upload, the other node's share decides
+        this.
+    exclude: The patterns of files and folders to leave out, such as `*.log` or `/build/`.
+    dry_run: Change nothing, and report `changes`.
+    id: The id of the transfer. By default, a random one. While the node lists the transfer, the same request returns it, and a
+        different request with this id is a conflict.
+    """
 
     direction: Direction
     peer: FunctionName
@@ -50,7 +59,8 @@ class TransferStartRequest(msgspec.Struct, frozen=True):
 class OmissionLine(msgspec.Struct, frozen=True):
     """Something that a copy lacks.
 
-    path: its path, from the source's name on. is_error: it makes the transfer fail as `incomplete`.
+    path: Its path, beginning with the name of the source.
+    is_error: Whether it makes the transfer fail as `incomplete`.
     """
 
     path: str
@@ -59,8 +69,13 @@ class OmissionLine(msgspec.Struct, frozen=True):
 
 
 class ChangeLine(msgspec.Struct, frozen=True):
-    """What a dry run would do. path: the path, from the source's name on. kind: `file`, `folder` or `link`. action: `create`,
-    `replace`, or `update` for only mode or time. size: bytes to send."""
+    """One change that a dry run has found.
+
+    path: The path, beginning with the name of the source.
+    kind: One of `file`, `folder` and `link`.
+    action: One of `create`, `replace` and `update`. An update changes only the mode or the time.
+    size: The number of bytes to send.
+    """
 
     path: str
     kind: str
@@ -71,12 +86,23 @@ class ChangeLine(msgspec.Struct, frozen=True):
 class TransferLine(msgspec.Struct, frozen=True):
     """One transfer.
 
-    state: `queued`: eight others run; `waiting`: it has broken off, and goes on by itself. bytes, files: done so far, of
-    `total_bytes` and `total_files`. skipped: files that the target had already. left_out: how many things the copy lacks.
-    left_s: at the present rate; negative: not known. error, code: why it has failed or is waiting. started: RFC 3339.
-    folders, links: how many the copy has. dry_run: nothing is changed. total_changes: how many changes a dry run has found.
-    omissions, changes: the first 1,000 of `left_out` and of `total_changes`; only for a transfer that has ended and is asked for
-    by its id.
+    state: The state of the transfer. It is `queued` while eight others run. It is `waiting` after an interruption, and then
+        continues by itself.
+    bytes: The bytes that are done so far, out of `total_bytes`.
+    files: The files that are done so far, out of `total_files`.
+    skipped: The number of files that the target had already.
+    left_out: The number of things that the copy lacks.
+    left_s: The seconds that remain at the present rate. It is negative if that is unknown.
+    error: The reason why the transfer has failed or is waiting.
+    code: The error code of that reason.
+    started: The time at which the transfer started, in RFC 3339 format.
+    folders: The number of folders in the copy.
+    links: The number of links in the copy.
+    dry_run: Whether this is a dry run, which changes nothing.
+    total_changes: The number of changes that a dry run has found.
+    omissions: The first 1,000 things that `left_out` counts. They are listed only for a transfer that has ended and is requested
+        by its id.
+    changes: The first 1,000 changes that `total_changes` counts. They are listed under the same condition as `omissions`.
     """
 
     id: str
@@ -111,8 +137,12 @@ def failure_of(line: TransferLine) -> MajulaError:
 
 
 class TransfersRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `transfers.list`. peer: only transfers with this node; empty: all. id: only this one. wait_s:
-    answer at the next change, or after this time; at once if `id` has ended."""
+    """A request for the operation `transfers.list`.
+
+    peer: List only the transfers with this node. By default, all are listed.
+    id: List only the transfer with this id.
+    wait_s: The seconds to wait for the next change before answering. If the transfer `id` has ended, the answer comes at once.
+    """
 
     peer: ClientName = ""
     id: ClientName = ""
@@ -128,7 +158,8 @@ class TransfersAnswer(msgspec.Struct, frozen=True):
 class TransferCancelRequest(msgspec.Struct, frozen=True):
     """A request for the operation `transfers.cancel`.
 
-    id: the id of the transfer. peer: its other node; needed only by a token that is limited to some nodes.
+    id: The id of the transfer.
+    peer: The other node of the transfer. Only a token that is limited to some nodes needs it.
     """
 
     id: FunctionName
@@ -136,8 +167,14 @@ class TransferCancelRequest(msgspec.Struct, frozen=True):
 
 
 class FilesRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `files.list`. peer: the other node. path: a folder or file in its `files`, relative to the
-    first entry; empty: list the shares. after: `next` of the page before. limit: most lines of the page."""
+    """A request for the operation `files.list`.
+
+    peer: The other node.
+    path: A folder or file within `files` of that node. A relative path starts at the first entry. By default, the shares are
+        listed.
+    after: The value of `next` from the previous page.
+    limit: The maximum number of entries on the page.
+    """
 
     peer: FunctionName
     path: PathText = ""
@@ -146,9 +183,16 @@ class FilesRequest(msgspec.Struct, frozen=True):
 
 
 class FileLine(msgspec.Struct, frozen=True):
-    """A share, or an entry of a folder. name: its name, or the path of a share. kind: `other` cannot be copied: a special file,
-    or a hard link that the share does not allow. size: the size of a file, in bytes. mode: the permission bits. modified: RFC
-    3339. target: the target of a link. write: uploads are allowed."""
+    """A share, or an entry of a folder.
+
+    name: The name of the entry, or the path of a share.
+    kind: The kind of entry. `other` cannot be copied. It is a special file, or a hard link that the share does not allow.
+    size: The size of a file, in bytes.
+    mode: The permission bits.
+    modified: The time of the last modification, in RFC 3339 format.
+    target: The target of a link.
+    write: Whether uploads are allowed.
+    """
 
     name: str
     kind: Literal["share", "folder", "file", "link", "other"]
@@ -160,8 +204,10 @@ class FileLine(msgspec.Struct, frozen=True):
 
 
 class FilesAnswer(msgspec.Struct, frozen=True):
-    """Shares in the order of `files`, or the contents of a folder by name. next: `after` for the next page; empty: this is the
-    last."""
+    """The shares in the order of `files`, or the contents of a folder, ordered by name.
+
+    next: The value for `after` that gets the next page. It is empty on the last page.
+    """
 
     files: tuple[FileLine, ...]
     next: str = ""

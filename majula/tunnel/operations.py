@@ -39,12 +39,19 @@ class TunnelsRequest(msgspec.Struct, frozen=True):
 class TunnelLine(msgspec.Struct, frozen=True):
     """One tunnel of the node.
 
-    listen: where programs connect to it. node: the node that connects to the service. target: address of the service.
-    connections: how many are open. opened: connections since the tunnel actor has started. sent_bytes, received_bytes: bytes
-    since then, to and from the service. error: why `node` is unreachable, else why the last failed connection failed. protocol:
-    `tcp`, or `udp`, where each client counts as a connection until it was silent for a minute. at: another node that listens,
-    which also counts the clients of a UDP service; empty: this one. state: `listening`, or `waiting` for its port or for the node
-    `at`; then `error` gives the reason.
+    listen: The address at which programs connect to the tunnel.
+    node: The node that connects to the service.
+    target: The address of the service.
+    connections: The number of open connections.
+    opened: The number of connections since the start of the tunnel actor.
+    sent_bytes: The bytes that were sent to the service since that start.
+    received_bytes: The bytes that were received from the service since that start.
+    error: The reason why `node` is unreachable, or else the reason of the last failed connection.
+    protocol: The protocol, `tcp` or `udp`. With UDP, each client counts as a connection until it has been silent for a minute.
+    at: The node that listens, if that is another one. That node also counts the clients of a UDP service. The field is empty if
+        this node listens.
+    state: The state of the tunnel. It is `listening`, or it is `waiting` for its port or for the node `at`. While it waits,
+        `error` gives the reason.
     """
 
     name: str
@@ -68,14 +75,17 @@ class TunnelsAnswer(msgspec.Struct, frozen=True):
 
 
 class TunnelAddRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `tunnels.add`. listen: `host:port` at this node, or a port of 127.0.0.1. target: the node that
-    connects to the service, and the address of the service as that node sees it: `garage:5432` or `garage:10.0.0.7:5432`. name: a
-    new one; empty: made from the target. proxy_protocol: tell the service the address of each program, by PROXY protocol version
-    2. protocol: the protocol of the service; `garage:53/udp` says the same. at: another node that listens, for a service behind
-    this one; empty: this one.
+    """A request for the operation `tunnels.add`.
 
-    check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
-    dry_run: show the result without changing anything.
+    listen: The address at which this node listens, as `host:port` or as a port of 127.0.0.1.
+    target: The node that connects to the service, and the address of the service as that node sees it. Examples are `garage:5432`
+        and `garage:10.0.0.7:5432`.
+    name: A name that no other tunnel has. By default, it is made from the target.
+    proxy_protocol: Tell the service the address of each program, by PROXY protocol version 2.
+    protocol: The protocol of the service. A target such as `garage:53/udp` also sets it.
+    at: Another node that listens, for a service behind this node. By default, this node listens.
+    check: Warn if the service is not exposed, or if its node is unreachable. By default, only the REST API checks.
+    dry_run: Show the result, and change nothing.
     """
 
     listen: AddressText
@@ -96,10 +106,11 @@ class TunnelAddRequest(msgspec.Struct, frozen=True):
 
 
 class TunnelRemoveRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `tunnels.remove`. name: the name of the tunnel, also of a temporary one. Its connections stay
-    while the node has other tunnels or exposes something.
+    """A request for the operation `tunnels.remove`.
 
-    dry_run: show the result without changing anything.
+    name: The name of the tunnel, which may be a temporary one. Its connections stay open while the node has other tunnels or
+        exposes a service.
+    dry_run: Show the result, and change nothing.
     """
 
     name: FunctionName
@@ -107,12 +118,13 @@ class TunnelRemoveRequest(msgspec.Struct, frozen=True):
 
 
 class ExposeRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `tunnels.expose`. target: what tunnels may reach through this node, by TCP and by UDP: a port
-    of 127.0.0.1, an address such as `10.0.0.7:5432`, or a network and a range of ports, `10.0.0.0/8:8000-8100`. to: nodes whose
-    tunnels may reach it, instead of those before; `*` matches any text. remove: withdraw it from these nodes; by default from
-    all.
+    """A request for the operation `tunnels.expose`.
 
-    dry_run: show the result without changing anything.
+    target: The service that tunnels may reach through this node, by TCP and by UDP. It is a port of 127.0.0.1, an address such as
+        `10.0.0.7:5432`, or a network with a range of ports, such as `10.0.0.0/8:8000-8100`.
+    to: The nodes whose tunnels may reach the service. They replace the nodes that were allowed before. `*` matches any text.
+    remove: Withdraw the service from the nodes of `to`. Without `to`, it is withdrawn from all nodes.
+    dry_run: Show the result, and change nothing.
     """
 
     target: AddressText
@@ -122,15 +134,19 @@ class ExposeRequest(msgspec.Struct, frozen=True):
 
 
 class TunnelOpenRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `tunnels.open`. to: the node that connects to the service. target: address of the service as
-    that node sees it, or a port of its 127.0.0.1. listen: a port of 127.0.0.1 at this node, or `host:port` where its
-    `tunnel.listen` allows that; port 0 or empty: a free one. for_s: the port closes after this time, unless the same client
-    repeats the request; 0 closes it now; null: it stays open until it is removed or the node stops. name: the name of the tunnel;
-    empty: `temporary-` and the port. proxy_protocol: tell the service the address of each program, by PROXY protocol version 2.
-    starts: false: the port stays closed until `tunnels.start`. protocol: the protocol of the service; a target `53/udp` says the
-    same.
+    """A request for the operation `tunnels.open`.
 
-    check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
+    to: The node that connects to the service.
+    target: The address of the service as that node sees it, or a port of its 127.0.0.1.
+    listen: A port of 127.0.0.1 at this node, or `host:port` if the node's `tunnel.listen` allows that. By default, or with port
+        0, the node chooses a free port.
+    for_s: The seconds after which the port closes, unless the same client repeats the request. With 0, it closes now. With null,
+        it stays open until the tunnel is removed or the node stops.
+    name: The name of the tunnel. By default, `temporary-` followed by the port.
+    proxy_protocol: Tell the service the address of each program, by PROXY protocol version 2.
+    starts: Open the port now. If it is false, the port stays closed until `tunnels.start`.
+    protocol: The protocol of the service. A target such as `53/udp` also sets it.
+    check: Warn if the service is not exposed, or if its node is unreachable. By default, only the REST API checks.
     """
 
     to: FunctionName
@@ -145,9 +161,11 @@ class TunnelOpenRequest(msgspec.Struct, frozen=True):
 
 
 class TunnelOpenAnswer(msgspec.Struct, frozen=True):
-    """The temporary tunnel. listen: where the tunnel listens, `host:port`. name: the name of the tunnel, for `tunnels.remove`.
+    """The temporary tunnel.
 
-    warning: what `check` has found.
+    listen: The address at which the tunnel listens, as `host:port`.
+    name: The name of the tunnel, for `tunnels.remove`.
+    warning: The problem that `check` has found.
     """
 
     listen: str
@@ -158,8 +176,9 @@ class TunnelOpenAnswer(msgspec.Struct, frozen=True):
 class TunnelStartRequest(msgspec.Struct, frozen=True):
     """A request for the operation `tunnels.start`.
 
-    name: the name of a tunnel that was registered by `tunnels.open` with `starts: false`, or the address where it will listen.
-    check: warn if the service is not exposed, or its node is away; null: only at the paths of the REST API.
+    name: The name of a tunnel that `tunnels.open` has registered with `starts` set to false, or the address at which it will
+        listen.
+    check: Warn if the service is not exposed, or if its node is unreachable. By default, only the REST API checks.
     """
 
     name: AddressText
@@ -167,14 +186,20 @@ class TunnelStartRequest(msgspec.Struct, frozen=True):
 
 
 class TunnelCheckRequest(msgspec.Struct, frozen=True):
-    """A request for the operation `tunnels.check`. name: the name of the tunnel."""
+    """A request for the operation `tunnels.check`.
+
+    name: The name of the tunnel.
+    """
 
     name: FunctionName
 
 
 class TunnelCheckAnswer(msgspec.Struct, frozen=True):
-    """The result of connecting to a tunnel's service. error: the reason why the service cannot be reached; empty: it can. With
-    `protocol: udp` that only means that nobody has refused a datagram."""
+    """The result of connecting to a tunnel's service.
+
+    error: The reason why the service cannot be reached. It is empty if the service can be reached. For UDP, that means only that
+        nobody has refused a datagram.
+    """
 
     error: str = ""
     protocol: Protocol = "tcp"
@@ -183,7 +208,8 @@ class TunnelCheckAnswer(msgspec.Struct, frozen=True):
 class OriginsRequest(msgspec.Struct, frozen=True):
     """A request for the operation `tunnels.origins`.
 
-    port: the port of a TCP service. source_port: only the connection that the service sees coming from this port; 0: all.
+    port: The port of a TCP service.
+    source_port: List only the connection that the service sees coming from this port. By default, all connections are listed.
     """
 
     port: Annotated[int, msgspec.Meta(ge=1, le=65_535)]
@@ -193,8 +219,9 @@ class OriginsRequest(msgspec.Struct, frozen=True):
 class Origin(msgspec.Struct, frozen=True, order=True):
     """The origin of a connection to a service.
 
-    node: the node whose tunnel has a connection to the service. target: what it asked for. address: the IP address that was
-    dialled.
+    node: The node whose tunnel has a connection to the service.
+    target: The target that this node asked for.
+    address: The IP address that was dialled.
     """
 
     node: str
@@ -205,7 +232,8 @@ class Origin(msgspec.Struct, frozen=True, order=True):
 class OriginsAnswer(msgspec.Struct, frozen=True):
     """The origins of the open connections to a port.
 
-    origins: each once, however many connections it has. node: the node that has dialled them; empty: it has no tunnels.
+    origins: The origins. Each is listed once, however many connections it has.
+    node: The node that has dialled these connections. It is empty if that node has no tunnels.
     """
 
     origins: tuple[Origin, ...]
@@ -253,7 +281,7 @@ REMOVE = Operation(
 
 CHECK = Operation(
     name="tunnels.check",
-    summary="Connect to the service of a tunnel once, and say what came of it.",
+    summary="Connect to the service of a tunnel once, and report the result.",
     request=TunnelCheckRequest,
     example='{"name": "demo"}',
     answer=TunnelCheckAnswer,

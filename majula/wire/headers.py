@@ -181,7 +181,7 @@ class Unsubscribe(Header, frozen=True, array_like=True, tag=5):
 
 
 class Parameter(msgspec.Struct, frozen=True):
-    """One parameter or result of a function, for people and generators: name, type in words, note."""
+    """One parameter or result of a function, described for people and generators. It has a name, a type in words, and a note."""
 
     name: str
     type: str = ""
@@ -236,7 +236,12 @@ NOT_BEGUN = "not_begun"
 
 
 class Fault(msgspec.Struct, array_like=True, frozen=True):
-    """The failure of a call: stable code (`remote_error`: the handler raised), type and message of the exception."""
+    """The failure of a call.
+
+    code: A stable error code. It is `remote_error` if the handler raised an exception.
+    message: The message of the exception.
+    type: The type of the exception.
+    """
 
     code: str
     message: str = ""

@@ -41,7 +41,7 @@ def decode_user(level: str) -> str:
 
 
 def user_of(client_id: str, issuer: str) -> str | None:
-    """The user in a client id of the form `ISSUER.USER.*`; None: the id is not that of a user of this issuer."""
+    """The user in a client id of the form `ISSUER.USER.*`, or None if the id is not that of a user of this issuer."""
     levels = client_id.split(".")
     if len(levels) == 3 and levels[0] == issuer:
         with suppress(InvalidRequest):

@@ -56,8 +56,8 @@ class Operations(Requests):
 '''
 
 _ALWAYS = (
-    ("node", "the node of the mesh that answers; empty: this client's."),
-    ("timeout_s", "seconds to wait for the answer."),
+    ("node", "The node of the mesh that answers. By default, this client's node."),
+    ("timeout_s", "The seconds to wait for the answer."),
 )
 """The parameters that every method has after the fields of the request, with their descriptions."""
 

@@ -31,13 +31,13 @@ BY_HAND = {
 """Methods that are not generated: only `Subscription` calls the last two, and `Session` has the others."""
 
 PHRASES = {
-    "plain or async; None": "a plain function; None",
+    "It may be plain or async. By default": "It is a plain function. By default",
     "a plain function, called as messages are read, which must not block, or an `async def`, awaited for one after": "a plain\n"
     "        function, called for one after",
     "Cancelling the task": "Ctrl-C",
     "made by `majula.connect`": "made by `majula.sync.connect`",
     "Every method may be cancelled. Use it from the event loop that connected it.": "Any thread may\n    use it.",
-    "plain (must not block the loop) or async": "a plain function; it runs in a callback thread",
+    "A plain function, which must not block the loop, or an async one": "A plain function. It runs in a callback thread",
     "It fetches no more than that.": "It fetches no more than that, and\n                without `processes` no more than "
     "`threads` of the client. Functions and callbacks do not share its threads.",
     ", and an async handler is cancelled. One that goes on, as a thread does, counts": ". Its thread goes\n"

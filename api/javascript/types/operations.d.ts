@@ -9,20 +9,20 @@ export type Answer<N extends OperationName> = Operations[N]["answer"];
 export {}; // without this line, a declaration file exports all its names
 
 interface Operations {
-  /** List what is subscribed to, and what has a retained value. Needs the scope `observe:topics`. */
+  /** List the topics that have subscribers or a retained value. Needs the scope `observe:topics`. */
   readonly "topics.list": {
     readonly request: {
-      /** Only what it matches; empty: all. */
+      /** List only the topics that match this pattern. By default, all are listed. */
       readonly pattern?: string;
-      /** Lines to leave out first. */
+      /** The number of topics to skip. */
       readonly offset?: number;
-      /** Lines at most, 1,024 or fewer; `of` in the answer is how many there are. Default: 1024. */
+      /** The maximum number of topics, up to 1,024. `of` in the answer is the total. Default: 1024. */
       readonly limit?: number;
     };
     readonly answer: TopicsAnswer;
   };
   /**
-   * List the functions that can be called, with their providers and what they take and return. Needs the scope
+   * List the functions that can be called, with their providers, parameters and results. Needs the scope
    * `observe:<provider>`.
    */
   readonly "rpc.services": {
@@ -30,9 +30,9 @@ interface Operations {
       readonly provider?: string;
       readonly node?: string;
       readonly function?: string;
-      /** Number of functions to skip. */
+      /** The number of functions to skip. */
       readonly offset?: number;
-      /** Maximum number of functions; 0: all. */
+      /** The maximum number of functions. By default, all are listed. */
       readonly limit?: number;
     };
     readonly answer: ServicesAnswer;
@@ -50,20 +50,23 @@ interface Operations {
     };
     readonly answer: BroadcastAnswer;
   };
-  /** List the connected clients with their queues, rates and slowness. Needs the scope `observe:clients`. */
+  /**
+   * List the connected clients with their queues and rates, and show which are slow. Needs the scope
+   * `observe:clients`.
+   */
   readonly "clients.list": {
     readonly request: {
-      /** Only this one; empty: all. */
+      /** List only the client with this id. By default, all are listed. */
       readonly client?: string;
-      /** The node whose clients are listed; empty: those of the node that is asked. */
+      /** The node whose clients are listed. By default, the node that is asked. */
       readonly node?: string;
-      /** Lines to leave out first. */
+      /** The number of clients to skip. */
       readonly offset?: number;
-      /** Lines at most, 1,024 or fewer; `of` in the answer is how many there are. Default: 1024. */
+      /** The maximum number of clients, up to 1,024. `of` in the answer is the total. Default: 1024. */
       readonly limit?: number;
       /**
-       * Begin after this client id, the last one of the previous page. Unlike `offset`, it skips no client when others
-       * leave.
+       * Begin after this client id, which is the last one of the previous page. Unlike `offset`, this skips no client
+       * when others leave.
        */
       readonly after?: string;
     };
@@ -72,7 +75,7 @@ interface Operations {
   /** End the session of a client. Needs the scope `admin:clients`. */
   readonly "clients.disconnect": {
     readonly request: {
-      /** The client whose session is ended. It may connect again; revoke its token to keep it out. */
+      /** The client whose session is ended. It may connect again. To keep it out, revoke its token. */
       readonly client: string;
     };
     readonly answer: undefined;
@@ -80,23 +83,23 @@ interface Operations {
   /** List the nodes of the mesh. Needs the scope `observe:nodes`. */
   readonly "nodes.list": {
     readonly request: {
-      /** Also members that have been absent for more than a minute, or were never seen. */
+      /** Also list members that have been absent for more than a minute, or were never seen. */
       readonly all?: boolean;
       /**
-       * Ping up to 64 nodes that are behind others or idle, for their `rtt_ms` and health; this takes up to a second, or
-       * three behind a metered link.
+       * Ping up to 64 nodes that are behind others or idle, to get their `rtt_ms` and health. This takes up to a second,
+       * or up to three behind a metered link.
        */
       readonly measure?: boolean;
     };
     readonly answer: NodesAnswer;
   };
   /**
-   * List the links to other nodes: state, round trip, loss, queue, rates; and the channels without one. Needs the
-   * scope `observe:links`.
+   * List the links to other nodes with their state, round trip, loss, queue and rates, and the channels without a
+   * link. Needs the scope `observe:links`.
    */
   readonly "links.list": {
     readonly request: {
-      /** Only the links to this node; empty: all, and the channels that nobody is connected by. */
+      /** List only the links to this node. By default, all links are listed, and also the channels that have no link. */
       readonly peer?: string;
     };
     readonly answer: LinksAnswer;
@@ -104,7 +107,10 @@ interface Operations {
   /** End the links to a node. Needs the scope `admin:links`. */
   readonly "links.disconnect": {
     readonly request: {
-      /** The node whose links here are ended. A channel that dials it dials again; remove the channel to keep it out. */
+      /**
+       * The node whose links to this node are ended. A channel that dials it will dial again. To keep the node out,
+       * remove that channel.
+       */
       readonly peer: string;
     };
     readonly answer: undefined;
@@ -112,40 +118,37 @@ interface Operations {
   /** List the routes to the other nodes. Needs the scope `observe:routes`. */
   readonly "routes.list": {
     readonly request: {
-      /** Only the route to this node; empty: all. */
+      /** List only the route to this node. By default, all routes are listed. */
       readonly destination?: string;
     };
     readonly answer: RoutesAnswer;
   };
-  /** Ask another node for a sign of life, and measure how long it takes. Needs the scope `observe:mesh`. */
+  /** Ping another node, and measure the round trip. Needs the scope `observe:mesh`. */
   readonly "mesh.ping": {
     readonly request: {
-      /** The node that is to answer. */
+      /** The node to ping. */
       readonly target: string;
-      /** Seconds that it may take, at most 8. Default: 2.0. */
+      /** The seconds to wait for its answer, at most 8. Default: 2.0. */
       readonly wait_s?: number;
     };
     readonly answer: PingAnswer;
   };
-  /** Follow the path to another node, each node on the way with its time. Needs the scope `observe:mesh`. */
+  /** List the nodes on the path to another node, with the round trip to each. Needs the scope `observe:mesh`. */
   readonly "mesh.trace": {
     readonly request: {
-      /** The node at the end of the path, which begins at the one that is asked. */
+      /** The node at the end of the path. The path begins at the node that is asked. */
       readonly target: string;
-      /** Seconds that it may take, at most 8. Default: 2.0. */
+      /** The seconds to wait for the answer, at most 8. Default: 2.0. */
       readonly wait_s?: number;
     };
     readonly answer: TraceAnswer;
   };
-  /**
-   * Say in words how one node reaches another, or what is missing and how to mend it. Needs the scope
-   * `observe:mesh`.
-   */
+  /** Explain how one node reaches another, or what is missing and how to repair it. Needs the scope `observe:mesh`. */
   readonly "mesh.why": {
     readonly request: {
       /** The node to reach. */
       readonly target: string;
-      /** The node at which the path begins; empty: the one that answers. */
+      /** The node at which the path begins. By default, the node that answers. */
       readonly source?: string;
     };
     readonly answer: WhyAnswer;
@@ -153,9 +156,9 @@ interface Operations {
   /** List the nodes that are registered at this signaling server. Needs the scope `observe:signaling`. */
   readonly "signaling.nodes": {
     readonly request: {
-      /** Nodes to skip. */
+      /** The number of nodes to skip. */
       readonly offset?: number;
-      /** Nodes at most. Default: 1024. */
+      /** The maximum number of nodes, up to 1,024. `of` in the answer is the total. Default: 1024. */
       readonly limit?: number;
     };
     readonly answer: RegisteredAnswer;
@@ -171,7 +174,7 @@ interface Operations {
    */
   readonly "links.connect": {
     readonly request: {
-      /** Id of a node that uses the same signaling server. */
+      /** The id of a node that uses the same signaling server. */
       readonly target: string;
     };
     readonly answer: LinkLine;
@@ -179,19 +182,22 @@ interface Operations {
   /** Create a token. Only this answer has its secret. Needs the scope `admin:tokens`. */
   readonly "tokens.create": {
     readonly request: {
-      /** `verb:pattern`, with a leading `-` to deny; deny has priority. `verb:*` is every name, `*:*` everything. */
+      /**
+       * The rights of the token, each written as `verb:pattern`. A leading `-` denies, and a denial has priority.
+       * `verb:*` covers every name, and `*:*` covers everything.
+       */
       readonly scopes: readonly string[];
-      /** Its purpose, for people. */
+      /** The purpose of the token, for people. */
       readonly note?: string;
-      /** Patterns of the client ids that its sessions may use. Default: `["*"]`. */
+      /** The patterns of the client ids that its sessions may use. Default: `["*"]`. */
       readonly clients?: readonly string[];
-      /** Seconds from now; 0: never. */
+      /** The seconds from now until the token expires. By default, it never expires. */
       readonly expires_in_s?: number;
-      /** It is valid for one session only. */
+      /** Make the token valid for one session only. */
       readonly single_use?: boolean;
-      /** Limits for all its sessions together; 0: no limit of its own. */
+      /** The limit for all its sessions together. By default, the token has no limit of its own. */
       readonly messages_per_s?: number;
-      /** Limits for all its sessions together; 0: no limit of its own. */
+      /** The limit for all its sessions together. By default, the token has no limit of its own. */
       readonly bytes_per_s?: number;
     };
     readonly answer: TokenCreateAnswer;
@@ -199,9 +205,9 @@ interface Operations {
   /** List the tokens, without their secrets. Needs the scope `admin:tokens`. */
   readonly "tokens.list": {
     readonly request: {
-      /** Number of lines to skip. */
+      /** The number of tokens to skip. */
       readonly offset?: number;
-      /** Maximum number of lines, up to 1,024; `of` in the answer is the total. Default: 1024. */
+      /** The maximum number of tokens, up to 1,024. `of` in the answer is the total. Default: 1024. */
       readonly limit?: number;
     };
     readonly answer: TokensAnswer;
@@ -209,7 +215,7 @@ interface Operations {
   /** Show one token, without its secret. Needs the scope `admin:tokens`. */
   readonly "tokens.show": {
     readonly request: {
-      /** The id of the token, or the name of a declared one. */
+      /** The id of the token, or the name of a token that the configuration declares. */
       readonly token: string;
     };
     readonly answer: TokenLine;
@@ -220,17 +226,17 @@ interface Operations {
    */
   readonly "tokens.revoke": {
     readonly request: {
-      /** The id of the token, or the name of a declared one. */
+      /** The id of the token, or the name of a token that the configuration declares. */
       readonly token: string;
     };
     readonly answer: RevokedToken;
   };
-  /** Read the audit: who has changed what at this node. Needs the scope `admin:audit`. */
+  /** Read the audit log, which records who has changed what at this node. Needs the scope `admin:audit`. */
   readonly "audit.list": {
     readonly request: {
-      /** Only entries with lower numbers; 0: all. */
+      /** List only entries with a lower number. By default, the list begins with the newest entry. */
       readonly before?: number;
-      /** Maximum number, up to 1,024. Default: 100. */
+      /** The maximum number of entries, up to 1,024. Default: 100. */
       readonly limit?: number;
     };
     readonly answer: AuditAnswer;
@@ -243,7 +249,7 @@ interface Operations {
   /** Forget the key of a node, so that the next key that is seen for its id is kept. Needs the scope `admin:cluster`. */
   readonly "cluster.forget": {
     readonly request: {
-      /** The node whose key is to be forgotten. */
+      /** The node whose key is forgotten. */
       readonly node_id: string;
     };
     readonly answer: undefined;
@@ -265,14 +271,14 @@ interface Operations {
    */
   readonly "cluster.invite": {
     readonly request: {
-      /** Seconds from now, a minute to a year. Default: 3600.0. */
+      /** The seconds from now until the invite expires. The range is a minute to a year. Default: 3600.0. */
       readonly expires_in_s?: number;
       /**
-       * The only node that may use it, or a pattern such as `garage-*`; empty: any name that has no rights of its own at
-       * the authority.
+       * The only node that may use the invite, or a pattern such as `garage-*`. By default, it admits any name that has
+       * no rights of its own at the authority.
        */
       readonly node_id?: string;
-      /** How many nodes may join with it. Default: 1. */
+      /** The number of nodes that may join with the invite. Default: 1. */
       readonly uses?: number;
     };
     readonly answer: InviteAnswer;
@@ -280,9 +286,9 @@ interface Operations {
   /** List the invites that can still be used, without their secrets. Needs the scope `admin:cluster`. */
   readonly "cluster.invites": {
     readonly request: {
-      /** Number of lines to skip. */
+      /** The number of invites to skip. */
       readonly offset?: number;
-      /** Maximum number of lines, up to 1,024; `of` in the answer is the total. Default: 1024. */
+      /** The maximum number of invites, up to 1,024. `of` in the answer is the total. Default: 1024. */
       readonly limit?: number;
     };
     readonly answer: InvitesAnswer;
@@ -298,46 +304,46 @@ interface Operations {
   /** Get a certificate of this mesh with an invite. It needs no token. */
   readonly "cluster.join": {
     readonly request: {
-      /** Its name. */
+      /** The id of the invite. */
       readonly invite: string;
-      /** The id and public key of the node that joins. */
+      /** The id of the node that joins. */
       readonly node_id: string;
-      /** The id and public key of the node that joins. */
+      /** The public key of that node. */
       readonly key: string;
-      /** 32 random bytes. */
+      /** A value of 32 random bytes. */
       readonly nonce: string;
-      /** The MAC over these four, by the invite. */
+      /** The MAC over `invite`, `node_id`, `key` and `nonce`, made with the invite. */
       readonly mac: string;
-      /** A signature by the key. */
+      /** A signature that is made with the node's key. */
       readonly signature: string;
     };
     readonly answer: JoinAnswer;
   };
-  /** Get a new certificate with a member's key. It needs no token; nodes request it by themselves. */
+  /** Get a new certificate with a member's key. It needs no token. Nodes request it by themselves. */
   readonly "cluster.renew": {
     readonly request: {
-      /** The id and public key of the member. */
+      /** The id of the member. */
       readonly node_id: string;
-      /** The id and public key of the member. */
+      /** The public key of the member. */
       readonly key: string;
       /** The public key of its authority. */
       readonly authority: string;
-      /** 32 random bytes. */
+      /** A value of 32 random bytes. */
       readonly nonce: string;
-      /** A signature by the key. */
+      /** A signature that is made with the member's key. */
       readonly signature: string;
     };
     readonly answer: RenewAnswer;
   };
   /**
-   * Let members renew that joined under a former version, or before the authority was restored. Needs the scope
-   * `admin:cluster`.
+   * Let members renew their certificates if they joined under a former version, or before the authority was
+   * restored. Needs the scope `admin:cluster`.
    */
   readonly "cluster.confirm": {
     readonly request: {
       /** The members to confirm. */
       readonly nodes?: readonly string[];
-      /** Also every member whose certificate has not expired. */
+      /** Also confirm every member whose certificate has not expired. */
       readonly unexpired?: boolean;
     };
     readonly answer: ConfirmAnswer;
@@ -348,9 +354,9 @@ interface Operations {
    */
   readonly "cluster.announce": {
     readonly request: {
-      /** Members to wait for, beside the reachable ones. */
+      /** The members to wait for, in addition to the reachable ones. */
       readonly awaited?: readonly string[];
-      /** Seconds to wait for their answers at most. Default: 20.0. */
+      /** The maximum number of seconds to wait for their answers. Default: 20.0. */
       readonly wait_s?: number;
     };
     readonly answer: AnnounceAnswer;
@@ -360,7 +366,7 @@ interface Operations {
     readonly request: {
       /** Include every default. Default: true. */
       readonly defaults?: boolean;
-      /** An earlier one; 0: the current one. */
+      /** An earlier revision to show. By default, the current one is shown. */
       readonly revision?: number;
     };
     readonly answer: ConfigDocument;
@@ -369,15 +375,15 @@ interface Operations {
   readonly "config.change": {
     readonly request: {
       /**
-       * The keys to set, nested; null removes a key; an entry of a list is named by its port, group or position, as in
-       * `{"majula_servers": {"18080": {"hosts": ["garage.local"]}}}`.
+       * The keys to set, nested as in the file. Null removes a key. An entry of a list is named by its port, group or
+       * position, as in `{"majula_servers": {"18080": {"hosts": ["garage.local"]}}}`.
        */
       readonly change?: Readonly<Record<string, unknown>> | null;
-      /** A whole file instead. */
+      /** The text of a whole file, in place of `change`. */
       readonly text?: string;
-      /** The expected current one; any other is a conflict. 0: do not check. */
+      /** The revision that must be the current one. Any other is a conflict. By default, the revision is not checked. */
       readonly revision?: number;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -385,7 +391,7 @@ interface Operations {
   /** Read the node's configuration file again and apply its changes. Needs the scope `admin:config`. */
   readonly "config.reload": {
     readonly request: {
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -393,9 +399,9 @@ interface Operations {
   /** Restore an earlier revision of the configuration. Needs the scope `admin:config`. */
   readonly "config.rollback": {
     readonly request: {
-      /** The one to restore; 0: the previous one. */
+      /** The revision to restore. By default, the previous one. */
       readonly revision?: number;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -424,21 +430,21 @@ interface Operations {
    */
   readonly "channels.add": {
     readonly request: {
-      /** `server` listens, `client` connects. */
+      /** The side of the channel. A `server` listens, and a `client` connects. */
       readonly type: "client" | "server";
-      /** `host:port`. */
+      /** The address, as `host:port`. */
       readonly address: string;
-      /** A new one; empty: made from the address. */
+      /** A name that no other channel has. By default, it is made from the address. */
       readonly name?: string;
-      /** The only peer that a client channel accepts; empty: any. */
+      /** The only peer that a client channel accepts. By default, it accepts any peer. */
       readonly peer_id?: string;
-      /** Factor for the cost of paths over it. Default: 1.0. */
+      /** The factor for the cost of paths over the channel. Default: 1.0. */
       readonly weight?: number;
-      /** The number of connections to one peer; all but the first carry bulk traffic. Default: 1. */
+      /** The number of connections to one peer. All but the first carry bulk traffic. Default: 1. */
       readonly connections?: number;
-      /** Further keys, as in the file. */
+      /** Further keys of the channel, written as in the file. */
       readonly options?: Readonly<Record<string, unknown>> | null;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -449,11 +455,11 @@ interface Operations {
    */
   readonly "channels.change": {
     readonly request: {
-      /** The keys to set, as in the file, nested; null removes a key. */
+      /** The keys to set, nested as in the file. Null removes a key. */
       readonly change: Readonly<Record<string, unknown>>;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
-      /** The name of an existing channel, else NotFound. */
+      /** The name of an existing channel. An unknown name is refused with `not_found`. */
       readonly name: string;
     };
     readonly answer: ConfigChangeAnswer;
@@ -463,7 +469,7 @@ interface Operations {
     readonly request: {
       /** The name of the channel. Its links end. */
       readonly name: string;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -471,19 +477,22 @@ interface Operations {
   /** Let other nodes use a folder, as a change of the configuration. Needs the scope `admin:config`. */
   readonly "config.share": {
     readonly request: {
-      /** A folder of the node, absolute. */
+      /** The absolute path of a folder of the node. */
       readonly path: string;
-      /** Nodes that may use it, beside those before; `*` matches any text. Default: `["*"]`. */
+      /**
+       * The nodes that may use the folder, in addition to those that already may. `*` matches any text. Default:
+       * `["*"]`.
+       */
       readonly to?: readonly string[];
-      /** These nodes may also copy files into it. */
+      /** Also let these nodes copy files into the folder. */
       readonly write?: boolean;
-      /** Withdraw it from these nodes; by default from all. */
+      /** Withdraw the folder from the nodes of `to`. Without `to`, it is withdrawn from all nodes. */
       readonly remove?: boolean;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
-      /** These nodes may also copy symbolic links into it that point out of the copy. */
+      /** Also let these nodes copy symbolic links into the folder that point out of the copy. */
       readonly outward_links?: boolean;
-      /** They may also read files with several hard links. */
+      /** Also let these nodes read files that have several hard links. */
       readonly hard_links?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -491,30 +500,30 @@ interface Operations {
   /** Give the clients of another node more scopes, as a change of the configuration. Needs the scope `admin:config`. */
   readonly "config.allow": {
     readonly request: {
-      /** The node whose clients get the scopes; `*` matches any text. */
+      /** The node whose clients get the scopes. `*` matches any text. */
       readonly to: string;
-      /** The scopes, written like those of tokens; the node keeps its others. */
+      /** The scopes, written like those of tokens. The node keeps its other scopes. */
       readonly scopes: readonly string[];
       /** Withdraw these scopes. */
       readonly remove?: boolean;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
   };
   /**
-   * Deny another node scopes, for what it does here and what it offers, as a change of the configuration. Needs the
-   * scope `admin:config`.
+   * Deny scopes to another node, as a change of the configuration. A denial covers its requests and its offers.
+   * Needs the scope `admin:config`.
    */
   readonly "config.deny": {
     readonly request: {
-      /** The node that is denied the scopes; `*` matches any text. */
+      /** The node that is denied the scopes. `*` matches any text. */
       readonly to: string;
-      /** The scopes, written like those of tokens; the node keeps its others. */
+      /** The scopes, written like those of tokens. The node keeps its other scopes. */
       readonly scopes: readonly string[];
       /** Lift these denials. */
       readonly remove?: boolean;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -535,24 +544,24 @@ interface Operations {
    */
   readonly "tunnels.add": {
     readonly request: {
-      /** `host:port` at this node, or a port of 127.0.0.1. */
+      /** The address at which this node listens, as `host:port` or as a port of 127.0.0.1. */
       readonly listen: string;
       /**
-       * The node that connects to the service, and the address of the service as that node sees it: `garage:5432` or
-       * `garage:10.0.0.7:5432`.
+       * The node that connects to the service, and the address of the service as that node sees it. Examples are
+       * `garage:5432` and `garage:10.0.0.7:5432`.
        */
       readonly target: string;
-      /** A new one; empty: made from the target. */
+      /** A name that no other tunnel has. By default, it is made from the target. */
       readonly name?: string;
       /** Tell the service the address of each program, by PROXY protocol version 2. */
       readonly proxy_protocol?: boolean;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
-      /** The protocol of the service; `garage:53/udp` says the same. Default: "tcp". */
+      /** The protocol of the service. A target such as `garage:53/udp` also sets it. Default: "tcp". */
       readonly protocol?: "tcp" | "udp";
-      /** Another node that listens, for a service behind this one; empty: this one. */
+      /** Another node that listens, for a service behind this node. By default, this node listens. */
       readonly at?: string;
-      /** Warn if the service is not exposed, or its node is away; null: only at the paths of the REST API. */
+      /** Warn if the service is not exposed, or if its node is unreachable. By default, only the REST API checks. */
       readonly check?: boolean | null;
     };
     readonly answer: ConfigChangeAnswer;
@@ -561,16 +570,16 @@ interface Operations {
   readonly "tunnels.remove": {
     readonly request: {
       /**
-       * The name of the tunnel, also of a temporary one. Its connections stay while the node has other tunnels or
-       * exposes something.
+       * The name of the tunnel, which may be a temporary one. Its connections stay open while the node has other tunnels
+       * or exposes a service.
        */
       readonly name: string;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
   };
-  /** Connect to the service of a tunnel once, and say what came of it. Needs the scope `admin:tunnels`. */
+  /** Connect to the service of a tunnel once, and report the result. Needs the scope `admin:tunnels`. */
   readonly "tunnels.check": {
     readonly request: {
       /** The name of the tunnel. */
@@ -583,7 +592,7 @@ interface Operations {
     readonly request: {
       /** The port of a TCP service. */
       readonly port: number;
-      /** Only the connection that the service sees coming from this port; 0: all. */
+      /** List only the connection that the service sees coming from this port. By default, all connections are listed. */
       readonly source_port?: number;
     };
     readonly answer: OriginsAnswer;
@@ -595,15 +604,18 @@ interface Operations {
   readonly "tunnels.expose": {
     readonly request: {
       /**
-       * What tunnels may reach through this node, by TCP and by UDP: a port of 127.0.0.1, an address such as
-       * `10.0.0.7:5432`, or a network and a range of ports, `10.0.0.0/8:8000-8100`.
+       * The service that tunnels may reach through this node, by TCP and by UDP. It is a port of 127.0.0.1, an address
+       * such as `10.0.0.7:5432`, or a network with a range of ports, such as `10.0.0.0/8:8000-8100`.
        */
       readonly target: string;
-      /** Nodes whose tunnels may reach it, instead of those before; `*` matches any text. Default: `["*"]`. */
+      /**
+       * The nodes whose tunnels may reach the service. They replace the nodes that were allowed before. `*` matches any
+       * text. Default: `["*"]`.
+       */
       readonly to?: readonly string[];
-      /** Withdraw it from these nodes; by default from all. */
+      /** Withdraw the service from the nodes of `to`. Without `to`, it is withdrawn from all nodes. */
       readonly remove?: boolean;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -616,27 +628,27 @@ interface Operations {
     readonly request: {
       /** The node that connects to the service. */
       readonly to: string;
-      /** Address of the service as that node sees it, or a port of its 127.0.0.1. */
+      /** The address of the service as that node sees it, or a port of its 127.0.0.1. */
       readonly target: string;
       /**
-       * A port of 127.0.0.1 at this node, or `host:port` where its `tunnel.listen` allows that; port 0 or empty: a free
-       * one.
+       * A port of 127.0.0.1 at this node, or `host:port` if the node's `tunnel.listen` allows that. By default, or with
+       * port 0, the node chooses a free port.
        */
       readonly listen?: string;
       /**
-       * The port closes after this time, unless the same client repeats the request; 0 closes it now; null: it stays
-       * open until it is removed or the node stops. Default: 30.0.
+       * The seconds after which the port closes, unless the same client repeats the request. With 0, it closes now. With
+       * null, it stays open until the tunnel is removed or the node stops. Default: 30.0.
        */
       readonly for_s?: number | null;
-      /** The name of the tunnel; empty: `temporary-` and the port. */
+      /** The name of the tunnel. By default, `temporary-` followed by the port. */
       readonly name?: string;
       /** Tell the service the address of each program, by PROXY protocol version 2. */
       readonly proxy_protocol?: boolean;
-      /** False: the port stays closed until `tunnels.start`. Default: true. */
+      /** Open the port now. If it is false, the port stays closed until `tunnels.start`. Default: true. */
       readonly starts?: boolean;
-      /** The protocol of the service; a target `53/udp` says the same. Default: "tcp". */
+      /** The protocol of the service. A target such as `53/udp` also sets it. Default: "tcp". */
       readonly protocol?: "tcp" | "udp";
-      /** Warn if the service is not exposed, or its node is away; null: only at the paths of the REST API. */
+      /** Warn if the service is not exposed, or if its node is unreachable. By default, only the REST API checks. */
       readonly check?: boolean | null;
     };
     readonly answer: TunnelOpenAnswer;
@@ -645,11 +657,11 @@ interface Operations {
   readonly "tunnels.start": {
     readonly request: {
       /**
-       * The name of a tunnel that was registered by `tunnels.open` with `starts: false`, or the address where it will
-       * listen.
+       * The name of a tunnel that `tunnels.open` has registered with `starts` set to false, or the address at which it
+       * will listen.
        */
       readonly name: string;
-      /** Warn if the service is not exposed, or its node is away; null: only at the paths of the REST API. */
+      /** Warn if the service is not exposed, or if its node is unreachable. By default, only the REST API checks. */
       readonly check?: boolean | null;
     };
     readonly answer: TunnelOpenAnswer;
@@ -657,38 +669,41 @@ interface Operations {
   /** Start to copy a file or folder to or from another node. Needs the scope `file:<peer>`. */
   readonly "transfers.start": {
     readonly request: {
-      /** `upload` copies to the other node. */
+      /** The direction of the copy. `upload` copies to the other node, and `download` copies from it. */
       readonly direction: "download" | "upload";
       /** The other node. */
       readonly peer: string;
       /**
-       * A file or folder; relative to the first entry of `files` of that node. A target that ends with `/` is the folder
-       * in which the copy gets the source's name.
+       * A file or folder. A relative path starts at the first entry of `files` of its node. A target that ends with `/`
+       * is a folder, in which the copy gets the name of the source.
        */
       readonly local_path: string;
       /**
-       * A file or folder; relative to the first entry of `files` of that node. A target that ends with `/` is the folder
-       * in which the copy gets the source's name.
+       * A file or folder. A relative path starts at the first entry of `files` of its node. A target that ends with `/`
+       * is a folder, in which the copy gets the name of the source.
        */
       readonly remote_path: string;
       /** Replace files that exist. */
       readonly overwrite?: boolean;
       /**
-       * How long to wait until both nodes have agreed, so that a refusal is the answer; later ones stand in the list.
-       * Default: 5.0.
+       * The seconds to wait until both nodes have agreed. A refusal within this time is the answer. A later refusal
+       * appears in the list of transfers. Default: 5.0.
        */
       readonly wait_s?: number;
       /** Copy modes exactly, also to files that the target has already. */
       readonly perms?: boolean;
-      /** A download may make symbolic links that point out of the copy; for an upload the other node's share decides. */
+      /**
+       * Let a download make symbolic links that point out of the copy. For an upload, the other node's share decides
+       * this.
+       */
       readonly outward_links?: boolean;
-      /** Patterns of what is not to be copied, such as `*.log` or `/build/`. */
+      /** The patterns of files and folders to leave out, such as `*.log` or `/build/`. */
       readonly exclude?: readonly string[];
       /** Change nothing, and report `changes`. */
       readonly dry_run?: boolean;
       /**
-       * The id of the transfer; empty: a random one. While the node lists it, the same request returns that transfer,
-       * and another one is a conflict.
+       * The id of the transfer. By default, a random one. While the node lists the transfer, the same request returns
+       * it, and a different request with this id is a conflict.
        */
       readonly id?: string;
     };
@@ -697,11 +712,14 @@ interface Operations {
   /** List the file transfers that this node was asked for, with their progress. Needs the scope `file:<peer>`. */
   readonly "transfers.list": {
     readonly request: {
-      /** Only transfers with this node; empty: all. */
+      /** List only the transfers with this node. By default, all are listed. */
       readonly peer?: string;
-      /** Only this one. */
+      /** List only the transfer with this id. */
       readonly id?: string;
-      /** Answer at the next change, or after this time; at once if `id` has ended. */
+      /**
+       * The seconds to wait for the next change before answering. If the transfer `id` has ended, the answer comes at
+       * once.
+       */
       readonly wait_s?: number;
     };
     readonly answer: TransfersAnswer;
@@ -711,7 +729,7 @@ interface Operations {
     readonly request: {
       /** The id of the transfer. */
       readonly id: string;
-      /** Its other node; needed only by a token that is limited to some nodes. */
+      /** The other node of the transfer. Only a token that is limited to some nodes needs it. */
       readonly peer?: string;
     };
     readonly answer: TransferLine;
@@ -721,11 +739,14 @@ interface Operations {
     readonly request: {
       /** The other node. */
       readonly peer: string;
-      /** A folder or file in its `files`, relative to the first entry; empty: list the shares. */
+      /**
+       * A folder or file within `files` of that node. A relative path starts at the first entry. By default, the shares
+       * are listed.
+       */
       readonly path?: string;
-      /** `next` of the page before. */
+      /** The value of `next` from the previous page. */
       readonly after?: string;
-      /** Most lines of the page. Default: 1000. */
+      /** The maximum number of entries on the page. Default: 1000. */
       readonly limit?: number;
     };
     readonly answer: FilesAnswer;
@@ -738,47 +759,56 @@ interface Operations {
   /** Add a proxy, or replace it as a whole. Needs the scope `proxy:<name>`. */
   readonly "proxies.set": {
     readonly request: {
-      /** Its host names; `*.example.org` too. */
+      /** The host names that the proxy serves. A wildcard such as `*.example.org` is allowed. */
       readonly hosts: readonly string[];
-      /** The services. */
+      /** The services that get the requests. */
       readonly targets: readonly ProxyTargetInput[];
-      /** It serves this path and those below it. Default: "/". */
+      /** The path that the proxy serves, with all paths below it. Default: "/". */
       readonly path?: string;
-      /** The service gets the path without this prefix. */
+      /** Remove the prefix `path` before a request goes to the service. */
       readonly strip?: boolean;
-      /** `client` keeps one address at one target. Default: "least_connections". */
+      /**
+       * The way in which a target is chosen. With `client`, each visitor's address stays at one target. Default:
+       * "least_connections".
+       */
       readonly strategy?: "client" | "least_connections" | "round_robin";
-      /** A path that must answer with a status below 400; empty: connecting suffices. */
+      /**
+       * A path that a healthy target answers with a status below 400. By default, a target is healthy if it accepts a
+       * connection.
+       */
       readonly check?: string;
-      /** Silence after which a request or WebSocket is cut. Default: 600. */
+      /** The seconds of silence after which a request or WebSocket is closed. Default: 600. */
       readonly timeout_s?: number;
-      /** The networks that may use it; empty: all. */
+      /** The networks that may use the proxy. By default, all may. */
       readonly networks?: readonly string[];
-      /** Check the certificate of `https` targets. Default: true. */
+      /** Verify the certificate of `https` targets. Default: true. */
       readonly verify?: boolean;
-      /** The name in that certificate; empty: their host. */
+      /** The name that this certificate must have. By default, the host of the targets. */
       readonly tls_name?: string;
       /** Check everything, and change nothing. */
       readonly dry_run?: boolean;
       /**
-       * What visitors must enter, as `user`, or else as `guest`. Only its hash is stored. Empty with a `user`: the
-       * present one stays.
+       * The password that visitors must enter, with the name `user`, or else `guest`. Only its hash is stored. If it is
+       * empty and `user` is given, the present password stays.
        */
       readonly password?: string;
       /**
-       * Seconds between the checks of a target; with the default, a lone one at another node is checked once a minute.
-       * Default: 2.0.
+       * The seconds between two checks of a target. With the default, a proxy's only target is checked once a minute if
+       * it is at another node. Default: 2.0.
        */
       readonly check_interval_s?: number;
-      /** Seconds that one check may take. Default: 2.0. */
+      /** The seconds that one check may take. Default: 2.0. */
       readonly check_timeout_s?: number;
-      /** So many failed checks in a row take a target out. Default: 2. */
+      /** The number of failed checks in a row after which a target gets no requests. Default: 2. */
       readonly check_failures?: number;
-      /** The name that visitors give with the password; empty: they need none. */
+      /** The name that visitors give with the password. If it is empty and no password is set, visitors need no login. */
       readonly user?: string;
-      /** The targets speak gRPC. */
+      /** Speak gRPC to the targets. */
       readonly grpc?: boolean;
-      /** The service gets its own address in the header `Host`, so its own check of that name keeps nobody out. */
+      /**
+       * Send the service its own address in the header `Host`. The service's own check of that header then keeps nobody
+       * out.
+       */
       readonly rewrite_host?: boolean;
       /** The name of the proxy. */
       readonly name: string;
@@ -804,20 +834,23 @@ interface Operations {
     readonly answer: CertificatesAnswer;
   };
   /**
-   * Serve a host from a service of the caller's own node, until that is removed or its right is withdrawn. Needs the
-   * scope `serve:<host>`.
+   * Serve a host from a service of the caller's own node, until the site is removed or the caller loses its right.
+   * Needs the scope `serve:<host>`.
    */
   readonly "sites.set": {
     readonly request: {
-      /** The URL of the service at the caller's node, `http://host:port`. */
+      /** The URL of the service at the caller's node, in the form `http://host:port`. */
       readonly url: string;
-      /** The name that visitors give with the password; empty: the present one, or `guest`. */
+      /** The name that visitors give with the password. By default, the present name stays. The first one is `guest`. */
       readonly user?: string;
-      /** The password for visitors; empty: the present one stays. */
+      /** The password for visitors. By default, the present password stays. */
       readonly password?: string;
-      /** The caller has exposed the service for this site, and wants to be told when it is `unused`. */
+      /**
+       * Declare that the caller has exposed the service for this site. A later answer then names the service as `unused`
+       * when no proxy needs it.
+       */
       readonly has_exposed?: boolean;
-      /** The service gets its own address in the header `Host`; a node without `sites.check` ignores this. */
+      /** Send the service its own address in the header `Host`. A node without `sites.check` ignores this. */
       readonly rewrite_host?: boolean;
       /** The host name of the site, in lower case. */
       readonly host: string;
@@ -857,18 +890,18 @@ interface Operations {
     readonly answer: MappingsAnswer;
   };
   /**
-   * Serve a path of the gateways with `auth: none` from a service; a session's mapping ends 30 s after it. Needs the
-   * scope `admin:mappings`.
+   * Serve a path of the gateways with `auth: none` from a service. A session's mapping ends 30 s after the session.
+   * Needs the scope `admin:mappings`.
    */
   readonly "mappings.start": {
     readonly request: {
-      /** A path at the root of this node's gateways; the service gets it unchanged. */
+      /** A path at the root of this node's gateways. The service gets it unchanged. */
       readonly path: string;
       /** The node of the service. */
       readonly to: string;
-      /** The URL of the service, `http(s)://host:port`. */
+      /** The URL of the service, in the form `http(s)://host:port`. */
       readonly url: string;
-      /** Query parameters that a request must have. */
+      /** The query parameters that a request must have. */
       readonly args?: Readonly<Record<string, string>>;
     };
     readonly answer: MappingAnswer;
@@ -876,13 +909,13 @@ interface Operations {
   /** End the mapping of a path. Needs the scope `admin:mappings`. */
   readonly "mappings.stop": {
     readonly request: {
-      /** A path at the root of this node's gateways; the service gets it unchanged. */
+      /** A path at the root of this node's gateways. The service gets it unchanged. */
       readonly path: string;
       /** The node of the service. */
       readonly to: string;
-      /** The URL of the service, `http(s)://host:port`. */
+      /** The URL of the service, in the form `http(s)://host:port`. */
       readonly url: string;
-      /** Query parameters that a request must have. */
+      /** The query parameters that a request must have. */
       readonly args?: Readonly<Record<string, string>>;
     };
     readonly answer: undefined;
@@ -895,7 +928,10 @@ interface Operations {
   /** Show the state of a Raft group, as its leader or another member sees it. Needs the scope `raft:<group>`. */
   readonly "raft.status": {
     readonly request: {
-      /** Name of the group. Without a node, the member at the client's node answers, else the leader, else any. */
+      /**
+       * The name of the group. If the request names no node, the member at the client's node answers. Without such a
+       * member the leader answers, or else any member.
+       */
       readonly group: string;
     };
     readonly answer: RaftStatusAnswer;
@@ -903,7 +939,7 @@ interface Operations {
   /** Get the value of a key. Needs the scope `raft:<group>`. */
   readonly "raft.get": {
     readonly request: {
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
       /** The key to read. */
       readonly key: string;
@@ -915,17 +951,20 @@ interface Operations {
   /** List keys with their values. Needs the scope `raft:<group>`. */
   readonly "raft.scan": {
     readonly request: {
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
-      /** Only keys that begin with it. */
+      /** List only keys that begin with this prefix. */
       readonly prefix?: string;
-      /** Only keys behind this one, for the next page. */
+      /** List only keys that sort after this one. Use it to get the next page. */
       readonly after?: string;
-      /** Keys at most. Default: 1000. */
+      /** The maximum number of keys. Default: 1000. */
       readonly limit?: number;
       /** Answer from the nearest member, which may be behind. */
       readonly local?: boolean;
-      /** For the next page, the `at` of the first one, so that all are of that revision; 0: the present one. */
+      /**
+       * The revision at which to read. For a further page, pass the `at` of the first page, so that all pages are of one
+       * revision. By default, the present revision is read.
+       */
       readonly at?: number;
     };
     readonly answer: ScanAnswer;
@@ -933,14 +972,14 @@ interface Operations {
   /** Set, delete and renew several keys at once, if all conditions hold. Needs the scope `raft:<group>`. */
   readonly "raft.write": {
     readonly request: {
-      /** Applied together, or none of them if a key has another revision than expected. */
+      /** The changes, which are applied together. If a key has another revision than expected, no change is applied. */
       readonly changes: readonly ChangeInput[];
       /**
-       * The id of this write, a new random text; a repeated request with the same one is applied once. Empty: the
-       * gateway chooses it.
+       * The id of this write, which is a new random text. A request that is repeated with the same id is applied once.
+       * By default, the gateway chooses the id.
        */
       readonly id?: string;
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
     };
     readonly answer: WriteAnswer;
@@ -953,13 +992,13 @@ interface Operations {
     readonly request: {
       /** Any JSON value, or bytes. */
       readonly value: unknown;
-      /** The revision that the key must have; 0: it must not exist; null: any. */
+      /** The revision that the key must have. With 0, the key must not exist. By default, any revision is accepted. */
       readonly expected?: number | null;
       /** The id of this write, as in `raft.write`. */
       readonly id?: string;
-      /** Delete the key so long after this write or its last renewal; null: never. */
+      /** Delete the key this many seconds after this write, or after its last renewal. By default, the key never expires. */
       readonly ttl_s?: number | null;
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
       /** The key to set. */
       readonly key: string;
@@ -969,11 +1008,11 @@ interface Operations {
   /** Delete a key. Needs the scope `raft:<group>`. */
   readonly "raft.delete": {
     readonly request: {
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
       /** The key to delete. */
       readonly key: string;
-      /** The revision that the key must have; null: any, and the key may be missing. */
+      /** The revision that the key must have. By default, any revision is accepted, and the key may be missing. */
       readonly expected?: number | null;
       /** The id of this write, as in `raft.write`. */
       readonly id?: string;
@@ -983,19 +1022,22 @@ interface Operations {
   /** List the changes of keys after a revision, and wait for new ones. Needs the scope `raft:<group>`. */
   readonly "raft.changes": {
     readonly request: {
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
-      /** Only changes behind this revision. */
+      /** List only the changes after this revision. */
       readonly after: number;
-      /** Only changes of keys that begin with it. */
+      /** List only the changes of keys that begin with this prefix. */
       readonly prefix?: string;
-      /** Changes at most. Default: 1000. */
+      /** The maximum number of changes. Default: 1000. */
       readonly limit?: number;
-      /** How long to wait if there are none yet. */
+      /** The seconds to wait if there are no changes yet. */
       readonly wait_s?: number;
       /** Ask the nearest member, which may be behind. */
       readonly local?: boolean;
-      /** The `origin` of the answer that gave `after`; a group that was founded anew since then answers `compacted`. */
+      /**
+       * The `origin` of the answer from which `after` was taken. If the group was founded anew since then, it answers
+       * `compacted`.
+       */
       readonly origin?: string;
     };
     readonly answer: ChangesAnswer;
@@ -1003,13 +1045,13 @@ interface Operations {
   /** Make a node a learner of a Raft group, as a change of the configuration. Needs the scope `admin:raft`. */
   readonly "raft.join": {
     readonly request: {
-      /** Directory below the node's `data_dir`; empty: `raft/GROUP`. */
+      /** The directory of the copy, below the node's `data_dir`. By default, `raft/GROUP`. */
       readonly dbpath?: string;
-      /** The voting members; empty: as other nodes announce them. */
+      /** The voting members. By default, those that other nodes announce. */
       readonly peers?: readonly string[];
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
     };
     readonly answer: ConfigChangeAnswer;
@@ -1017,9 +1059,12 @@ interface Operations {
   /** Remove a node as a learner of a Raft group, as a change of the configuration. Needs the scope `admin:raft`. */
   readonly "raft.leave": {
     readonly request: {
-      /** Name of a group of which this node is a learner. The copy stays on disk, so that it can join again quickly. */
+      /**
+       * The name of a group of which this node is a learner. The copy stays on disk, so that the node can join again
+       * quickly.
+       */
       readonly group: string;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: ConfigChangeAnswer;
@@ -1027,11 +1072,11 @@ interface Operations {
   /** Read a copy of a whole Raft group in parts, as it was at one moment. Needs the scope `raft:<group>`. */
   readonly "raft.backup": {
     readonly request: {
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
-      /** The number of the copy, from the first answer; 0: make a new one. */
+      /** The number of the copy, from the first answer. By default, the member makes a new copy. */
       readonly copy?: number;
-      /** The position of the part, from the last answer; 0: the first part. */
+      /** The position of the part, from the last answer. By default, the first part is read. */
       readonly position?: number;
     };
     readonly answer: RaftBackupAnswer;
@@ -1039,29 +1084,32 @@ interface Operations {
   /** Write a Raft group into a node's file, or bring its `peers` there up to date. Needs the scope `admin:raft`. */
   readonly "raft.configure": {
     readonly request: {
-      /** The voting members; empty: as the log at this node lists them. */
+      /** The voting members. By default, those that the log at this node lists. */
       readonly peers?: readonly string[];
-      /** Delete the entry instead; the copy stays on disk. */
+      /** Delete the entry instead. The copy stays on disk. */
       readonly remove?: boolean;
-      /** The group's settings, as in the file; null: unchanged. */
+      /** The group's setting of this name, as in the file. By default, it stays unchanged. */
       readonly limit_bytes?: number | null;
-      /** The group's settings, as in the file; null: unchanged. */
+      /** The group's setting of this name, as in the file. By default, it stays unchanged. */
       readonly heartbeat_s?: number | null;
-      /** The group's settings, as in the file; null: unchanged. */
+      /** The group's setting of this name, as in the file. By default, it stays unchanged. */
       readonly election_s?: number | null;
-      /** Show the result without changing anything. */
+      /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
     };
     readonly answer: ConfigChangeAnswer;
   };
-  /** Take a Raft group down at one node: delete its entry, and put its files aside. Needs the scope `admin:raft`. */
+  /**
+   * Take a Raft group down at one node. This deletes its entry, and puts its files aside. Needs the scope
+   * `admin:raft`.
+   */
   readonly "raft.destroy": {
     readonly request: {
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
-      /** Show what the node has of it without changing anything. */
+      /** Show what the node has of the group, and change nothing. */
       readonly dry_run?: boolean;
     };
     readonly answer: DestroyAnswer;
@@ -1072,9 +1120,9 @@ interface Operations {
    */
   readonly "raft.add_member": {
     readonly request: {
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
-      /** Id of a node. */
+      /** The id of a node. */
       readonly member: string;
     };
     readonly answer: MembersAnswer;
@@ -1085,9 +1133,9 @@ interface Operations {
    */
   readonly "raft.remove_member": {
     readonly request: {
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
-      /** Id of a node. */
+      /** The id of a node. */
       readonly member: string;
     };
     readonly answer: MembersAnswer;
@@ -1095,20 +1143,23 @@ interface Operations {
   /** Let another member lead a Raft group. Needs the scope `admin:raft`. */
   readonly "raft.lead": {
     readonly request: {
-      /** Id of a node. */
+      /** The id of a node. */
       readonly member: string;
-      /** Name of the group. */
+      /** The name of the group. */
       readonly group: string;
     };
     readonly answer: MembersAnswer;
   };
   /**
-   * Let a Raft group of `majula restore` serve, although nodes that may have a successor were not seen. Needs the
-   * scope `admin:raft`.
+   * Let a Raft group serve after `majula restore`, without waiting for the nodes that may have a successor. Needs
+   * the scope `admin:raft`.
    */
   readonly "raft.confirm": {
     readonly request: {
-      /** Name of the group. Without a node, the member at the client's node answers, else the leader, else any. */
+      /**
+       * The name of the group. If the request names no node, the member at the client's node answers. Without such a
+       * member the leader answers, or else any member.
+       */
       readonly group: string;
     };
     readonly answer: RaftStatusAnswer;
@@ -1116,11 +1167,11 @@ interface Operations {
   /** List the candidates of election groups at all reachable nodes. Needs the scope `observe:elections`. */
   readonly "elections.list": {
     readonly request: {
-      /** Only this one; empty: all. */
+      /** List only the candidates of this group. By default, all groups are listed. */
       readonly group?: string;
-      /** Candidates to skip. */
+      /** The number of candidates to skip. */
       readonly offset?: number;
-      /** Candidates at most. Default: 1024. */
+      /** The maximum number of candidates, up to 1,024. `of` in the answer is the total. Default: 1024. */
       readonly limit?: number;
     };
     readonly answer: ElectionsAnswer;
@@ -1128,13 +1179,19 @@ interface Operations {
   /** Become a candidate of an election group. Needs the scope `elect:<group>`. */
   readonly "elections.join": {
     readonly request: {
-      /** A name that no other program of this node uses; empty: the node itself, which needs no heartbeats. */
+      /**
+       * A name that no other program of this node uses. By default, the node itself is the candidate, and needs no
+       * heartbeats.
+       */
       readonly candidate?: string;
-      /** Silence after which a candidate is given up; the same for the whole group. Default: 3000. */
+      /**
+       * The milliseconds of silence after which a candidate is removed. It must be the same for the whole group.
+       * Default: 3000.
+       */
       readonly base_overtime_ms?: number;
-      /** A Raft group that decides, so that two duties never overlap; empty: none. */
+      /** A Raft group that decides who is on duty, so that two duties never overlap. By default, no Raft group is used. */
       readonly backed_by?: string;
-      /** The name of the group; it exists while it has candidates. */
+      /** The name of the group. A group exists while it has candidates. */
       readonly group: string;
     };
     readonly answer: CandidateAnswer;
@@ -1147,26 +1204,29 @@ interface Operations {
     readonly request: {
       /** The name of the group. */
       readonly group: string;
-      /** The name under which it has joined. */
+      /** The name under which the candidate has joined. */
       readonly candidate?: string;
-      /** The token of the last answer; if the candidate has another one now, the answer comes at once. */
+      /** The token of the last answer. If the candidate has another token now, the answer comes at once. */
       readonly token?: string;
-      /** How long to wait for a change; a third of `base_overtime_ms` at most is used. */
+      /** The seconds to wait for a change. The node waits for a third of `base_overtime_ms` at most. */
       readonly wait_s?: number;
     };
     readonly answer: CandidateAnswer;
   };
-  /** End the duty of a candidate. It stands by behind all others. Needs the scope `elect:<group>`. */
+  /** End the duty of a candidate. The candidate then stands by behind all others. Needs the scope `elect:<group>`. */
   readonly "elections.giveup": {
     readonly request: {
-      /** The name under which it has joined. */
+      /** The name under which the candidate has joined. */
       readonly candidate?: string;
       /**
        * The token of a duty whose work has stopped. Without it, the next candidate of a group with `backed_by` waits
        * until the duty has expired.
        */
       readonly token?: string;
-      /** For leaving: the candidate has begun no work since it has joined, so a duty that it has just got ends at once. */
+      /**
+       * Declare that a candidate that leaves has begun no work since it joined. A duty that it has just got then ends at
+       * once.
+       */
       readonly not_begun?: boolean;
       /** The name of the group. */
       readonly group: string;
@@ -1178,14 +1238,17 @@ interface Operations {
     readonly request: {
       /** The name of the group. */
       readonly group: string;
-      /** The name under which it has joined. */
+      /** The name under which the candidate has joined. */
       readonly candidate?: string;
       /**
        * The token of a duty whose work has stopped. Without it, the next candidate of a group with `backed_by` waits
        * until the duty has expired.
        */
       readonly token?: string;
-      /** For leaving: the candidate has begun no work since it has joined, so a duty that it has just got ends at once. */
+      /**
+       * Declare that a candidate that leaves has begun no work since it joined. A duty that it has just got then ends at
+       * once.
+       */
       readonly not_begun?: boolean;
     };
     readonly answer: undefined;
@@ -1200,9 +1263,12 @@ interface Operations {
       readonly name: string;
       /** A topic, or a pattern with `*` and `>`. */
       readonly topic: string;
-      /** The cursor of a message or of an earlier answer; empty: the end of the log. */
+      /**
+       * The cursor of a message or of an earlier answer. The answer has messages before it. By default, it has the last
+       * messages of the log.
+       */
       readonly before?: string;
-      /** The most messages. Default: 50. */
+      /** The maximum number of messages. Default: 50. */
       readonly limit?: number;
     };
     readonly answer: HistoryAnswer;
@@ -1220,7 +1286,7 @@ interface Operations {
     readonly request: {
       /** The name of the store. */
       readonly name: string;
-      /** How long the copy of a damaged file may take; it goes on after that. Default: 300.0. */
+      /** The seconds to wait for the copy of a damaged file. The copy goes on after that time. Default: 300.0. */
       readonly wait_s?: number;
     };
     readonly answer: AcceptLossAnswer;
@@ -1230,11 +1296,11 @@ interface Operations {
     readonly request: {
       /** The name of the store, or of its dead letters. */
       readonly name: string;
-      /** The sequence numbers of dead letters; empty: all. */
+      /** The sequences of the dead letters to retry. By default, all are retried. */
       readonly sequences?: readonly number[];
-      /** Leave out the letters before this sequence. Default: 1. */
+      /** The lowest sequence to retry. Default: 1. */
       readonly start?: number;
-      /** Leave out those behind it; 0: those that come after this request. */
+      /** The highest sequence to retry. By default, the newest at the time of the request. */
       readonly last?: number;
     };
     readonly answer: RetryAnswer;
@@ -1242,9 +1308,9 @@ interface Operations {
   /** Delete all messages of a store. Needs the scope `admin:stores`. */
   readonly "stores.purge": {
     readonly request: {
-      /** The name of the store; its dead letters are another store. */
+      /** The name of the store. Its dead letters are another store. */
       readonly name: string;
-      /** Only count. */
+      /** Count the messages, and delete none. */
       readonly dry_run?: boolean;
     };
     readonly answer: PurgeAnswer;
@@ -1252,7 +1318,7 @@ interface Operations {
   /** Delete one job of a queue, or one dead letter. Needs the scope `admin:stores`. */
   readonly "stores.delete": {
     readonly request: {
-      /** The name of a queue; its dead letters are the queue NAME-dead. */
+      /** The name of a queue. Its dead letters are the queue NAME-dead. */
       readonly name: string;
       /** The job's number, from `append` or `peek`. */
       readonly sequence: number;
@@ -1266,11 +1332,11 @@ interface Operations {
     readonly request: {
       /** The name of the store. */
       readonly name: string;
-      /** The number of the copy, from the first answer; 0: begin a new one. */
+      /** The number of the copy, from the first answer. By default, the store begins a new copy. */
       readonly copy?: number;
-      /** The bytes read so far. */
+      /** The number of bytes that were read so far. */
       readonly position?: number;
-      /** Report that this copy has failed its check; the answer is empty, and the node's status names the damage. */
+      /** Report that this copy has failed its check. The answer is then empty, and the node's status names the damage. */
       readonly damaged?: boolean;
     };
     readonly answer: StoreBackupAnswer;
@@ -1281,11 +1347,11 @@ interface Operations {
    */
   readonly "stores.remove": {
     readonly request: {
-      /** The name of the store; its dead letters go with it. */
+      /** The name of the store. Its dead letters are removed with it. */
       readonly name: string;
-      /** Also delete their SQLite files, also of a store that was removed before. */
+      /** Also delete the SQLite files of both. This also works for a store that was removed earlier. */
       readonly delete?: boolean;
-      /** Delete them even if messages wait in them, or cannot be counted. */
+      /** Delete the files even if messages wait in them, or if their messages cannot be counted. */
       readonly force?: boolean;
     };
     readonly answer: RemoveAnswer;
@@ -1296,8 +1362,8 @@ interface Operations {
     readonly answer: NatsAnswer;
   };
   /**
-   * Show what is wrong, and every role: process, restarts and their reasons, figures. Needs the scope
-   * `observe:status`.
+   * Show what is wrong with the node, and list every role with its process, its restarts and its figures. Needs the
+   * scope `observe:status`.
    */
   readonly "status.show": {
     readonly request: Record<string, never>;
@@ -1311,11 +1377,14 @@ interface Operations {
   /** List the last events of the node. Needs the scope `observe:events`. */
   readonly "events.list": {
     readonly request: {
-      /** `client.connected`, a pattern such as `client.*`; empty: all. */
+      /**
+       * The name of an event, such as `client.connected`, or a pattern such as `client.*`. By default, all events are
+       * listed.
+       */
       readonly name?: string;
-      /** Number of an event seen. */
+      /** List only events with a higher number. */
       readonly after?: number;
-      /** Default: 256. */
+      /** The maximum number of events, up to 1,024. Default: 256. */
       readonly limit?: number;
     };
     readonly answer: EventsAnswer;
@@ -1325,7 +1394,10 @@ interface Operations {
     readonly request: Record<string, never>;
     readonly answer: MetricsAnswer;
   };
-  /** Write and show the flight recorder: the last minutes of events. Needs the scope `admin:debug`. */
+  /**
+   * Write the flight recorder to a file, and show it. It has the events of the last minutes. Needs the scope
+   * `admin:debug`.
+   */
   readonly "debug.flight": {
     readonly request: Record<string, never>;
     readonly answer: FlightAnswer;
@@ -1335,9 +1407,9 @@ interface Operations {
     readonly request: {
       /** The lowest level that is logged. */
       readonly level: "debug" | "error" | "info" | "warning";
-      /** Seconds until the former level returns; 0: it does not. */
+      /** The seconds after which the former level returns. By default, the new level stays. */
       readonly for_s?: number;
-      /** The role; `*`: all roles. */
+      /** The role whose level is set. `*` stands for all roles. */
       readonly role: string;
     };
     readonly answer: undefined;
@@ -1369,11 +1441,11 @@ interface Operations {
   /** Show the messages of a role for some seconds, without their payloads. Needs the scope `admin:debug`. */
   readonly "debug.tap": {
     readonly request: {
-      /** Seconds to listen, at most 60. Default: 5.0. */
+      /** The seconds to listen, at most 60. Default: 5.0. */
       readonly for_s?: number;
-      /** How many messages to show, at most 1,024. Default: 256. */
+      /** The maximum number of messages to show, up to 1,024. Default: 256. */
       readonly limit?: number;
-      /** The role. */
+      /** The role whose messages are shown. */
       readonly role: string;
     };
     readonly answer: TapAnswer;
@@ -1381,21 +1453,21 @@ interface Operations {
 }
 /** The result of accepting the loss of a file. */
 interface AcceptFileLossAnswer {
-  /** False if the node knows of no loss of that file; then nothing was changed. */
+  /** Whether the node knew of a loss of that file. If not, nothing was changed. */
   readonly was_lost: boolean;
 }
 /** The loss that was accepted. */
 interface AcceptLossAnswer {
-  /** What was lost, for people; empty: the store knows of no loss, and nothing was changed. */
+  /** A description of what was lost, for people. It is empty if the store knows of no loss. Then nothing was changed. */
   readonly loss: string;
 }
 /** The announced address, and what the members have done about it. */
 interface AnnounceAnswer {
-  /** HOST:PORT. */
+  /** The address, as HOST:PORT. */
   readonly address: string;
-  /** At most 1,000, those that have moved last. */
+  /** At most 1,000 members. Those with the state `moved` come last. */
   readonly members: readonly MemberAddress[];
-  /** The number of all other members. */
+  /** The number of all members other than this node. */
   readonly total: number;
 }
 interface AuditAnswer {
@@ -1405,54 +1477,60 @@ interface AuditAnswer {
 interface AuditEntry {
   readonly number: number;
   readonly at: string;
-  /** The id of a token, `uid:1000` for the node's own user, `signal` or `file`. */
+  /**
+   * The author of the change. It is the id of a token, a text such as `uid:1000` for the node's own user, `signal`,
+   * or `file`.
+   */
   readonly who: string;
-  /** An operation's name. */
+  /** The name of the operation. */
   readonly what: string;
-  /** The details, without secrets. */
+  /** The details of the change, without secrets. */
   readonly detail: Readonly<Record<string, unknown>>;
 }
 /**
- * How many of `of` clients have the message (`delivered`), or had it written to their sockets (`written`), within
- * `wait_s`.
+ * The outcome of a broadcast after `wait_s` at most. Out of `of` clients, `delivered` have the message, and
+ * `written` had it written to their sockets.
  */
 interface BroadcastAnswer {
   readonly message_id: string;
   readonly delivered: number;
   readonly written: number;
   readonly of: number;
-  /** How many nodes have answered for their clients. */
+  /** The number of nodes that have answered for their clients. */
   readonly nodes: number;
-  /** Nodes that have not, at most 64. */
+  /** The nodes that have not answered, at most 64. */
   readonly unreachable: readonly string[];
 }
 /** A candidate, as its node sees it. */
 interface CandidateAnswer {
   readonly group: string;
-  /** `NODE/NAME`, or `NODE` for the node itself. */
+  /** The name of the candidate, as `NODE/NAME`. It is `NODE` for the node itself. */
   readonly candidate: string;
-  /** `busy`: not all nodes know of it yet. */
+  /** The state of the candidate. It is `busy` while some nodes do not know of the candidate yet. */
   readonly state: "busy" | "on_duty" | "standby";
-  /** The fencing token of its duty; a later duty has one that sorts higher; empty: it is not on duty. */
+  /**
+   * The fencing token of its duty. The token of a later duty sorts higher. It is empty if the candidate is not on
+   * duty.
+   */
   readonly token: string;
-  /** How long the duty lasts without another heartbeat, counted from when the request was sent. */
+  /** The seconds that the duty lasts without another heartbeat, counted from when the request was sent. */
   readonly valid_s: number;
-  /** The candidate on duty; empty: none is known. */
+  /** The candidate that is on duty. It is empty if no holder is known. */
   readonly holder: string;
   readonly base_overtime_ms: number;
   readonly backed_by: string;
-  /** Their numbers since it has joined. */
+  /** The number of its heartbeats since it joined. */
   readonly heartbeats: number;
-  /** Their numbers since it has joined. */
+  /** The number of changes of its state since it joined. */
   readonly state_changes: number;
-  /** Why the Raft group of `backed_by` decides nothing at the moment. */
+  /** The reason why the Raft group of `backed_by` cannot decide at the moment. */
   readonly problem: string;
 }
 /** One candidate. */
 interface CandidateLine {
   readonly group: string;
   readonly node: string;
-  /** Its name at its node; empty: the node itself. */
+  /** The name of the candidate at its node. It is empty for the node itself. */
   readonly candidate: string;
   readonly state: "busy" | "on_duty" | "standby";
   /** The fencing token of its duty. */
@@ -1463,27 +1541,30 @@ interface CandidateLine {
 /** An entry of `proxy.certificates`, or the automatic certificate of a host. */
 interface CertificateLine {
   readonly file: string;
-  /** The names that it covers. */
+  /** The names that the certificate covers. */
   readonly names: readonly string[];
-  /** RFC 3339. */
+  /** The time at which it expires, in RFC 3339 format. */
   readonly expires: string;
-  /** Why its files are not used. */
+  /** The reason why its files are not used. */
   readonly problem: string;
-  /** The hosts of proxies that get it, or wait for it. */
+  /** The hosts of proxies that use the certificate, or wait for it. */
   readonly hosts: readonly string[];
-  /** Nginx has none while it is `pending`, `failed` or `unobtainable`. */
+  /** The state of the certificate. nginx does not have it while it is `pending`, `failed` or `unobtainable`. */
   readonly state: "expired" | "expiring" | "failed" | "pending" | "unobtainable" | "valid";
   /** The error of its files, or of its last order. */
   readonly error: string;
-  /** RFC 3339; empty if none can be made. */
+  /** The time of the next order, in RFC 3339 format. It is empty if no order can be made. */
   readonly next_order: string;
-  /** Why it is then, or why there is none. */
+  /** The reason for that time, or the reason why no order can be made. */
   readonly next_order_reason: string;
 }
-/** The configured certificates, in the order of the configuration; then the automatic ones, by host. */
+/**
+ * The certificates. The configured ones come first, in the order of the configuration. The automatic ones follow,
+ * ordered by host.
+ */
 interface CertificatesAnswer {
   readonly certificates: readonly CertificateLine[];
-  /** Why `proxy.acme` can order none at all. */
+  /** The reason why `proxy.acme` cannot order any certificate. */
   readonly problem: string;
 }
 /** Set, delete, renew or check a key. */
@@ -1491,17 +1572,17 @@ interface ChangeInput {
   readonly key: string;
   readonly value?: unknown;
   readonly delete?: boolean;
-  /** The revision that the key must have; 0: it must not exist; null: any. */
+  /** The revision that the key must have. With 0, the key must not exist. By default, any revision is accepted. */
   readonly expected?: number | null;
-  /** Delete the key so long after this write or its last renewal. */
+  /** Delete the key this many seconds after this write, or after its last renewal. */
   readonly ttl_s?: number | null;
-  /** Let the TTL begin again; value and revision stay. */
+  /** Restart the TTL of the key. Its value and revision stay. */
   readonly renew?: boolean;
-  /** Change nothing, only require `expected` or `token`. */
+  /** Change nothing, and only require `expected` or `token`. */
   readonly check?: boolean;
-  /** With `check`, the key `elect/GROUP` must record the duty with this fencing token. */
+  /** A fencing token. With `check`, the key `elect/GROUP` must record the duty that has this token. */
   readonly token?: string | null;
-  /** With `delete`, delete the keys that begin with `key`; see `more` in the answer. */
+  /** With `delete`, delete the keys that begin with `key`. See `more` in the answer. */
   readonly prefix?: boolean;
 }
 /** The changes of keys, in their order. All changes of one write are in one answer. */
@@ -1510,32 +1591,35 @@ interface ChangesAnswer {
   /** The revision after which to continue, also if there are no changes. */
   readonly at: number;
   /**
-   * Names the count of revisions, which begins again if the group is destroyed and created; empty: the member is of
-   * an older version.
+   * The name of this numbering of revisions. The numbering begins again if the group is destroyed and created anew.
+   * The name is empty if the member has an older version.
    */
   readonly origin: string;
 }
-/** One configured channel to other nodes; the state of its links is in `links.list`. */
+/** One configured channel to other nodes. `links.list` has the state of its links. */
 interface ChannelLine {
   readonly name: string;
-  /** `server` listens, `client` connects. */
+  /** The side of the channel. A `server` listens, and a `client` connects. */
   readonly type: string;
   readonly protocol: string;
-  /** `host:port`. */
+  /** The address, as `host:port`. */
   readonly address: string;
-  /** The only accepted peer; empty: any. */
+  /** The only peer that the channel accepts. It is empty if the channel accepts any peer. */
   readonly peer_id: string;
-  /** Factor for the cost of paths over it. */
+  /** The factor for the cost of paths over the channel. */
   readonly weight: number;
   /** The number of connections to one peer. */
   readonly connections: number;
-  /** Interval of heartbeats. */
+  /** The seconds between two heartbeats. */
   readonly heartbeat_s: number;
-  /** A peer is lost after this silence. */
+  /** The seconds of silence after which a peer counts as lost. */
   readonly dead_after_s: number;
-  /** `made` (a certificate generated by the node), `own` (one named in the file), `off`. */
+  /**
+   * The kind of certificate. It is `made` for one that the node has generated, `own` for one that the file names,
+   * and `off` without TLS.
+   */
   readonly tls: string;
-  /** Always true. */
+  /** This field is always true. */
   readonly is_started: boolean;
 }
 /** The configured channels, in the order of the file. */
@@ -1548,12 +1632,12 @@ interface ClientLine {
   readonly client: string;
   readonly node: string;
   readonly gateway: string;
-  /** `native`, `websocket`, `seed`, `http`. */
+  /** The transport of the client, which is `native`, `websocket`, `seed` or `http`. */
   readonly surface: string;
   readonly agent: string;
-  /** Id of its token, empty without. */
+  /** The id of its token. It is empty if the client has no token. */
   readonly token: string;
-  /** RFC 3339. */
+  /** The time at which it connected, in RFC 3339 format. */
   readonly since: string;
   readonly subscriptions: number;
   readonly functions: number;
@@ -1563,49 +1647,51 @@ interface ClientLine {
   readonly sent_per_s: number;
   readonly waiting_bytes: number;
   readonly dropped_messages: number;
-  /** It reads more slowly than it is sent to. */
+  /** Whether the client reads its messages more slowly than they arrive. */
   readonly is_slow: boolean;
 }
-/** The connected clients, ordered by client id; `of` is how many there are. */
+/** The connected clients, ordered by client id. */
 interface ClientsAnswer {
   readonly clients: readonly ClientLine[];
+  /** The total number of clients. */
   readonly of: number;
 }
-/** The changes made, or with `dry_run` those that would be made. */
+/** The changes that were made, or that would be made without `dry_run`. */
 interface ConfigChangeAnswer {
-  /** The current one after the change. */
+  /** The current revision after the change. */
   readonly revision: number;
   readonly items: readonly ConfigItem[];
-  /** Those that come with the change; `config.show` has all. */
+  /** The warnings that come with this change. `config.show` has all warnings. */
   readonly warnings: readonly string[];
   /**
-   * The listeners after the change: address, who can reach it, and its protection. A line that is not true yet
-   * begins with `only after a restart`.
+   * One line for each listener after the change, with its address, who can reach it, and its protection. A line that
+   * is not true yet begins with `only after a restart`.
    */
   readonly reachable: readonly string[];
-  /** Nothing was changed. */
+  /** Whether this was a dry run, which changes nothing. */
   readonly dry_run: boolean;
 }
-/** A configuration; secrets are shown as `***`. */
+/** A configuration. Its secrets are shown as `***`. */
 interface ConfigDocument {
   readonly revision: number;
   readonly document: Readonly<Record<string, unknown>>;
-  /** Its path; empty: the built-in configuration. */
+  /** The path of its file. It is empty for the built-in configuration. */
   readonly file: string;
   readonly warnings: readonly string[];
-  /** Keys of the newest revision that need a restart of the node. */
+  /** The keys of the newest revision that need a restart of the node. */
   readonly restart: readonly string[];
 }
 /** One changed key. */
 interface ConfigItem {
-  /** Its place, such as `majula_servers[0].limits.connections`. */
+  /** The place of the key, such as `majula_servers[0].limits.connections`. */
   readonly path: string;
   readonly old: unknown;
   readonly new: unknown;
   /**
-   * `applied`; `restart` if it needs one; `pending` if it is stored, but a role has not confirmed the change in
-   * time; `unusable` if it is stored, but its certificate cannot be used; `limited` if the system allows only a
-   * lower value. A warning explains the last three.
+   * The effect of the change. It is `applied` if the change is in force, and `restart` if it needs a restart. It is
+   * `pending` if the change is stored, but a role has not confirmed it in time. It is `unusable` if the change is
+   * stored, but its certificate cannot be used. It is `limited` if the system allows only a lower value. A warning
+   * explains the last three.
    */
   readonly effect: string;
 }
@@ -1613,60 +1699,63 @@ interface ConfigItem {
 interface ConfirmAnswer {
   /** The members that this request has confirmed. */
   readonly confirmed: readonly string[];
-  /** The members that still do not renew, at most 1,000. */
+  /** The members that still cannot renew, at most 1,000. */
   readonly waiting: readonly UnconfirmedMember[];
 }
 /** One consumer. */
 interface ConsumerLine {
   readonly name: string;
-  /** Messages that it has not finished. */
+  /** The number of messages that the consumer has not finished. */
   readonly backlog: number;
-  /** Those of them that it has fetched. */
+  /** The number of messages in the backlog that it has fetched. */
   readonly unsettled: number;
-  /** Age of the oldest of them; 0: there is none. */
+  /** The age of the oldest message in the backlog, in seconds. It is 0 if the backlog is empty. */
   readonly oldest_s: number;
-  /** At this number, it gets no new messages. */
+  /** The number of unsettled messages at which the consumer gets no new ones. */
   readonly most_unsettled: number;
 }
 /** The result of a deletion. */
 interface DeleteAnswer {
-  /** The job was there. False: it is done, dead or deleted already, or the job with this number has another id. */
+  /**
+   * Whether the job was there. It is false if the job is already done, dead or deleted, or if the job with this
+   * number has another id.
+   */
   readonly deleted: boolean;
-  /** A worker had the job, and its handler goes on. JetStream does not say. */
+  /** Whether a worker had the job. Its handler goes on. JetStream does not report this. */
   readonly was_running: boolean;
 }
-/** What a node had of a group before the request, and where that is now. */
+/** The entry and the files that a node had of a group before the request, and where the files are now. */
 interface DestroyAnswer {
-  /** Its id. */
+  /** The id of the node. */
   readonly node: string;
-  /** Its file named the group. */
+  /** Whether the node's file named the group. */
   readonly has_entry: boolean;
   /** The directories with the group's files. */
   readonly copies: readonly string[];
   /** The identities of those copies that no member had open. */
   readonly identities: readonly string[];
-  /** The voters by a copy, else the `peers` of the last entry. */
+  /** The voters that a copy lists, or else the `peers` of the last entry. */
   readonly members: readonly string[];
-  /** The folders into which the files were moved; `majula raft restore` reads them. */
+  /** The folders into which the files were moved. `majula raft restore` can read them. */
   readonly aside: readonly string[];
-  /** Those of earlier requests. */
+  /** The folders into which earlier requests moved files. */
   readonly earlier: readonly string[];
 }
-/** The candidates by group, then in the order in which they get duty. */
+/** The candidates, ordered by group. Those of one group are in the order in which they get duty. */
 interface ElectionsAnswer {
   readonly candidates: readonly CandidateLine[];
-  /** How many there are. */
+  /** The total number of candidates. */
   readonly of: number;
-  /** One for each of these groups in which `mesh.remote_policy` hides candidates of other nodes. */
+  /** One warning for each of these groups in which `mesh.remote_policy` hides candidates of other nodes. */
   readonly warnings: readonly string[];
 }
-/** One past end of a role: how many seconds ago, why, which start of it. */
+/** One past end of a role. It says how many seconds ago the role ended, why, and which of its starts that was. */
 interface Ending {
   readonly ago_s: number;
   readonly reason: string;
   readonly incarnation: number;
 }
-/** One event; it is also published on the topic `$SYS.<name>`. */
+/** One event. It is also published on the topic `$SYS.<name>`. */
 interface EventLine {
   readonly number: number;
   readonly at: string;
@@ -1681,84 +1770,87 @@ interface EventsAnswer {
 interface ExposedLine {
   /** An address or a network. */
   readonly address: string;
-  /** Single ones and ranges. */
+  /** Single ports, and ranges of ports. */
   readonly ports: readonly string[];
-  /** The nodes that may reach them. */
+  /** The nodes that may reach these ports. */
   readonly nodes: readonly string[];
 }
 /** A share, or an entry of a folder. */
 interface FileLine {
-  /** Its name, or the path of a share. */
+  /** The name of the entry, or the path of a share. */
   readonly name: string;
-  /** `other` cannot be copied: a special file, or a hard link that the share does not allow. */
+  /** The kind of entry. `other` cannot be copied. It is a special file, or a hard link that the share does not allow. */
   readonly kind: "file" | "folder" | "link" | "other" | "share";
   /** The size of a file, in bytes. */
   readonly size: number;
   /** The permission bits. */
   readonly mode: number;
-  /** RFC 3339. */
+  /** The time of the last modification, in RFC 3339 format. */
   readonly modified: string;
   /** The target of a link. */
   readonly target: string;
-  /** Uploads are allowed. */
+  /** Whether uploads are allowed. */
   readonly write: boolean;
 }
-/** Shares in the order of `files`, or the contents of a folder by name. */
+/** The shares in the order of `files`, or the contents of a folder, ordered by name. */
 interface FilesAnswer {
   readonly files: readonly FileLine[];
-  /** `after` for the next page; empty: this is the last. */
+  /** The value for `after` that gets the next page. It is empty on the last page. */
   readonly next: string;
 }
 /** One thing that is wrong with a node. */
 interface Finding {
-  /** For programs; later versions add codes. */
+  /** A stable code, for programs. Later versions add codes. */
   readonly code: string;
-  /** For people. */
+  /** A description, for people. */
   readonly text: string;
-  /** A `problem` makes the node degraded, a `warning` does not. */
+  /** The severity. A `problem` makes the node degraded, and a `warning` does not. */
   readonly level: "problem" | "warning";
-  /** That it concerns; `runner`: the machine, or the node as a whole. */
+  /** The role that the finding concerns. `runner` stands for the machine, or for the node as a whole. */
   readonly role: string;
-  /** The proxy, tunnel, file or the like, where a role has several. */
+  /** The proxy, tunnel, file or the like that the finding concerns, if the role has several. */
   readonly subject: string;
 }
-/** The last minutes of events and figures. */
+/** The events and figures of the last minutes. */
 interface FlightAnswer {
-  /** How far they go back. */
+  /** The number of seconds that they cover. */
   readonly seconds: number;
   readonly events: readonly EventLine[];
-  /** Path on the node, mode 0600. */
+  /** The path of the written file on the node. The file has the mode 0600. */
   readonly file: string;
 }
 /** The value of a key, with its revision. */
 interface GetAnswer {
-  /** Null if the key does not exist. */
+  /** The value. It is null if the key does not exist. */
   readonly value: unknown;
-  /** The revision of the write that set it; 0: the key does not exist. */
+  /** The revision of the write that set the value. It is 0 if the key does not exist. */
   readonly revision: number;
-  /** The last write that the answering member has applied. */
+  /** The revision of the last write that the answering member has applied. */
   readonly at: number;
-  /** With `local`, how long ago the member's copy was last current; else 0. */
+  /** With `local`, the seconds since the member's copy was last current. Otherwise it is 0. */
   readonly age_s: number;
-  /** The TTL that the key was put with; null: it does not expire. */
+  /** The TTL with which the key was put. It is null if the key does not expire. */
   readonly ttl_s: number | null;
-  /** What is left of it, as that member estimates. */
+  /** The seconds that are left of the TTL, as the answering member estimates them. */
   readonly left_s: number | null;
 }
 /** One group. */
 interface GroupLine {
   readonly group: string;
-  /** Node of its leader; empty: it has none at the moment. */
+  /** The node of its leader. It is empty while the group has no leader. */
   readonly leader: string;
-  /** Nodes that vote. */
+  /** The nodes that vote. */
   readonly members: readonly string[];
-  /** Nodes that only have a copy. */
+  /** The nodes that only have a copy. */
   readonly learners: readonly string[];
-  /** Members that cannot be reached. */
+  /** The members that cannot be reached. */
   readonly missing: readonly string[];
-  /** By node, what keeps its member from working. */
+  /** For each node with a problem, the reason why its member does not work. */
   readonly problems: Readonly<Record<string, string>>;
-  /** The machine on which its majority depends, and the next step; empty: it depends on no single one. */
+  /**
+   * A text that names the machine on which the majority depends, and the next step. It is empty if the majority
+   * depends on no single machine.
+   */
   readonly warning: string;
 }
 /** The Raft groups, ordered by name. */
@@ -1767,35 +1859,35 @@ interface GroupsAnswer {
 }
 /** Earlier messages of a topic. */
 interface HistoryAnswer {
-  /** The oldest first. They may be fewer than `limit`, or none, although there are more. */
+  /** The messages, the oldest first. The list may be shorter than `limit`, or empty, although the log has more. */
   readonly messages: readonly LogEntry[];
-  /** `before` of the next request. */
+  /** The value for `before` in the next request. */
   readonly cursor: string;
-  /** The log may have earlier ones. */
+  /** Whether the log may have earlier messages. */
   readonly has_more: boolean;
-  /** The log no longer has the place of `before`, or has been replaced, so messages may be missing. */
+  /** Whether messages may be missing, because the log no longer has the place of `before`, or has been replaced. */
   readonly gap: boolean;
 }
 /** The identity of a node. */
 interface IdentityAnswer {
-  /** Its id. */
+  /** The id of the node. */
   readonly node_id: string;
-  /** Its public key, 64 hexadecimal digits: what others write under `mesh.peers`. */
+  /** Its public key, as 64 hexadecimal digits. Other nodes write it under `mesh.peers`. */
   readonly key: string;
   /** The fingerprint of the key. */
   readonly fingerprint: string;
-  /** `token`, `pinned` or `authority`. */
+  /** The way in which nodes authenticate each other. It is `token`, `pinned` or `authority`. */
   readonly mode: string;
-  /** RFC 3339; empty: it has no certificate. */
+  /** The time at which its certificate expires, in RFC 3339 format. It is empty if the node has no certificate. */
   readonly certificate_expires: string;
-  /** It issues certificates. */
+  /** Whether this node issues certificates. */
   readonly is_authority: boolean;
-  /** Number of other nodes' keys that it keeps. */
+  /** The number of other nodes' keys that it keeps. */
   readonly known: number;
-  /** The node that has issued its certificate; empty: not known. */
+  /** The node that has issued its certificate. It is empty if that node is unknown. */
   readonly authority: string;
 }
-/** What a client needs to know of a node: version, protocol, surfaces, limits. */
+/** The version, protocol, transports and limits of a node, which a client needs to know. */
 interface InfoAnswer {
   readonly node: string;
   readonly version: string;
@@ -1806,124 +1898,124 @@ interface InfoAnswer {
 }
 /** The new invite. */
 interface InviteAnswer {
-  /** Its id, which is not secret. */
+  /** The id of the invite, which is not secret. */
   readonly invite: string;
-  /** The invite, shown only here. */
+  /** The invite itself. Only this answer shows it. */
   readonly secret: string;
-  /** RFC 3339. */
+  /** The time at which it expires, in RFC 3339 format. */
   readonly expires: string;
   readonly node_id: string;
   readonly uses: number;
   /**
-   * The invite together with address, name and the authority's fingerprint, for `majula join`; empty: this node has
-   * no section `public`.
+   * The text for `majula join`. It has the invite, the address, the name and the authority's fingerprint. It is
+   * empty if this node has no section `public`.
    */
   readonly invitation: string;
 }
 /** An invite without its secret. */
 interface InviteLine {
-  /** Its id. */
+  /** The id of the invite. */
   readonly invite: string;
-  /** The name or pattern that it is for; empty: none. */
+  /** The name or pattern that the invite is for. It is empty if the invite names no node. */
   readonly node_id: string;
-  /** How many more nodes it admits. */
+  /** The number of nodes that it still admits. */
   readonly uses_left: number;
   /** The nodes that have joined with it. */
   readonly used_by: readonly string[];
-  /** RFC 3339. */
+  /** The time at which it expires, in RFC 3339 format. */
   readonly expires: string;
-  /** Who has made it, as `who` in the audit; empty: not known. */
+  /** The author of the invite, written like `who` in the audit. It is empty if the author is unknown. */
   readonly made_by: string;
 }
 /** The open invites, ordered by time of creation. */
 interface InvitesAnswer {
   readonly invites: readonly InviteLine[];
-  /** Number of all open invites. */
+  /** The total number of open invites. */
   readonly of: number;
 }
 /** The certificate of a node that has joined. */
 interface JoinAnswer {
-  /** PEM. */
+  /** The certificate of the node, as PEM. */
   readonly certificate: string;
-  /** PEM. */
+  /** The certificate of the authority, as PEM. */
   readonly authority: string;
-  /** The MAC over the request and both, by the invite. */
+  /** The MAC over the request and both certificates, made with the invite. */
   readonly mac: string;
-  /** RFC 3339. */
+  /** The time at which the node's certificate expires, in RFC 3339 format. */
   readonly expires: string;
 }
 /** One key with its value. */
 interface KeyLine {
   readonly key: string;
   readonly value: unknown;
-  /** The revision of the write that set it. */
+  /** The revision of the write that set the value. */
   readonly revision: number;
 }
-/** One link, or one channel without any. */
+/** One link, or one channel that has no link. */
 interface LinkLine {
-  /** The configured entry. */
+  /** The name of the configured channel. */
   readonly channel: string;
-  /** Node at the other end; empty where nobody is connected. */
+  /** The node at the other end. It is empty if no node is connected. */
   readonly peer: string;
   /**
-   * `up`, `stalled` (nothing arrives at the moment), or of a channel: `listening`, `dialing`, `waiting`, `covered`
-   * (another channel has a link to that node), `refused`.
+   * The state. A link is `up`, or `stalled` while nothing arrives. A channel is `listening`, `dialing`, `waiting`,
+   * `refused`, or `covered` if another channel has a link to that node.
    */
   readonly state: string;
-  /** The address of the other end, or the one listened on. */
+  /** The address of the other end, or the address at which the channel listens. */
   readonly address: string;
-  /** This side has dialed. */
+  /** Whether this side has dialed. */
   readonly is_dialed: boolean;
-  /** TLS is spoken. */
+  /** Whether the link uses TLS. */
   readonly is_encrypted: boolean;
-  /** RFC 3339. */
+  /** The time at which the link came up, in RFC 3339 format. */
   readonly since: string;
-  /** Measured by heartbeats, loss 0 to 1. */
+  /** The round trip, as measured by heartbeats. */
   readonly rtt_ms: number;
-  /** Measured by heartbeats, loss 0 to 1. */
+  /** The share of lost heartbeats, from 0 to 1. */
   readonly loss: number;
-  /** Measured by heartbeats, loss 0 to 1. */
+  /** The offset between the clocks of both nodes, as measured by heartbeats. */
   readonly clock_offset_ms: number;
   readonly weight: number;
-  /** What a path over it costs. */
+  /** The cost of a path over this link. */
   readonly cost: number;
-  /** Waiting for the peer. */
+  /** The amount that waits for the peer. */
   readonly queue_bytes: number;
-  /** Waiting for the peer. */
+  /** The amount that waits for the peer. */
   readonly queue_frames: number;
-  /** The queue is at its mark: publications wait, calls are refused. */
+  /** Whether the queue has reached its high-water mark. Publications then wait, and calls are refused. */
   readonly is_slow: boolean;
-  /** Counted since it is up. */
+  /** The count since the link came up. */
   readonly sent_bytes: number;
-  /** Counted since it is up. */
+  /** The count since the link came up. */
   readonly received_bytes: number;
-  /** Counted since it is up. */
+  /** The count since the link came up. */
   readonly sent_frames: number;
-  /** Counted since it is up. */
+  /** The count since the link came up. */
   readonly received_frames: number;
-  /** Counted since it is up. */
+  /** The count since the link came up. */
   readonly dropped_frames: number;
   readonly sent_bytes_per_s: number;
   readonly received_bytes_per_s: number;
-  /** The cause of the last failure, or of the last end. */
+  /** The cause of the last failure, or of the last end of a link. */
   readonly reason: string;
-  /** Seconds until the channel dials again; negative: it does not. */
+  /** The seconds until the channel dials again. It is negative if the channel will not dial. */
   readonly next_try_s: number;
-  /**
-   * Seconds between two heartbeats, and of silence after which the link stalls or ends: what both ends go by; 0: not
-   * known yet.
-   */
+  /** The seconds between two heartbeats, as both ends use them. It is 0 while that is not known yet. */
   readonly heartbeat_s: number;
   /**
-   * Seconds between two heartbeats, and of silence after which the link stalls or ends: what both ends go by; 0: not
+   * The seconds of silence after which the link stalls or ends, as both ends use them. It is 0 while that is not
    * known yet.
    */
   readonly dead_after_s: number;
-  /** `tcp` or `kcp`. */
+  /** The protocol, `tcp` or `kcp`. */
   readonly protocol: string;
-  /** `direct`, or `relayed` by the signaling server; then `reason` says why. */
+  /** The kind of link. It is `direct`, or `relayed` by the signaling server. For a relayed link, `reason` says why. */
   readonly way: string;
-  /** For programs, the code with which the `reason` of a channel begins, such as `key_removed`; empty if it has none. */
+  /**
+   * The code with which the `reason` of a channel begins, such as `key_removed`, for programs. It is empty if the
+   * reason has no code.
+   */
   readonly reason_code: string;
 }
 /** The links, ordered by channel and peer. */
@@ -1932,34 +2024,34 @@ interface LinksAnswer {
 }
 /** A message of a log, as its followers get it. */
 interface LogEntry {
-  /** The values that were appended. */
+  /** The value that was appended. */
   readonly topic: string;
-  /** Its number in the log. */
+  /** The number of the message in the log. */
   readonly sequence: number;
-  /** Its place, for `after` and `before`. */
+  /** The place of the message, for `after` and `before`. */
   readonly cursor: string;
-  /** Seconds since 1970. */
+  /** The time at which it was stored, in seconds since 1970. */
   readonly stored_at: number;
-  /** Its value, unless it has `data`. */
+  /** The value of the message, unless it has `data`. */
   readonly payload?: unknown;
-  /** Its bytes; base64 in JSON. An answer in MessagePack has every payload here. */
+  /** The bytes of the message. In JSON they are base64. An answer in MessagePack has every payload here. */
   readonly data?: Uint8Array | null;
-  /** What `data` is: 0 plain bytes, 1 MessagePack, 2 JSON. */
+  /** The encoding of `data`. It is 0 for plain bytes, 1 for MessagePack, and 2 for JSON. */
   readonly encoding?: 0 | 1 | 2;
-  /** The values that were appended. */
+  /** The value that was appended. */
   readonly headers?: Readonly<Record<string, string>> | null;
-  /** The values that were appended. */
+  /** The value that was appended. */
   readonly id?: string;
 }
 /** A path that is mapped to a service. */
 interface MappedPath {
-  /** A path at the root of this node's gateways; the service gets it unchanged. */
+  /** A path at the root of this node's gateways. The service gets it unchanged. */
   readonly path: string;
   /** The node of the service. */
   readonly to: string;
-  /** The URL of the service, `http(s)://host:port`. */
+  /** The URL of the service, in the form `http(s)://host:port`. */
   readonly url: string;
-  /** Query parameters that a request must have. */
+  /** The query parameters that a request must have. */
   readonly args: Readonly<Record<string, string>>;
 }
 /** The path as it was mapped. */
@@ -1968,33 +2060,40 @@ interface MappingAnswer {
   readonly to: string;
   readonly url: string;
   readonly args: Readonly<Record<string, string>>;
-  /** Why its service cannot be reached now. */
+  /** The reason why its service cannot be reached now. */
   readonly warning?: string;
 }
 /** The mappings, ordered by path. */
 interface MappingsAnswer {
   readonly mappings: readonly MappedPath[];
 }
-/** What a member has done about the address. */
+/** The reaction of one member to the address. */
 interface MemberAddress {
   readonly node: string;
   /**
-   * `moved`: it is in the member's file and in force. `own`: the file has another one, written by hand.
-   * `unreachable`: the member does not find this node there. `unstored`: it cannot change its file. `too_old`: its
-   * version knows no such notice. `silent`: it has not answered. `offline`: it is not reachable.
+   * The result. With `moved`, the address is in the member's file and in force. With `own`, the file has another
+   * address, written by hand. With `unreachable`, the member does not find this node at the address. With
+   * `unstored`, it cannot change its file. With `too_old`, its version does not know this notice. With `silent`, it
+   * has not answered. With `offline`, it is not reachable.
    */
   readonly state: string;
-  /** The member's words; with `own`, its addresses. */
+  /** The member's own explanation. With `own`, it has the member's addresses. */
   readonly reason: string;
 }
-/** One member, as the answering one knows it. */
+/** One member, as the answering member knows it. */
 interface MemberLine {
   readonly node: string;
-  /** `joining`: it has lost its disk, and gets a copy; `missing`: it cannot be reached. */
+  /**
+   * The state of the member. It is `joining` if the member has lost its disk and gets a copy, and `missing` if it
+   * cannot be reached.
+   */
   readonly state: string;
-  /** Entries of the log that it is known to lack; null: only the leader knows. */
+  /**
+   * The number of log entries that the member is known to lack. Only the leader knows it, so other members answer
+   * null.
+   */
   readonly behind: number | null;
-  /** What keeps it from working; empty: nothing. */
+  /** The reason why the member does not work. It is empty if the member works. */
   readonly problem: string;
 }
 /** The leader and the members of a group. */
@@ -2009,51 +2108,52 @@ interface MetricsAnswer {
   /** The metrics in the Prometheus text format. */
   readonly text: string;
 }
-/** The bridge of one node. The counts begin with its process. */
+/** The bridge of one node. The counts begin at the start of its process. */
 interface NatsAnswer {
-  /** Name of this mesh in NATS. */
+  /** The name of this mesh in NATS. */
   readonly site: string;
-  /** The server to which it is connected; empty: none. */
+  /** The server to which the bridge is connected. It is empty while there is no connection. */
   readonly server: string;
-  /** It moves the topics of its site now. */
+  /** Whether this bridge moves the topics of its site now. */
   readonly on_duty: boolean;
-  /** What does not work, and why. */
+  /** A description of what does not work, and why. */
   readonly problem: string;
-  /** Messages of topics. */
+  /** The number of topic messages that were sent to NATS. */
   readonly exported: number;
-  /** Messages of topics. */
+  /** The number of topic messages that came from NATS. */
   readonly imported: number;
-  /** The size of messages that wait to be exported. */
+  /** The size of the messages that wait to be exported. */
   readonly waiting_bytes: number;
-  /** Calls to NATS, and from it. */
+  /** The number of calls that were sent to NATS. */
   readonly calls_sent: number;
-  /** Calls to NATS, and from it. */
+  /** The number of calls that came from NATS. */
   readonly calls_served: number;
-  /** Messages and calls that could not cross, by reason. */
+  /** The number of messages and calls that could not cross the bridge, for each reason. */
   readonly refused: Readonly<Record<string, number>>;
-  /** Messages that are known to be lost, by reason. */
+  /** The number of messages that are known to be lost, for each reason. */
   readonly lost: Readonly<Record<string, number>>;
 }
-/** How a node reaches the world. */
+/** The result of a node's check of its network. */
 interface NetcheckAnswer {
-  /** Address of the signaling server. */
+  /** The address of the signaling server. */
   readonly server: string;
-  /** Whether UDP passes to it and back. */
+  /** Whether UDP passes to the server and back. */
   readonly udp: boolean;
   /** The node's address as the server sees it, by IPv4 if possible. */
   readonly public: string;
-  /** Its own addresses. */
+  /** The node's own addresses. */
   readonly local: readonly string[];
   /**
-   * `none`; `stable`: one public port for both ports of the server; `changing`: another one for each; `blocked`: UDP
-   * does not pass; `unknown`: too few answers.
+   * The kind of NAT. It is `none` without a NAT, `stable` if both ports of the server see the same public port, and
+   * `changing` if each sees another one. It is `blocked` if UDP does not pass, and `unknown` if too few answers
+   * came.
    */
   readonly nat: string;
-  /** With which nodes direct links are possible. */
+  /** A description of the nodes with which direct links are possible. */
   readonly direct_with: string;
   /** The round trip to the server. */
   readonly rtt_ms: number;
-  /** The lost share of UDP requests to it, 0 to 1. */
+  /** The share of UDP requests to the server that were lost, from 0 to 1. */
   readonly loss: number;
 }
 /** The configuration of nginx. */
@@ -2061,62 +2161,65 @@ interface NginxAnswer {
   /** The configuration with which nginx runs. */
   readonly text: string;
 }
-/** One node of the mesh, as the node that answers sees it. */
+/**
+ * One node of the mesh, as the answering node sees it. A node reports its `cpu`, `lag_ms`, `queued_bytes` and
+ * `calls` once a second at most. They are negative if it has not reported them, as behind a metered link.
+ */
 interface NodeLine {
   readonly node: string;
   readonly is_self: boolean;
   readonly version: string;
-  /** How many are attached to it; negative where that is not known. */
+  /** The number of clients that are attached to the node. It is negative if that is unknown. */
   readonly clients: number;
   readonly gateways: readonly string[];
-  /** There is a path to it now. */
+  /** Whether a path leads to the node now. */
   readonly is_reachable: boolean;
-  /** Links on that path, 0 for the node itself. */
+  /** The number of links on that path. It is 0 for the answering node itself. */
   readonly hops: number;
-  /** The cost of the path, milliseconds and weights together. */
+  /** The cost of the path, which combines milliseconds and weights. */
   readonly cost: number;
-  /** The round trip of the link to it; negative where it is no neighbour. */
-  readonly rtt_ms: number;
-  /** The neighbour over whom it is reached. */
-  readonly next_hop: string;
-  /** Which start of it. */
-  readonly boot_epoch: number;
-  /** RFC 3339, when it became reachable, or unreachable. */
-  readonly since: string;
-  /** Where it takes links. */
-  readonly addresses: readonly string[];
-  /** 0 (idle) to 1 and more. */
-  readonly load: number;
   /**
-   * The use of its processors, 0 to 1; cpu, lag_ms, queued_bytes, calls are told by it once a second at most;
-   * negative where nothing was told, as behind a metered link.
+   * The round trip of the link to the node. It is negative if the node is not a neighbour, and no ping has measured
+   * it.
    */
+  readonly rtt_ms: number;
+  /** The neighbour through which the node is reached. */
+  readonly next_hop: string;
+  /** The number that identifies the present start of the node. */
+  readonly boot_epoch: number;
+  /** The time at which it became reachable or unreachable, in RFC 3339 format. */
+  readonly since: string;
+  /** The addresses at which it accepts links. */
+  readonly addresses: readonly string[];
+  /** Its load, from 0 for an idle node to 1 and more. */
+  readonly load: number;
+  /** The use of its processors, from 0 to 1. */
   readonly cpu: number;
   readonly lag_ms: number;
   readonly queued_bytes: number;
   readonly calls: number;
   /**
-   * `healthy` by a recent report of the node; `degraded`; `silent`: reachable, but its reports have stopped;
-   * `unknown`; `unreachable`.
+   * The health of the node. It is `healthy` or `degraded` according to a recent report of the node, and `silent` if
+   * the node is reachable but its reports have stopped. Otherwise it is `unknown` or `unreachable`.
    */
   readonly health: "degraded" | "healthy" | "silent" | "unknown" | "unreachable";
-  /** Why it is not healthy. */
+  /** The reason why the node is not healthy. */
   readonly reason: string;
-  /** `direct`, or `relayed` by other nodes or the signaling server. */
+  /** The kind of path. It is `direct`, or `relayed` by other nodes or by the signaling server. */
   readonly way: string;
-  /** RFC 3339; empty: it has none. */
+  /** The time at which its certificate expires, in RFC 3339 format. It is empty if the node has no certificate. */
   readonly certificate_expires: string;
-  /** RFC 3339, when a path last led to it; empty: never. */
+  /** The time at which a path last led to the node, in RFC 3339 format. It is empty if the node was never seen. */
   readonly last_seen: string;
-  /** The nodes with which it has a link; empty in a mesh of more than 64 reachable nodes. */
+  /** The nodes with which it has a link. The list is empty in a mesh of more than 64 reachable nodes. */
   readonly neighbours: readonly string[];
-  /** The path to it has a link that is paid by the byte. */
+  /** Whether the path to the node has a link that is paid by the byte. */
   readonly is_metered: boolean;
 }
 /** The nodes of the mesh, ordered by node id. */
 interface NodesAnswer {
   readonly nodes: readonly NodeLine[];
-  /** Up to 16 unreachable members that only `all` lists; the last one to go comes first. */
+  /** Up to 16 unreachable members that only `all` lists. The one that left last comes first. */
   readonly absent: readonly string[];
 }
 /** The exposed services and shared folders, in the order of the file. */
@@ -2124,36 +2227,39 @@ interface OffersAnswer {
   readonly exposed: readonly ExposedLine[];
   readonly shared: readonly SharedLine[];
   /**
-   * How many entries are left out. The client of another node sees only those that name its node, unless
-   * `mesh.remote_policy` gives it `admin:config`.
+   * The number of entries that are left out. A client of another node sees only the entries that name its node,
+   * unless `mesh.remote_policy` gives it `admin:config`.
    */
   readonly withheld: number;
 }
 /** Something that a copy lacks. */
 interface OmissionLine {
-  /** Its path, from the source's name on. */
+  /** Its path, beginning with the name of the source. */
   readonly path: string;
   readonly reason: string;
-  /** It makes the transfer fail as `incomplete`. */
+  /** Whether it makes the transfer fail as `incomplete`. */
   readonly is_error: boolean;
 }
 /** The origin of a connection to a service. */
 interface Origin {
   /** The node whose tunnel has a connection to the service. */
   readonly node: string;
-  /** What it asked for. */
+  /** The target that this node asked for. */
   readonly target: string;
   /** The IP address that was dialled. */
   readonly address: string;
 }
 /** The origins of the open connections to a port. */
 interface OriginsAnswer {
-  /** Each once, however many connections it has. */
+  /** The origins. Each is listed once, however many connections it has. */
   readonly origins: readonly Origin[];
-  /** The node that has dialled them; empty: it has no tunnels. */
+  /** The node that has dialled these connections. It is empty if that node has no tunnels. */
   readonly node: string;
 }
-/** One parameter or result of a function, for people and generators: name, type in words, note. */
+/**
+ * One parameter or result of a function, described for people and generators. It has a name, a type in words, and
+ * a note.
+ */
 interface Parameter {
   readonly name: string;
   readonly type: string;
@@ -2169,104 +2275,113 @@ interface PingAnswer {
 /** The proxies, ordered by name. */
 interface ProxiesAnswer {
   readonly proxies: readonly ProxyLine[];
-  /** Why nginx does not serve them as they are listed; empty: it does. */
+  /** The reason why nginx does not serve the proxies as they are listed. It is empty if nginx does. */
   readonly problem: string;
 }
 /** The settings of a proxy. */
 interface Proxy {
   /** The name of the proxy. */
   readonly name: string;
-  /** Its host names; `*.example.org` too. */
+  /** The host names that the proxy serves. A wildcard such as `*.example.org` is allowed. */
   readonly hosts: readonly string[];
-  /** The services. */
+  /** The services that get the requests. */
   readonly targets: readonly ProxyTarget[];
-  /** It serves this path and those below it. */
+  /** The path that the proxy serves, with all paths below it. */
   readonly path: string;
-  /** The service gets the path without this prefix. */
+  /** Remove the prefix `path` before a request goes to the service. */
   readonly strip: boolean;
-  /** `client` keeps one address at one target. */
+  /** The way in which a target is chosen. With `client`, each visitor's address stays at one target. */
   readonly strategy: "client" | "least_connections" | "round_robin";
-  /** A path that must answer with a status below 400; empty: connecting suffices. */
+  /**
+   * A path that a healthy target answers with a status below 400. By default, a target is healthy if it accepts a
+   * connection.
+   */
   readonly check: string;
-  /** Silence after which a request or WebSocket is cut. */
+  /** The seconds of silence after which a request or WebSocket is closed. */
   readonly timeout_s: number;
-  /** The networks that may use it; empty: all. */
+  /** The networks that may use the proxy. By default, all may. */
   readonly networks: readonly string[];
-  /** Check the certificate of `https` targets. */
+  /** Verify the certificate of `https` targets. */
   readonly verify: boolean;
-  /** The name in that certificate; empty: their host. */
+  /** The name that this certificate must have. By default, the host of the targets. */
   readonly tls_name: string;
-  /** Seconds between the checks of a target; with the default, a lone one at another node is checked once a minute. */
+  /**
+   * The seconds between two checks of a target. With the default, a proxy's only target is checked once a minute if
+   * it is at another node.
+   */
   readonly check_interval_s: number;
-  /** Seconds that one check may take. */
+  /** The seconds that one check may take. */
   readonly check_timeout_s: number;
-  /** So many failed checks in a row take a target out. */
+  /** The number of failed checks in a row after which a target gets no requests. */
   readonly check_failures: number;
-  /** The name that visitors give with the password; empty: they need none. */
+  /** The name that visitors give with the password. If it is empty and no password is set, visitors need no login. */
   readonly user: string;
-  /** The targets speak gRPC. */
+  /** Speak gRPC to the targets. */
   readonly grpc: boolean;
-  /** The service gets its own address in the header `Host`, so its own check of that name keeps nobody out. */
+  /**
+   * Send the service its own address in the header `Host`. The service's own check of that header then keeps nobody
+   * out.
+   */
   readonly rewrite_host: boolean;
 }
 /** One proxy. */
 interface ProxyLine {
   readonly name: string;
-  /** The URLs at which it is served. */
+  /** The URLs at which the proxy is served. */
   readonly urls: readonly string[];
   readonly targets: readonly ProxyTargetLine[];
   readonly traffic: ProxyTraffic;
-  /** The first end of its hosts' certificates, RFC 3339. */
+  /** The earliest time at which a certificate of its hosts expires, in RFC 3339 format. */
   readonly certificate_expires: string;
   readonly entry: Proxy;
 }
 /** A service behind a proxy. */
 interface ProxyTarget {
-  /** The URL of the service as its node sees it, `http(s)://host:port`. */
+  /** The URL of the service as its node sees it, in the form `http(s)://host:port`. */
   readonly url: string;
-  /** The node of the service; its `tunnel.expose` must allow it; empty: this one. */
+  /** The node of the service. Its `tunnel.expose` must allow the service. By default, it is this node. */
   readonly node: string;
-  /** Its share of the requests. */
+  /** The target's share of the requests. */
   readonly weight: number;
 }
 /** A service behind a proxy. */
 interface ProxyTargetInput {
-  /** The URL of the service as its node sees it, `http(s)://host:port`. */
+  /** The URL of the service as its node sees it, in the form `http(s)://host:port`. */
   readonly url: string;
-  /** The node of the service; its `tunnel.expose` must allow it; empty: this one. */
+  /** The node of the service. Its `tunnel.expose` must allow the service. By default, it is this node. */
   readonly node?: string;
-  /** Its share of the requests. Default: 1. */
+  /** The target's share of the requests. Default: 1. */
   readonly weight?: number;
 }
 /** One target. */
 interface ProxyTargetLine {
   readonly node: string;
   readonly url: string;
-  /** `down` after `check_failures` failed checks. */
+  /** The health of the target. It is `down` after `check_failures` failed checks. */
   readonly state: "down" | "up";
   /** The error of the last check. */
   readonly error: string;
   readonly traffic: ProxyTraffic;
-  /** A check has succeeded. Without that, `up` says only that the target gets requests. */
+  /** Whether a check has succeeded. Until then, `up` says only that the target gets requests. */
   readonly has_passed: boolean;
 }
-/** The traffic since the proxy manager has started. */
+/** The traffic since the start of the proxy manager. */
 interface ProxyTraffic {
-  /** Their numbers by the class of their status, such as `2xx`. */
+  /** The number of requests for each class of status, such as `2xx`. */
   readonly requests: Readonly<Record<string, number>>;
-  /** The duration of all of them together, WebSockets apart. */
+  /** The total duration of these requests, without WebSockets. */
   readonly seconds: number;
-  /** The mean of the last second with requests. */
+  /** The mean latency in the last second that had requests. */
   readonly latency_ms: number;
-  /** The last one. */
+  /** The last error. */
   readonly error: string;
 }
 /** The result of a purge. */
 interface PurgeAnswer {
-  /** How many were deleted, or with `dry_run` would be. */
+  /** The number of messages that were deleted, or that would be deleted without `dry_run`. */
   readonly messages: number;
 }
-/** One bounded queue: its target, its content and its limit. */
+/** One bounded queue, with its target, its content and its limit. */
 interface QueueLine {
   readonly name: string;
   readonly bytes: number;
@@ -2280,15 +2395,15 @@ interface QueuesAnswer {
 }
 /** One part of a copy of a group. */
 interface RaftBackupAnswer {
-  /** The number of the copy. It is kept for a minute after the last request. */
+  /** The number of the copy. The copy is kept for a minute after the last request. */
   readonly copy: number;
-  /** The last write that it has. */
+  /** The revision of the last write that the copy has. */
   readonly at: number;
-  /** Bytes that `majula raft restore` reads. */
+  /** The bytes of this part, in the form that `majula raft restore` reads. */
   readonly part: Uint8Array;
   /** The position of the next part. */
   readonly position: number;
-  /** There is one. */
+  /** Whether another part follows. */
   readonly more: boolean;
 }
 /** A key that was set or deleted. */
@@ -2301,47 +2416,50 @@ interface RaftChangeLine {
 /** A group, as one member sees it. */
 interface RaftStatusAnswer {
   readonly group: string;
-  /** The answering member. */
+  /** The node of the answering member. */
   readonly node: string;
-  /** What it is. */
+  /** The state of that member. */
   readonly state: "candidate" | "follower" | "founding" | "joining" | "leader" | "learner" | "stopped";
-  /** The node that leads; empty: none is known. */
+  /** The node that leads. It is empty if no leader is known. */
   readonly leader: string;
   /** The term of the leadership. */
   readonly term: number;
-  /** The last write that it has applied. */
+  /** The revision of the last write that the member has applied. */
   readonly at: number;
-  /** What it stores. */
+  /** The number of keys that the member stores. */
   readonly keys: number;
-  /** What it stores. */
+  /** The size of its keys and values. */
   readonly bytes: number;
-  /** The most that it may store. */
+  /** The limit of that size. */
   readonly limit_bytes: number;
-  /** A hash of all keys and values; members with equal `at` have the same. */
+  /** A hash of all keys and values. Members with the same `at` have the same hash. */
   readonly hash: string;
   readonly members: readonly MemberLine[];
-  /** What keeps the group from working, such as missing members; empty: nothing. */
+  /** The reason why the group does not work, such as missing members. It is empty if the group works. */
   readonly problem: string;
-  /** The same for programs, such as `no_majority`. */
+  /** A code of that problem for programs, such as `no_majority`. */
   readonly problem_kind: string;
-  /** Its file's `peers` are behind, another group has its name, or the majority depends on one machine. */
+  /**
+   * A warning that the `peers` in the member's file are out of date, that another group has the same name, or that
+   * the majority depends on one machine.
+   */
   readonly warning: string;
-  /** The identity of the group's founding. */
+  /** The identity that the group got when it was founded. */
   readonly identity: string;
-  /** The members by its log. */
+  /** The voting members, as the member's log lists them. */
   readonly voters: readonly string[];
-  /** The `peers` of its file. */
+  /** The `peers` in the member's file. */
   readonly configured: readonly string[];
-  /** The settings, as in its file. */
+  /** The setting of this name in the member's file. */
   readonly heartbeat_s: number;
-  /** The settings, as in its file. */
+  /** The setting of this name in the member's file. */
   readonly election_s: number;
-  /** Size of its database. */
+  /** The size of the member's database. */
   readonly file_bytes: number;
-  /** The longest of its last writes to disk. */
+  /** The duration of the slowest of its recent writes to disk. */
   readonly sync_ms: number;
 }
-/** A dead letter that cannot go back. It stays. */
+/** A dead letter that cannot go back. It stays among the dead letters. */
 interface RefusedLetter {
   readonly sequence: number;
   readonly reason: string;
@@ -2349,7 +2467,7 @@ interface RefusedLetter {
 /** The registered nodes, ordered by id. */
 interface RegisteredAnswer {
   readonly nodes: readonly RegisteredLine[];
-  /** How many there are. */
+  /** The total number of nodes. */
   readonly of: number;
   /** The server's public key. */
   readonly key: string;
@@ -2357,77 +2475,77 @@ interface RegisteredAnswer {
 /** One node of a signaling server. */
 interface RegisteredLine {
   readonly node: string;
-  /** `online` or `offline`. */
+  /** The state of the node, `online` or `offline`. */
   readonly state: string;
-  /** RFC 3339. */
+  /** The time at which that state began, in RFC 3339 format. */
   readonly since: string;
   /** The address of its WebSocket. */
   readonly address: string;
-  /** The results of its `netcheck`. */
+  /** The value of this name from the node's `netcheck`. */
   readonly public: string;
-  /** The results of its `netcheck`. */
+  /** The value of this name from the node's `netcheck`. */
   readonly nat: string;
   /** The round trip of that WebSocket. */
   readonly rtt_ms: number;
-  /** The results of its `netcheck`. */
+  /** The value of this name from the node's `netcheck`. */
   readonly loss: number;
-  /** The bytes that it has sent over this connection. */
+  /** The bytes that the node has sent over this connection. */
   readonly relayed_bytes: number;
-  /** The version of Majula that it states. */
+  /** The version of Majula that the node states. */
   readonly version: string;
-  /** The capabilities that it states, such as `forward.1`. */
+  /** The capabilities that the node states, such as `forward.1`. */
   readonly offers: readonly string[];
 }
 /** The result of a removal. */
 interface RemoveAnswer {
-  /** The store, and that of its dead letters. */
+  /** The store, and the store of its dead letters. */
   readonly stores: readonly RemovedStore[];
 }
-/** How far a removal has come. */
+/** The progress of a removal. */
 interface RemoveNodeAnswer {
   /** The removed node. */
   readonly node_id: string;
-  /** Fingerprints of its keys. */
+  /** The fingerprints of its keys. */
   readonly keys: readonly string[];
-  /** Nodes that have stored the removal and enforce it. */
+  /** The nodes that have stored the removal and enforce it. */
   readonly confirmed: readonly string[];
-  /** All other members; they may still accept the node. */
+  /** All other members. They may still accept the node. */
   readonly unconfirmed: readonly string[];
-  /** Those in which it still votes; null: unknown. */
+  /** The Raft groups in which the node still votes. It is null if they are unknown. */
   readonly raft_groups: readonly string[] | null;
-  /** Those of `keys` that were not removed before this request. */
+  /** The entries of `keys` that were not removed before this request. */
   readonly new_keys: readonly string[];
 }
 /** A store that its node no longer offers. */
 interface RemovedStore {
   readonly name: string;
-  /** The path of its SQLite file; empty: it has none, as on JetStream, where the stream stays. */
+  /** The path of its SQLite file. It is empty if the store has no file, as on JetStream, where the stream stays. */
   readonly file: string;
-  /** Its messages that were not consumed; null: they could not be counted. */
+  /** The number of its messages that were not consumed. It is null if they could not be counted. */
   readonly waiting: number | null;
-  /** The file is gone. */
+  /** Whether the file is gone. */
   readonly is_deleted: boolean;
 }
 /** The new certificate of a member. */
 interface RenewAnswer {
-  /** PEM. */
+  /** The certificate of the member, as PEM. */
   readonly certificate: string;
-  /** PEM. */
+  /** The certificate of the authority, as PEM. */
   readonly authority: string;
-  /** A signature over the request and both, by the authority. */
+  /** The authority's signature over the request and both certificates. */
   readonly signature: string;
 }
-/** What this request has done. An error has the first three fields in its detail. */
+/** The result of this request. An error has `moved`, `refused` and `missing` in its detail. */
 interface RetryAnswer {
-  /** Dead letters that are back in their store. */
+  /** The number of dead letters that are back in their store. */
   readonly moved: number;
-  /** Those that cannot go back. */
+  /** The dead letters that cannot go back. */
   readonly refused: readonly RefusedLetter[];
-  /** Sequences of the request that no dead letter has. */
+  /** The requested sequences that no dead letter has. */
   readonly missing: readonly number[];
-  /** The values for the next request; a `start` of 0: none is needed. */
+  /** The value for the next request. If `start` is 0, no further request is needed. */
   readonly start: number;
-  /** The values for the next request; a `start` of 0: none is needed. */
+  /** The value for the next request. If `start` is 0, no further request is needed. */
   readonly last: number;
 }
 /** One revision. */
@@ -2435,7 +2553,7 @@ interface Revision {
   readonly revision: number;
   readonly at: string;
   readonly who: string;
-  /** `file`, `api`, `rollback`. */
+  /** The origin of the revision, which is `file`, `api` or `rollback`. */
   readonly source: string;
 }
 /** The stored revisions, the newest first. */
@@ -2457,62 +2575,68 @@ interface RevokedToken {
   readonly last_used: string;
   readonly state: string;
   /**
-   * What stays: proxies, entries of the configuration and tokens that it has stored, and what it has started at
-   * other nodes.
+   * The things that outlast the token. These are the proxies, configuration entries and tokens that it has stored,
+   * and everything that it has started at other nodes.
    */
   readonly kept: readonly string[];
-  /** Roles that did not confirm in time that they have ended what it had started; they do so when they are back. */
+  /**
+   * The roles that did not confirm in time that they have ended what the token had started. They end it when they
+   * are back.
+   */
   readonly unconfirmed: readonly string[];
-  /** Why the revocation is not on disk; empty: it is. Until the disk takes it, a restart of the node would undo it. */
+  /**
+   * The reason why the revocation is not on disk. Until it is, a restart of the node would undo it. The field is
+   * empty if the revocation is stored.
+   */
   readonly not_stored: string;
 }
 /** One role, as its supervisor sees it. */
 interface RoleLine {
   readonly role: string;
-  /** `starting`, `running`, `waiting`, `quarantined`, `stopping`, `stopped`. */
+  /** One of `starting`, `running`, `waiting`, `quarantined`, `stopping` and `stopped`. */
   readonly state: string;
   readonly pid: number;
   readonly restarts: number;
-  /** Why it ended last. */
+  /** The reason why the role last ended. */
   readonly last_exit: string;
-  /** Its own figures. */
+  /** The figures that the role reports. */
   readonly statistics: Readonly<Record<string, number | string>>;
   readonly supervisor: string;
-  /** False if its supervisor does not respond. */
+  /** Whether this line is current. It is false if the role's supervisor does not respond. */
   readonly is_fresh: boolean;
   readonly address: string;
   readonly incarnation: number;
-  /** Seconds, negative if it does not run. */
+  /** The seconds for which the role has been running. It is negative if the role does not run. */
   readonly up_s: number;
   readonly silent_s: number;
-  /** Seconds, negative if no restart is planned. */
+  /** The seconds until its restart. It is negative if no restart is planned. */
   readonly retry_in_s: number;
-  /** The last 8, newest first. */
+  /** Its last 8 deaths, the newest first. */
   readonly deaths: readonly Ending[];
-  /** Bytes that wait for other roles. */
+  /** The bytes that wait for each other role. */
   readonly queues: Readonly<Record<string, number>>;
-  /** What it reports itself. */
+  /** The findings that the role itself reports. */
   readonly findings: readonly Finding[];
-  /** How many of `restarts` a changed setting has caused; they are no faults. */
+  /** The number of `restarts` that a changed setting has caused. They are not faults. */
   readonly planned_restarts: number;
-  /** The last 8 of these, newest first. */
+  /** The last 8 stops for a changed setting, the newest first. */
   readonly planned_stops: readonly Ending[];
-  /** It stops or starts because a setting has changed. */
+  /** Whether the role is stopping or starting because a setting has changed. */
   readonly is_changing: boolean;
 }
-/** How frames go to one node. */
+/** The route of frames to one node. */
 interface RouteLine {
   readonly destination: string;
-  /** The neighbour that gets them. */
+  /** The neighbour that gets the frames. */
   readonly next_hop: string;
-  /** The channel of the link to it. */
+  /** The channel of the link to that neighbour. */
   readonly channel: string;
   readonly hops: number;
-  /** Milliseconds and weights together. */
+  /** The cost of the path, which combines milliseconds and weights. */
   readonly cost: number;
-  /** Every node on the way, both ends included. */
+  /** Every node on the path, including both ends. */
   readonly path: readonly string[];
-  /** How often the path lost a link that it went over. */
+  /** The number of times that the path has lost one of its links. */
   readonly losses: number;
 }
 /** The routes, ordered by destination. Nodes that cannot be reached have no route. */
@@ -2522,13 +2646,13 @@ interface RoutesAnswer {
 /** One page of keys with their values, ordered by the bytes of the keys. */
 interface ScanAnswer {
   readonly keys: readonly KeyLine[];
-  /** There are further keys; ask again with this `at`, `after` the last one. */
+  /** Whether further keys follow. To get them, ask again with this `at`, and with the last key as `after`. */
   readonly more: boolean;
   /** The revision at which the keys had these values. */
   readonly at: number;
   /** The age of the member's copy, as in the answer of `raft.get`. */
   readonly age_s: number;
-  /** Names the count of revisions, as in the answer of `raft.changes`. */
+  /** The name of this numbering of revisions, as in the answer of `raft.changes`. */
   readonly origin: string;
 }
 /** One schedule of a queue, as it is configured. */
@@ -2538,8 +2662,8 @@ interface ScheduleLine {
   readonly timezone: string;
   readonly topic: string;
   /**
-   * When its next job is due, by RFC 3339 with the offset of its time zone. It is in the past while the store
-   * refuses that job; empty: the store does not work, or the clock is not set.
+   * The time at which its next job is due, in RFC 3339 format with the offset of its time zone. It is in the past
+   * while the store refuses that job. It is empty if the store does not work, or if the clock is not set.
    */
   readonly next_time: string;
 }
@@ -2556,46 +2680,49 @@ interface Service {
 /** The functions that can be called now, ordered by provider and name. */
 interface ServicesAnswer {
   readonly services: readonly Service[];
-  /** Their number without `offset` and `limit`. */
+  /** The total number of these functions, regardless of `offset` and `limit`. */
   readonly of: number;
 }
 /** An entry of `files`. */
 interface SharedLine {
   readonly path: string;
-  /** Files may be copied into it. */
+  /** Whether files may be copied into the folder. */
   readonly write: boolean;
-  /** The nodes that may use it. */
+  /** The nodes that may use the folder. */
   readonly nodes: readonly string[];
 }
 /** The result of setting or removing a site. */
 interface SiteChange {
-  /** `host:port` of a service that was exposed for the site, and that no proxy uses now. */
+  /** The `host:port` of a service that was exposed for the site, and that no proxy uses now. */
   readonly unused: string;
 }
-/** How a service treats the name of its site. */
+/** The reaction of a service to the name of its site. */
 interface SiteCheck {
-  /** A path that it refuses to visitors, but not under another name; empty: none was found. */
+  /**
+   * A path that the service refuses to visitors, but serves under another name. It is empty if no such path was
+   * found.
+   */
   readonly refused_path: string;
-  /** The status of that refusal; 0: it closes the connection. */
+  /** The HTTP status of that refusal. It is 0 if the service closes the connection. */
   readonly status: number;
-  /** Why the service could not be tried. */
+  /** The reason why the service could not be tried. */
   readonly error: string;
-  /** It is `rewrite_host` that causes the refusal. */
+  /** Whether `rewrite_host` causes the refusal. */
   readonly needs_public_name: boolean;
 }
 /** One site. */
 interface SiteLine {
-  /** The URL at which it is served now. */
+  /** The URL at which the site is served now. */
   readonly url: string;
   /** The name with which visitors log in. */
   readonly user: string;
-  /** Why its service gets no requests. */
+  /** The reason why its service gets no requests. */
   readonly service_error: string;
-  /** Its state; empty: there is none. */
+  /** The state of its certificate. It is empty if the site has no certificate. */
   readonly certificate: string;
-  /** The last one. */
+  /** The last error of its certificate. */
   readonly certificate_error: string;
-  /** Why nginx does not serve the site. */
+  /** The reason why nginx does not serve the site. */
   readonly problem: string;
 }
 /** A client that does not read fast enough, with the bytes that wait for it and the number of dropped messages. */
@@ -2623,45 +2750,45 @@ interface StacksAnswer {
 }
 /** One part of a copy of a store's file. */
 interface StoreBackupAnswer {
-  /** The number of the copy. It is kept for a minute after the last request. */
+  /** The number of the copy. The copy is kept for a minute after the last request. */
   readonly copy: number;
   /** The bytes of the file from `position` on. */
   readonly part: Uint8Array;
-  /** The size of the whole file. */
+  /** The size of the whole file, in bytes. */
   readonly size: number;
-  /** How many the file has. */
+  /** The number of messages in the file. */
   readonly messages: number;
 }
 /** One store that this node offers. */
 interface StoreLine {
   readonly name: string;
   readonly kind: "log" | "queue";
-  /** `sqlite` or `nats`. */
+  /** The engine, `sqlite` or `nats`. */
   readonly engine: string;
-  /** What it keeps. */
+  /** The number of messages that the store keeps. */
   readonly messages: number;
-  /** What it keeps. */
+  /** The size of these messages. */
   readonly bytes: number;
   readonly max_bytes: number;
-  /** The sequence number of the newest message ever stored. */
+  /** The sequence of the newest message that was ever stored. */
   readonly last_sequence: number;
-  /** Age of the oldest message that it keeps; a delayed one counts from when it is due. */
+  /** The age of the oldest message that the store keeps, in seconds. A delayed message counts from when it is due. */
   readonly oldest_s: number;
   readonly consumers: readonly ConsumerLine[];
-  /** Why it does not work as configured; empty: it does. */
+  /** The reason why the store does not work as configured. It is empty if the store works. */
   readonly problem: string;
-  /** Messages that it has deleted for size or age before they were consumed. */
+  /** The number of messages that were deleted for size or age before they were consumed. */
   readonly unread_deleted: number;
-  /** `problem`, and where its limits stop or delete messages. */
+  /** The findings of the store. They include `problem`, and the limits that stop or delete messages. */
   readonly findings: readonly Finding[];
-  /** Its messages with a delay that were not delivered yet. */
+  /** The number of messages with a delay that were not delivered yet. */
   readonly delayed: number;
-  /** Only the programs of its node reach it. */
+  /** Whether only the programs of its node can reach the store. */
   readonly local: boolean;
-  /** They add jobs at set times. */
+  /** The schedules that add jobs at set times. */
   readonly schedules: readonly ScheduleLine[];
 }
-/** The stores that this node offers, by name. */
+/** The stores that this node offers, ordered by name. */
 interface StoresAnswer {
   readonly stores: readonly StoreLine[];
 }
@@ -2687,30 +2814,36 @@ interface TaskLine {
 interface TasksAnswer {
   readonly role: string;
   readonly tasks: readonly TaskLine[];
-  /** How many there are. */
+  /** The total number of tasks. */
   readonly of: number;
 }
 /** The state of a node, its roles and its problems. */
 interface TelemetryStatusAnswer {
   readonly node: string;
   readonly version: string;
-  /** `starting`, `serving`, `degraded` (a role is in quarantine), `recovering`, `draining`, `stopping`. */
+  /**
+   * One of `starting`, `serving`, `degraded`, `recovering`, `draining` and `stopping`. It is `degraded` while a role
+   * is in quarantine.
+   */
   readonly state: string;
   readonly uptime_s: number;
   readonly roles: readonly RoleLine[];
-  /** Listeners without the protection that they could have. */
+  /** The listeners that lack a protection that they could have. */
   readonly insecure: readonly string[];
-  /** Those that do not read fast enough, at most 64 of each. */
+  /** The clients that do not read fast enough, at most 64. */
   readonly slow_clients: readonly SlowClient[];
-  /** The nodes with a link to this one. */
+  /** The nodes that have a link to this one. */
   readonly peers: readonly string[];
-  /** Those that do not read fast enough, at most 64 of each. */
+  /** The linked nodes that do not read fast enough, at most 64. */
   readonly slow_peers: readonly SlowPeer[];
-  /** The problems among them as one text, also while the node is `serving`; empty: it is healthy. */
+  /**
+   * The problems among the findings, as one text. The node may have problems while it is `serving`. The text is
+   * empty if the node is healthy.
+   */
   readonly problem: string;
-  /** The others, as texts. */
+  /** The other findings, as texts. */
   readonly warnings: readonly string[];
-  /** Everything that is wrong, the gravest first. */
+  /** Everything that is wrong, the most severe first. */
   readonly findings: readonly Finding[];
 }
 /** The new token. */
@@ -2721,77 +2854,81 @@ interface TokenCreateAnswer {
 }
 /** A token without its secret. */
 interface TokenLine {
-  /** Its name in lists, logs and the audit. */
+  /** The name of the token in lists, logs and the audit. */
   readonly id: string;
   readonly note: string;
-  /** `verb:pattern`, with a leading `-` to deny; deny has priority. */
+  /** Its rights, each written as `verb:pattern`. A leading `-` denies, and a denial has priority. */
   readonly scopes: readonly string[];
-  /** Patterns of the client ids that its sessions may use. */
+  /** The patterns of the client ids that its sessions may use. */
   readonly clients: readonly string[];
   readonly created: string;
   readonly created_by: string;
-  /** RFC 3339, empty: never. */
+  /** The time at which it expires, in RFC 3339 format. It is empty if the token never expires. */
   readonly expires: string;
-  /** It is valid for one session only. */
+  /** Whether the token is valid for one session only. */
   readonly single_use: boolean;
-  /** Limits for all its sessions together; 0: no limit of its own. */
+  /** The limit for all its sessions together. It is 0 if the token has no limit of its own. */
   readonly messages_per_s: number;
-  /** Limits for all its sessions together; 0: no limit of its own. */
+  /** The limit for all its sessions together. It is 0 if the token has no limit of its own. */
   readonly bytes_per_s: number;
   readonly last_used: string;
-  /** `active`, `expired`, `revoked`, `used`. */
+  /** One of `active`, `expired`, `revoked` and `used`. */
   readonly state: string;
 }
-/** The tokens: those that the configuration declares, then the others by time of creation. */
+/**
+ * The tokens. Those that the configuration declares come first, and the others follow in the order of their
+ * creation.
+ */
 interface TokensAnswer {
   readonly tokens: readonly TokenLine[];
   readonly of: number;
 }
-/** A topic or pattern that somebody subscribes to, or that has a retained value. */
+/** A topic or pattern that has a subscriber or a retained value. */
 interface TopicLine {
   readonly topic: string;
   readonly pattern: boolean;
-  /** Gateways of this node that have subscribers. */
+  /** The gateways of this node that have subscribers. */
   readonly subscribers: readonly string[];
   /** Its queue groups. */
   readonly queues: readonly string[];
-  /** The size of its retained value, 0: none. */
+  /** The size of its retained value. It is 0 if the topic has no retained value. */
   readonly retained_bytes: number;
-  /** Other nodes that have subscribers. */
+  /** The other nodes that have subscribers. */
   readonly nodes: readonly string[];
 }
-/** The topics and patterns, ordered by topic; `of` is how many there are. */
+/** The topics and patterns, ordered by topic. */
 interface TopicsAnswer {
   readonly topics: readonly TopicLine[];
+  /** The total number of topics and patterns. */
   readonly of: number;
 }
 /** The path to a node, with its times. */
 interface TraceAnswer {
   readonly target: string;
   readonly rtt_ms: number;
-  /** Every node in order, the one that asked first. */
+  /** Every node on the path in order, beginning with the node that asked. */
   readonly hops: readonly TraceHop[];
-  /** The nodes of the way back, where it was another one. */
+  /** The nodes of the return path, if that was a different one. */
   readonly back: readonly string[];
 }
-/** One node on the way. */
+/** One node on the path. */
 interface TraceHop {
   readonly node: string;
   /**
-   * The time from the first node to this one and back; of a node on the way it is taken from two stamps of its own
-   * clock, so that no two clocks have to agree.
+   * The time from the first node to this one and back. For an intermediate node, it is computed from two timestamps
+   * of that node's own clock, so no two clocks have to agree.
    */
   readonly rtt_ms: number;
 }
-/** What a dry run would do. */
+/** One change that a dry run has found. */
 interface TransferChangeLine {
-  /** The path, from the source's name on. */
+  /** The path, beginning with the name of the source. */
   readonly path: string;
-  /** `file`, `folder` or `link`. */
+  /** One of `file`, `folder` and `link`. */
   readonly kind: string;
-  /** `create`, `replace`, or `update` for only mode or time. */
+  /** One of `create`, `replace` and `update`. An update changes only the mode or the time. */
   readonly action: string;
-  /** Bytes to send. */
+  /** The number of bytes to send. */
   readonly size: number;
 }
 /** One transfer. */
@@ -2801,44 +2938,44 @@ interface TransferLine {
   readonly peer: string;
   readonly local_path: string;
   readonly remote_path: string;
-  /** `queued`: eight others run; `waiting`: it has broken off, and goes on by itself. */
+  /**
+   * The state of the transfer. It is `queued` while eight others run. It is `waiting` after an interruption, and
+   * then continues by itself.
+   */
   readonly state: "cancelled" | "done" | "failed" | "queued" | "running" | "waiting";
-  /** Done so far, of `total_bytes` and `total_files`. */
+  /** The bytes that are done so far, out of `total_bytes`. */
   readonly bytes: number;
   readonly total_bytes: number;
-  /** Done so far, of `total_bytes` and `total_files`. */
+  /** The files that are done so far, out of `total_files`. */
   readonly files: number;
   readonly total_files: number;
-  /** Files that the target had already. */
+  /** The number of files that the target had already. */
   readonly skipped: number;
-  /** How many things the copy lacks. */
+  /** The number of things that the copy lacks. */
   readonly left_out: number;
   readonly bytes_per_s: number;
-  /** At the present rate; negative: not known. */
+  /** The seconds that remain at the present rate. It is negative if that is unknown. */
   readonly left_s: number;
-  /** Why it has failed or is waiting. */
+  /** The reason why the transfer has failed or is waiting. */
   readonly error: string;
-  /** Why it has failed or is waiting. */
+  /** The error code of that reason. */
   readonly code: string;
-  /** RFC 3339. */
+  /** The time at which the transfer started, in RFC 3339 format. */
   readonly started: string;
-  /** How many the copy has. */
+  /** The number of folders in the copy. */
   readonly folders: number;
-  /** How many the copy has. */
+  /** The number of links in the copy. */
   readonly links: number;
   /**
-   * The first 1,000 of `left_out` and of `total_changes`; only for a transfer that has ended and is asked for by its
-   * id.
+   * The first 1,000 things that `left_out` counts. They are listed only for a transfer that has ended and is
+   * requested by its id.
    */
   readonly omissions: readonly OmissionLine[];
-  /** Nothing is changed. */
+  /** Whether this is a dry run, which changes nothing. */
   readonly dry_run: boolean;
-  /** How many changes a dry run has found. */
+  /** The number of changes that a dry run has found. */
   readonly total_changes: number;
-  /**
-   * The first 1,000 of `left_out` and of `total_changes`; only for a transfer that has ended and is asked for by its
-   * id.
-   */
+  /** The first 1,000 changes that `total_changes` counts. They are listed under the same condition as `omissions`. */
   readonly changes: readonly TransferChangeLine[];
 }
 /** The transfers, the oldest first. Of those that have ended, the last 100 are kept. */
@@ -2848,8 +2985,8 @@ interface TransfersAnswer {
 /** The result of connecting to a tunnel's service. */
 interface TunnelCheckAnswer {
   /**
-   * The reason why the service cannot be reached; empty: it can. With `protocol: udp` that only means that nobody
-   * has refused a datagram.
+   * The reason why the service cannot be reached. It is empty if the service can be reached. For UDP, that means
+   * only that nobody has refused a datagram.
    */
   readonly error: string;
   readonly protocol: "tcp" | "udp";
@@ -2857,36 +2994,45 @@ interface TunnelCheckAnswer {
 /** One tunnel of the node. */
 interface TunnelLine {
   readonly name: string;
-  /** Where programs connect to it. */
+  /** The address at which programs connect to the tunnel. */
   readonly listen: string;
   /** The node that connects to the service. */
   readonly node: string;
-  /** Address of the service. */
+  /** The address of the service. */
   readonly target: string;
-  /** How many are open. */
+  /** The number of open connections. */
   readonly connections: number;
-  /** Connections since the tunnel actor has started. */
+  /** The number of connections since the start of the tunnel actor. */
   readonly opened: number;
-  /** Bytes since then, to and from the service. */
+  /** The bytes that were sent to the service since that start. */
   readonly sent_bytes: number;
-  /** Bytes since then, to and from the service. */
+  /** The bytes that were received from the service since that start. */
   readonly received_bytes: number;
-  /** Why `node` is unreachable, else why the last failed connection failed. */
+  /** The reason why `node` is unreachable, or else the reason of the last failed connection. */
   readonly error: string;
-  /** `tcp`, or `udp`, where each client counts as a connection until it was silent for a minute. */
+  /**
+   * The protocol, `tcp` or `udp`. With UDP, each client counts as a connection until it has been silent for a
+   * minute.
+   */
   readonly protocol: "tcp" | "udp";
-  /** Another node that listens, which also counts the clients of a UDP service; empty: this one. */
+  /**
+   * The node that listens, if that is another one. That node also counts the clients of a UDP service. The field is
+   * empty if this node listens.
+   */
   readonly at: string;
-  /** `listening`, or `waiting` for its port or for the node `at`; then `error` gives the reason. */
+  /**
+   * The state of the tunnel. It is `listening`, or it is `waiting` for its port or for the node `at`. While it
+   * waits, `error` gives the reason.
+   */
   readonly state: "listening" | "waiting";
 }
 /** The temporary tunnel. */
 interface TunnelOpenAnswer {
-  /** Where the tunnel listens, `host:port`. */
+  /** The address at which the tunnel listens, as `host:port`. */
   readonly listen: string;
   /** The name of the tunnel, for `tunnels.remove`. */
   readonly name: string;
-  /** What `check` has found. */
+  /** The problem that `check` has found. */
   readonly warning: string;
 }
 /** The tunnels in the order of the file, then temporary ones. */
@@ -2898,25 +3044,31 @@ interface UnconfirmedMember {
   readonly node: string;
   /** The fingerprint of its key. */
   readonly fingerprint: string;
-  /** RFC 3339, of the last certificate that the authority knows. */
+  /** The time at which its last certificate expires, as far as the authority knows, in RFC 3339 format. */
   readonly certificate_expires: string;
 }
 /** An explanation of how one node reaches another. */
 interface WhyAnswer {
   readonly is_reachable: boolean;
-  /** Every node on the way; empty: there is none. */
+  /** Every node on the path. The list is empty if there is no path. */
   readonly path: readonly string[];
-  /** Sentences for people: the path, or what is missing, why, and how to mend it. */
+  /** Sentences for people. They describe the path, or say what is missing, why, and how to repair it. */
   readonly words: readonly string[];
 }
 /** The result of a write. */
 interface WriteAnswer {
   /** The revision of this write. */
   readonly revision: number;
-  /** How many voting members are known to have it on disk, of how many: `2/3`. */
+  /**
+   * The number of voting members that are known to have the write on disk, and the number of all voters, such as
+   * `2/3`.
+   */
   readonly durable: string;
-  /** How many keys of a prefix it has deleted. */
+  /** The number of keys with the prefix that this write has deleted. */
   readonly deleted?: number | null;
-  /** Keys of the prefix are left, as one write deletes 5,000 at most; send another. */
+  /**
+   * Whether keys with the prefix are left, because one write deletes 5,000 at most. Send another write to delete
+   * them.
+   */
   readonly more?: boolean | null;
 }
