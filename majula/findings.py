@@ -103,13 +103,13 @@ DISK_FULL: Final = _declare(
     "disk_full",
     "problem",
     "A disk that the node writes to has no inode left, or less than 1 MiB and less than 1 % free.",
-    "Free space on that disk.",
+    "Free up space on that disk.",
 )
 DISK_NEARLY_FULL: Final = _declare(
     "disk_nearly_full",
     "warning",
     "A disk that the node writes to has less than 5 GiB and less than 10 % free, or less than 1 % of its inodes.",
-    "Free space on that disk, or lower `max_bytes` of stores.",
+    "Free up space on that disk, or lower `max_bytes` of stores.",
 )
 DISK_STALLED: Final = _declare(
     "disk_stalled",
@@ -159,7 +159,7 @@ AUDIT_NOT_STORED: Final = _declare(
     "audit_not_stored",
     "problem",
     "Audit entries or revocations cannot be written to disk. They wait in memory, and a restart loses them.",
-    "Free space in the data directory, or repair its disk, before the node restarts.",
+    "Free up space in the data directory, or repair its disk, before the node restarts.",
 )
 REVOCATIONS: Final = "revocations"
 """The subject of that finding while more than entries of the audit wait."""
@@ -275,7 +275,7 @@ REMOVALS_NOT_STORED: Final = _declare(
     "removals_not_stored",
     "problem",
     "The removal of a node is enforced, but cannot be written to disk.",
-    "Free space in the data directory before the node restarts.",
+    "Free up space in the data directory before the node restarts.",
 )
 DUPLICATE_KEY: Final = _declare(
     "duplicate_key",
@@ -327,7 +327,7 @@ TRANSFER_WAITING: Final = _declare(
     "transfer_waiting",
     "problem",
     "A file transfer waits for space on a disk.",
-    "Free space at its target, or cancel it.",
+    "Free up space at its target, or cancel it.",
 )
 NGINX_FAILING: Final = _declare(
     "nginx_failing",
