@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from majula.kcp.conversation import Conversation
 from majula.kcp.segments import DATAGRAM_BYTES, MASK
+from tests.clocks import Progress
 from tests.netns.path import Impairment, Path
 from tests.simulation.network import SimulationFailure
 from tests.simulation.node import Outcome, Plan
@@ -87,7 +88,9 @@ class Pair:
             assert source.conversation.sender.is_done, f"{source.name} still waits for acknowledgements"
 
     def _run_until(self, until: float) -> None:
+        progress = Progress()
         while self.steps != self.last_step:
+            progress.check(self.now)
             a_at, b_at = self.a.next_at(self.b.path), self.b.next_at(self.a.path)
             at, end, other = (a_at, self.a, self.b) if a_at <= b_at else (b_at, self.b, self.a)
             if at > until:

@@ -33,6 +33,7 @@ from majula.tables.effects import CompleteVersion
 from majula.tables.mesh import mesh_key, split_mesh_key
 from majula.wire.frames import PREFIX_BYTES, FrameReader
 from majula.wire.mesh import HOPS, LIFE_BITS, decode_forward_header, life, read_forward
+from tests.clocks import Progress
 
 from .correspondence import TABLES, Gateway, Stream
 
@@ -267,8 +268,10 @@ class World:
 
     def run(self, until: float) -> None:
         events = self._events
+        progress = Progress()
         while events and events[0][0] <= until:
             self.now, _, action = heapq.heappop(events)
+            progress.check(self.now)
             self.steps += 1
             action()
         self.now = until

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from majula.messages.base import Message, decode, encode
+from tests.clocks import Progress
 
 
 class SimulationFailure(AssertionError):
@@ -61,6 +62,7 @@ class Network:
         self.log = trace
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._order = 0
+        self._progress = Progress()
         self._ways: dict[tuple[str, str], _Way] = {}
         self._receivers: dict[str, Callable[[Message, str], None]] = {}
         self._writable: dict[str, Callable[[str], None]] = {}
@@ -80,6 +82,7 @@ class Network:
         if not self._events:
             return False
         self.now, _, action = heapq.heappop(self._events)
+        self._progress.check(self.now)
         self.steps += 1
         action()
         return True

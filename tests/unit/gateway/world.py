@@ -25,6 +25,7 @@ from majula.tables.gathering import MeshMerge
 from majula.topics.interest import SUBSCRIPTIONS, InterestMerge
 from majula.wire.frames import PREFIX_BYTES, FrameReader, decode_header, encode_frame, encode_run, split_run
 from majula.wire.headers import AnyHeader, Header, Publish
+from tests.clocks import Progress
 
 WALL = 1_700_000_000.0
 Frame = tuple[AnyHeader, bytes]
@@ -88,8 +89,9 @@ class Node:
         if self.settle_all is not None:
             self.settle_all()
             return
+        progress = Progress()
         while self.turn():
-            pass
+            progress.check(self.now)
 
     def turn(self) -> bool:
         """Turn each loop once. False: nothing was done."""

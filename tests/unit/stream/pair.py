@@ -8,6 +8,7 @@ from majula.stream import Closed, Event, Opened, Outgoing, PeerEnded, Received, 
 from majula.wire.frames import PREFIX_BYTES, encode_frame, find_frames
 from majula.wire.headers import Header
 from majula.wire.streams import AnyStreamHeader, decode_stream_header
+from tests.clocks import Progress
 
 
 class End:
@@ -74,8 +75,9 @@ class Pair:
 
     def settle(self) -> None:
         """Carry frames until none is left, at the same moment."""
+        progress = Progress()
         while self.step():
-            pass
+            progress.check(self.now)
 
     def step(self) -> bool:
         """Carry what both ends have to say now."""
@@ -93,7 +95,9 @@ class Pair:
         """Let time pass."""
         until = self.now + seconds
         self.settle()
+        progress = Progress()
         while True:
+            progress.check(self.now)
             following = min(end.streams.next_deadline() for end in (self.a, self.b))
             if following > until:
                 break

@@ -9,6 +9,7 @@ from majula.tables.effects import Acknowledged, Changed, Effect, Send, Unacknowl
 from majula.tables.exchange import TableExchange
 from majula.tables.gathering import Changes
 from majula.tables.publisher import TablePublisher
+from tests.clocks import Progress
 
 
 class Names:
@@ -94,7 +95,9 @@ class Office:
     def tick(self, seconds: float) -> None:
         """Time passes; timers fire at their deadlines."""
         end = self.now + seconds
+        progress = Progress()
         while True:
+            progress.check(self.now)
             role, exchange = min(self.actors.items(), key=lambda entry: entry[1].next_deadline())
             if exchange.next_deadline() > end:
                 break
