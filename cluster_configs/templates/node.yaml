@@ -326,8 +326,7 @@ majula_servers:
 ##       `*`. Default: all.
 #    - nodes: ["*"]
 ##       Allowed scopes, written as `verb:pattern` like those of tokens. A rule grants `raft` and `elect` only if
-##       it names them. Type: list of scope. Default: `publish:*`, `subscribe:*`, `call:*`, `register:*`,
-##       `send:*`, `observe:*`.
+##       it names them. Type: list of scope.
 #      allow: ["publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*"]
 ##       Denied scopes. They override `allow`. They also block what the other nodes offer under these names, such
 ##       as functions. Type: list of scope.

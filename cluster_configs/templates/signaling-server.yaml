@@ -97,7 +97,7 @@ network:
 ##   `true`, `false`.
 #  enable_cors: true
 ##   This key has no effect. It is accepted so that configuration files of Majula for Go still load. Type: list
-##   of text. Default: `*`.
+##   of text.
 #  allowed_origins: ["*"]
 ##   Whether attempts to register are limited. Type: `true`, `false`.
 #  enable_rate_limit: true

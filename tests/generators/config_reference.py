@@ -135,4 +135,6 @@ def _default(field: inspect.Field, extra: dict[str, Any]) -> str:
         return shown_number(value)
     if isinstance(value, str):
         return f"`{value}`" if value else "none"
+    if isinstance(value, tuple) and value and all(isinstance(item, str) for item in value):
+        return ", ".join(f"`{item}`" for item in value)
     return "none" if value == () or field.default_factory is dict else "as below"

@@ -431,7 +431,6 @@ class RemoteRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         meta(
             "Allowed scopes, written as `verb:pattern` like those of tokens. A rule grants `raft` and `elect` only if it names"
             " them.",
-            shown="`publish:*`, `subscribe:*`, `call:*`, `register:*`, `send:*`, `observe:*`",
         ),
     ] = ("publish:*", "subscribe:*", "call:*", "register:*", "send:*", "observe:*")
     deny: Annotated[

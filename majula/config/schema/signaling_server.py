@@ -129,7 +129,7 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Rate limits."""
 
     enable_cors: Annotated[bool, meta(_NO_EFFECT)] = True
-    allowed_origins: Annotated[tuple[Annotated[str, meta("", "any_origin")], ...], meta(_NO_EFFECT, shown="`*`")] = ("*",)
+    allowed_origins: Annotated[tuple[Annotated[str, meta("", "any_origin")], ...], meta(_NO_EFFECT)] = ("*",)
     enable_rate_limit: Annotated[bool, meta("Whether attempts to register are limited.")] = True
     max_requests_per_minute: Annotated[
         int, meta("Maximum number of attempts to register that one IP address may make per minute.", ge=1, le=1_000_000)
