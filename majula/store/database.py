@@ -38,7 +38,7 @@ class Database:
         self._open: tuple[sqlite3.Connection, Tables] | None = None
         self._failure: MajulaError | None = None
         self._stamp: tuple[int, int] | None = None
-        self._ahead_s = 0.0  # the store's clock, of the steady one
+        self._ahead_s = 0.0  # The offset of the store's clock from the monotonic clock.
         self._saved_at: tuple[str, float] | None = None  # the file that `_ahead_s` is for, and its time
         self._copy: Copy | None = None
         self._takes_writes = False  # else deferred changes would be undone again and again
