@@ -49,6 +49,12 @@ class Opened:
     def scan(self, scan, message_bytes=1 << 20):
         return self.ask(lambda tables: tables.scan(scan, message_bytes))
 
+    def contents(self):
+        return self.ask(Tables.contents)
+
+    def tidy(self):
+        self.database.tidy(self.clocks[0])
+
     def purge(self):
         while self.ask(lambda tables: tables.purge(tables.totals.last)):
             pass
@@ -90,6 +96,13 @@ DAMAGE = {
     "changed consumer": sql_edit("UPDATE about SET data = x'920980' WHERE name = 'c'"),
     "missing table": sql_edit("DROP TABLE about"),
 }
+
+
+def rows_of(store, query):
+    """The result of a query on the file of a store, which is closed for that."""
+    store.database.close()
+    with closing(sqlite3.connect(store.path)) as file:
+        return file.execute(query).fetchall()
 
 
 def unread(store):

@@ -131,6 +131,56 @@ def test_delivery_that_was_settled_at_another_node_is_not_counted():
     assert queue.after(340, unsettled=1).startswith("1 job is due")
 
 
+def test_job_of_a_dead_worker_counts_from_the_end_of_its_lease_also_if_the_worker_has_renewed_it():
+    queue = Queue(engine="nats", ack_s=30)
+    queue.fetch(1)
+    queue.after(20, unsettled=1)
+    queue.settle("working", "1.1")
+    assert not queue.after(329, unsettled=1)
+    assert queue.after(4, unsettled=1)
+
+
+def test_job_that_is_fetched_after_an_empty_fetch_counts_when_its_lease_ends():
+    queue = Queue(engine="nats")
+    queue.fetch()
+    queue.fetch(1)
+    assert queue.after(340, unsettled=1)
+
+
+def test_verdict_on_a_job_that_was_fetched_at_another_node_is_work_and_leaves_no_due_time():
+    queue = Queue(engine="nats")
+    assert queue.after(301, due=1)
+    queue.settle("retry", "7.1")
+    assert not queue.after(340, unsettled=1)
+
+
+def test_work_at_another_node_ends_the_warning():
+    queue = Queue(engine="nats")
+    assert queue.after(301, due=5)
+    assert not queue.after(1, due=5, activity="later")
+    assert not queue.after(299, due=5, activity="later")
+    assert queue.after(1, due=5, activity="later")
+
+
+def test_delivery_that_shows_right_after_a_fetch_of_this_node_outdates_none_of_its_retries():
+    queue = Queue(engine="nats")
+    queue.after(10)
+    queue.fetch(1)
+    queue.settle("retry", "1.1")
+    assert queue.after(340, unsettled=1, deliveries=1)
+
+
+@pytest.mark.parametrize(("engine", "unsettled"), [("nats", 0), ("sqlite", 1)])
+def test_due_jobs_count_at_once_if_the_engine_shows_that_no_lease_runs(engine, unsettled):
+    assert Queue(engine=engine, ack_s=1_000).after(301, due=5, unsettled=unsettled)
+
+
+def test_new_and_unsettled_jobs_are_all_due_after_the_longest_pause():
+    queue = Queue(engine="nats")
+    queue.after(340, due=5, unsettled=2)
+    assert queue.after(LONGEST_RETRY_S, step_s=LONGEST_RETRY_S, due=5, unsettled=2).startswith("7 jobs")
+
+
 # --- new jobs behind retries
 
 
@@ -168,3 +218,20 @@ def test_few_retries_or_an_empty_backlog_are_no_starvation():
     assert not starved(queue, 900, retries_per_s=0.01)
     starved(queue, 1, new_per_s=5_000)
     assert not starved(queue, 900, retries_per_s=4)
+
+
+def test_starvation_is_counted_anew_for_a_new_consumer():
+    queue = Queue(engine="nats")
+    assert starved(queue, 1_000, retries_per_s=4)
+    last, due, _ = queue.figures
+    queue.figures = last, due, 0
+    assert not starved(queue, 2_000, retries_per_s=0)
+    assert not starved(queue, 299, retries_per_s=4)
+    assert starved(queue, 2, retries_per_s=4)
+
+
+def test_retries_count_only_from_when_a_new_job_waits_behind_them():
+    queue = Queue(engine="nats")
+    starved(queue, 1, new_per_s=5_000)
+    starved(queue, 900, retries_per_s=4)
+    assert not starved(queue, 299, retries_per_s=4, appended_per_s=1)

@@ -6,12 +6,13 @@ import re
 import subprocess
 import sys
 from contextlib import suppress
+from datetime import UTC
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from majula.store.cron import Cron
+from majula.store.cron import Cron, find_zone
 from tests.unit.store.rig import at
 
 
@@ -61,6 +62,12 @@ def test_times_follow_clocks_that_change_within_an_hour(zone, day, expression, s
     expected = [time for time in moments if re.search(f"T{shown}", cron.as_text(time))]
     for time in moments[:288]:
         assert cron.next_after(time) == next(due for due in expected if due > time)
+
+
+@pytest.mark.parametrize("expression", ["*/30 2 * * *", "0,30 */2 * * *"])
+def test_step_in_either_field_is_due_in_both_passes_of_a_repeated_hour(expression):
+    found = times(Cron(expression, "Europe/Oslo"), "2027-10-30T23:59Z", 4)
+    assert [text[11:] for text in found] == ["02:00:00+02:00", "02:30:00+02:00", "02:00:00+01:00", "02:30:00+01:00"]
 
 
 def test_time_that_summer_time_always_skips_never_comes():
@@ -130,6 +137,16 @@ def test_refusal_of_an_expression_names_the_cause(expression, cause):
 def test_names_that_are_no_zones_are_refused(zone):
     with pytest.raises(ValueError, match="expected a time zone"):
         Cron("@daily", zone)
+
+
+@pytest.mark.parametrize("zone", ["UTC+2", "gmt -5", "+01:00"])
+def test_offset_is_refused_with_the_advice_to_name_a_place(zone):
+    with pytest.raises(ValueError, match=r"by the name of a place, .* its summer time"):
+        Cron("@daily", zone)
+
+
+def test_utc_needs_no_files_of_zones():
+    assert find_zone("utc") is UTC
 
 
 @pytest.mark.parametrize(

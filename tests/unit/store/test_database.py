@@ -14,7 +14,7 @@ from majula.store.engine import Record
 from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED
 from majula.store.tables import Tables
 from tests.small_disk import fill, mounted
-from tests.unit.store.rig import DAMAGE, attempts, sql_edit, unread
+from tests.unit.store.rig import DAMAGE, attempts, rows_of, sql_edit, unread
 
 
 def test_working_extends_a_lease_and_an_overtaken_worker_cannot_release_it(open_store):
@@ -44,6 +44,49 @@ def test_id_counts_for_two_minutes_also_across_a_restart_and_then_leaves_the_fil
     store.database.close()
     with closing(sqlite3.connect(store.path)) as file:
         assert file.execute("SELECT count(*) FROM ids").fetchone() == (0,)
+
+
+def test_id_counts_also_within_one_append_and_a_repeat_key_takes_its_place(open_store):
+    store = open_store()
+    assert store.append(b"a", b"b", id="x") == [1, 1]
+    keyed = [Record("t", 0, b"c", id="x", repeat_key="key"), Record("t", 0, b"d", id="y", repeat_key="key")]
+    assert store.ask(lambda tables: tables.append(keyed)) == [2, 2]
+    writes = store.database.writes
+    assert (store.append(b"e", id="key"), store.database.writes) == ([2], writes)
+
+
+def test_ids_expire_in_steps_that_outpace_the_appends(open_store, monkeypatch):
+    monkeypatch.setattr("majula.store.tables._EXPIRED", 2)
+    store = open_store()
+    for number in range(10):
+        store.append(b"old", id=f"old {number}")
+    store.ask(Tables.expire)
+    store.now += 121
+    for number in range(3):
+        store.append(b"new", id=f"new {number}")
+    store.ask(Tables.expire)
+    assert rows_of(store, "SELECT min(sequence) FROM ids") == [(1 + 2 + 3,)]
+
+
+def test_messages_of_one_commit_share_a_mark(open_store):
+    store = open_store()
+    store.database.commit([lambda tables: tables.append([Record("t", 0, b"a")])] * 2, *store.clocks)
+    first, second = store.fetch()
+    assert first.record.mark == second.record.mark != 0
+
+
+def test_no_mark_is_zero_like_those_of_version_0_2(open_store, monkeypatch):
+    monkeypatch.setattr("secrets.randbits", lambda _: 0)
+    store = open_store()
+    store.append(b"a")
+    assert store.fetch()[0].record.mark != 0
+
+
+@pytest.mark.parametrize(("limit_bytes", "sequences"), [(1, [1]), (2_500, [1, 2]), (9_000, [1, 2, 3])])
+def test_peek_keeps_to_its_bytes_except_with_the_first_message(open_store, limit_bytes, sequences):
+    store = open_store()
+    store.append(*[bytes(1_000)] * 3)
+    assert [one.sequence for one in store.ask(lambda tables: tables.peek(1, 9, limit_bytes))] == sequences
 
 
 def test_leases_survive_a_restart_and_end_on_time_although_the_clock_went_back(open_store):

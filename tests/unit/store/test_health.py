@@ -7,7 +7,7 @@ import pytest
 from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, TooLarge, Unavailable
 from majula.store.engine import Contents, Work
 from majula.store.health import APPENDS, StoreHealth
-from majula.store.operations import ConsumerLine
+from majula.store.operations import MOST_CONSUMERS, ConsumerLine
 from majula.store.settings import StoreSettings
 
 BROKEN = Unavailable("disk I/O error")
@@ -160,6 +160,85 @@ def test_loss_is_a_finding_for_ten_minutes():
     health.measured(Contents(unread_deleted=1_200, unread_deleted_ago_s=100), 1_000)
     assert texts(health, 1_499) == ["unread messages were deleted for `max_bytes` (1,200 so far)"]
     assert texts(health, 1_500) == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "cause"),
+    [
+        ({"max_age_s": 60}, "`max_age_s`"),
+        ({"kind": "log", "max_age_s": 60}, "`max_bytes` or `max_age_s`"),
+        ({}, "their age"),
+    ],
+)
+def test_loss_names_the_limits_that_can_delete_messages(settings, cause):
+    health = health_of(**settings)
+    health.measured(Contents(unread_deleted=1, unread_deleted_ago_s=0), 0)
+    assert texts(health, 0) == [f"unread messages were deleted for {cause} (1 so far)"]
+
+
+@pytest.mark.parametrize(("engine", "reason"), [("nats", "10 of its messages (max_ack_pending)"), ("sqlite", "1,000 of its")])
+def test_stalled_consumer_is_explained_by_the_limit_of_its_engine(engine, reason):
+    health = health_of(engine=engine)
+    contents = Contents(last_sequence=11, consumers=(ConsumerLine("workers", 11, 10, most_unsettled=10),))
+    for now in (0, 5):
+        health.measured(contents, now)
+    assert reason in texts(health, 5)[0]
+    health.measured(Contents(last_sequence=11, consumers=(ConsumerLine("workers", 1, 0),)), 6)
+    for now in (7, 11):
+        health.measured(contents, now)
+    assert texts(health, 11) == []
+
+
+def test_nearly_full_queue_is_described_by_its_last_refusal_if_there_was_one():
+    health = health_of()
+    health.measured(Contents(messages=99, bytes=9_950), 0)
+    assert "the queue jobs is full (10000 bytes)" in texts(health, 0)[0]
+    health.failed(APPENDS, LimitReached("the account is full"), 0, size_bytes=100)
+    assert texts(health, 1_000) == ["the account is full"]
+
+
+@pytest.mark.parametrize(("succeeded", "expected"), [(APPENDS, []), ("workers", ["queue_full"])])
+def test_only_an_append_that_succeeds_shows_that_a_queue_has_space_again(succeeded, expected):
+    health = health_of()
+    health.measured(Contents(messages=2, bytes=7_000), 0)
+    health.failed(APPENDS, LimitReached("full"), 0, size_bytes=3_500)
+    health.succeeded(succeeded)
+    assert codes(health, 10) == expected
+
+
+def test_limit_that_refuses_fetches_is_a_failure_and_no_full_queue():
+    health = health_of()
+    for now in (0, 3):
+        health.failed("workers", LimitReached("too many consumers"), now)
+    assert codes(health, 3) == ["store_failing"]
+
+
+def test_failures_outlast_single_missed_measurements():
+    health = health_of()
+    for now in (0, 3):
+        health.measured(Contents(), now)
+        health.not_measured()
+        health.failed(APPENDS, BROKEN, now)
+    assert codes(health, 3) == ["store_failing"]
+
+
+def test_problem_of_jetstream_is_never_that_of_its_requests():
+    health = health_of(engine="nats")
+    health.failed(APPENDS, BROKEN, 0)
+    assert not health.is_of_requests(BROKEN.message)
+
+
+def test_only_so_many_failing_consumers_are_tracked_besides_appends_until_they_are_forgotten():
+    health = health_of()
+    names = [f"c{number}" for number in range(MOST_CONSUMERS)]
+    for now in (0, 3):
+        for name in (*names, "surplus", APPENDS):
+            health.failed(name, BROKEN, now)
+    assert [finding.subject for finding in health.failures(3)] == [*names, APPENDS]
+    health.measured(Contents(), 200)
+    for now in (200, 203):
+        health.failed("surplus", BROKEN, now)
+    assert [finding.subject for finding in health.failures(203)] == ["surplus"]
 
 
 def letters_of(name, contents, kind="queue"):

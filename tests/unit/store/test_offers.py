@@ -3,7 +3,7 @@
 import pytest
 
 from majula.rpc.operations import Service
-from majula.store.offers import conflict, is_log, note_of
+from majula.store.offers import conflict, is_log, note_of, rivals
 from majula.store.settings import StoreSettings
 
 
@@ -22,3 +22,12 @@ def test_note_is_written_and_read_as_in_the_releases(kind, engine):
 def test_two_nodes_share_a_name_only_if_both_stores_are_in_nats(own, other, is_conflict):
     offer = Service("append", "store", "b", f"queue in {other}")
     assert bool(conflict(StoreSettings(name="jobs", engine=own), "a", [offer])) == is_conflict
+
+
+def test_local_stores_and_the_own_offer_exclude_no_node():
+    def offer(node, **settings):
+        return Service("@store.jobs.append", "store", node, note_of(StoreSettings(name="jobs", **settings)))
+
+    offers = [offer("a"), offer("b"), offer("c", local=True)]
+    assert rivals(StoreSettings(name="jobs"), "a", offers) == ["b"]
+    assert rivals(StoreSettings(name="jobs", local=True), "a", offers) == []

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
+
 import pytest
 
 from majula.errors import DiskFull, InvalidRequest, Unavailable
+from majula.store.engine import Record
 from majula.store.tables import Tables
 from tests.small_disk import fill, mounted
-from tests.unit.store.rig import DAMAGE, attempts, damaged, drain, sql_edit
+from tests.unit.store.rig import DAMAGE, attempts, damaged, drain, rows_of, sql_edit
 
 PAGE_BYTES = 4_096
 PAYLOADS = [b"payload %d." % number for number in range(1, 1_001)]
@@ -16,6 +20,13 @@ PAYLOADS = [b"payload %d." % number for number in range(1, 1_001)]
 @pytest.fixture
 def opened(open_store):
     return open_store
+
+
+def flip(path, payload):
+    """Change a message in a file that may be open."""
+    with path.open("r+b") as file:
+        file.seek(file.read().rindex(payload))
+        file.write(b"x")
 
 
 def zero_page_of(path, payload):
@@ -161,3 +172,122 @@ def test_delays_outlast_the_damage_and_no_retry_is_forgotten(opened, damage):
     assert set(drain(store)) - {b"first"} == {b"due", b"held"}
     store.now += 30
     assert (drain(store), store.ask(Tables.contents).messages) == ([b"later"], 0)
+
+
+def test_damage_that_no_request_has_met_is_found_also_behind_the_cache_of_sqlite(opened):
+    store = opened()
+    store.append(*PAYLOADS[:9])
+    store.restart()
+    store.contents()
+    flip(store.path, b"payload 7.")
+    assert store.database.problem == ""
+    assert "kept: 8; lost: 1," in store.database.salvage(*store.clocks)
+    assert store.database.problem == ""
+
+
+def test_store_that_is_whole_is_not_written_by_a_salvage(opened):
+    store = opened()
+    store.append(b"a")
+    assert (store.database.salvage(*store.clocks), store.database.writes) == ("", 1)
+
+
+def test_salvage_also_accepts_the_loss_of_an_earlier_file(opened):
+    store = opened()
+    store.append(b"vanishes")
+    store.database.close()
+    store.path.unlink()
+    store.append(b"damaged")
+    assert store.database.loss
+    damaged(store, sql_edit("UPDATE messages SET crc = 0"))
+    store.database.salvage(*store.clocks)
+    assert not store.database.loss
+
+
+@pytest.mark.parametrize("can_link", [True, False], ids=["hard links", "copies"])
+def test_damaged_file_is_kept_under_another_name(opened, monkeypatch, can_link):
+    def refuse(*_):
+        raise OSError("no hard links")
+
+    if not can_link:
+        monkeypatch.setattr(os, "link", refuse)
+    store = opened()
+    store.append(b"a")
+    before = damaged(store, sql_edit("UPDATE messages SET crc = 0"))
+    report = store.database.salvage(*store.clocks)
+    assert Path(report.partition("is now ")[2]).read_bytes() == before
+
+
+def test_salvage_keeps_the_kind_the_sequences_and_the_sizes(opened):
+    log = opened(kind="log")
+    log.append(b"kept")
+    before = log.contents().bytes
+    log.append(b"lost")
+    damaged(log, sql_edit("DELETE FROM messages WHERE sequence = 2"))
+    misconfigured = opened(kind="queue")
+    misconfigured.database.salvage(*misconfigured.clocks)
+    log.restart()
+    assert (log.contents().bytes, log.append(b"next")) == (before, [3])
+
+
+def test_without_its_totals_a_log_goes_on_after_its_newest_message_and_the_places_of_its_consumers(opened):
+    log = opened(kind="log")
+    log.append(b"kept", b"lost")
+    log.settle(log.fetch())
+    damaged(log, sql_edit("DELETE FROM messages WHERE sequence = 2"))
+    sql_edit("UPDATE about SET crc = 0 WHERE name = ''")(log.path)
+    assert "kept: 1; lost: unknown" in log.database.salvage(*log.clocks)
+    assert (log.append(b"next"), drain(log)) == ([3], [b"next"])
+
+
+def test_without_its_totals_a_store_counts_ages_from_its_newest_message(opened):
+    store = opened()
+    store.append(b"older")
+    store.now += 10
+    store.append(b"newer")
+    damaged(store, sql_edit("UPDATE about SET crc = 0"))
+    store.restart(1_000)
+    store.database.salvage(*store.clocks)
+    assert (store.contents().oldest_s, store.append(b"next")) == (10, [3])
+
+
+def test_salvage_keeps_only_the_ids_and_repeat_keys_of_the_last_two_minutes(opened):
+    store = opened()
+    store.append(b"old", id="old")
+    store.now += 121
+    store.ask(lambda tables: tables.append([Record("t", 0, b"keyed", id="id", repeat_key="key"), Record("t", 0, b"plain")]))
+    store.append(b"lost")
+    damaged(store, sql_edit("DELETE FROM messages WHERE sequence = 4"))
+    store.database.salvage(*store.clocks)
+    assert rows_of(store, "SELECT sequence, id FROM ids") == [(2, "key")]
+
+
+def test_consumer_that_has_lost_one_retry_starts_anew_and_is_reported(opened):
+    store = opened()
+    store.append(b"a", b"b", delay_s=1)
+    store.now += 1
+    store.settle(store.fetch(), "retry", 600)
+    damaged(store, sql_edit("DELETE FROM waiting WHERE sequence = 2"))
+    assert "lost: 0, and the progress of 1 consumers" in store.database.salvage(*store.clocks)
+    assert attempts(store.fetch()) == [(1, 1), (2, 1)]
+
+
+def test_delayed_jobs_that_are_held_or_wait_for_a_retry_come_only_once(opened):
+    store = opened()
+    store.append(b"lost", b"held", b"failed", delay_s=1)
+    store.now += 1
+    store.settle(store.fetch()[2:], "retry", 30)
+    damaged(store, sql_edit("DELETE FROM messages WHERE sequence = 1"))
+    store.database.salvage(*store.clocks)
+    assert store.fetch() == []
+    store.now += 30
+    assert attempts(store.fetch()) == [(2, 2), (3, 2)]
+
+
+def test_lease_of_a_lost_message_leaves_with_it(opened):
+    store = opened()
+    store.append(b"kept", b"lost")
+    store.fetch()
+    damaged(store, sql_edit("DELETE FROM messages WHERE sequence = 2"))
+    store.database.salvage(*store.clocks)
+    store.now += 30
+    assert drain(store) == [b"kept"]

@@ -7,14 +7,17 @@ from random import Random
 import msgspec
 import pytest
 
-from majula.errors import InvalidRequest
+from majula.errors import InvalidRequest, Unavailable
 from majula.store import scans, tables, topic_index
 from majula.store.backup import verify_store
+from majula.store.cursors import as_place
 from majula.store.file import StoreFile
+from majula.store.log_pages import LogEntry
 from majula.store.operations import NewMessage, Scan
 from majula.store.records import FOR, OMITTED, record_bytes, record_of
 from majula.store.tables import Tables
 from majula.topics.names import matches
+from majula.wire.headers import JSON, MSGPACK, RAW
 from majula.wire.sizes import STORE_ENVELOPE_BYTES
 from tests.unit.store.rig import backup, kill, sql_edit
 
@@ -185,6 +188,45 @@ def test_a_malformed_cursor_is_refused(log, text):
         after(log, text)
 
 
+def test_a_history_before_a_place_includes_the_message_that_a_history_before_its_cursor_leaves_out(log):
+    log.post("a", "a", "a")
+    cursor = log.scan(Scan("backward")).messages[1].cursor
+    assert sequences(log.scan(Scan("backward", "a", cursor))) == [1]
+    assert sequences(log.scan(Scan("backward", "a", as_place(cursor)))) == [1, 2]
+    assert as_place("cursor of a later version") == "cursor of a later version"
+
+
+def test_a_message_is_shown_with_its_time_by_the_wall_clock(log):
+    log.post("a")
+    log.wall_error_s = 500
+    assert log.scan(Scan("backward")).messages[0].stored_at == pytest.approx(log.now + 500, abs=0.001)
+
+
+def test_a_malformed_time_at_a_cursor_is_damage(log):
+    log.post("a")
+    log.restart()
+    sql_edit("UPDATE messages SET stored_at = 'x'")(log.path)
+    with pytest.raises(Unavailable, match="is damaged"):
+        log.scan(Scan("seek", limit=0))
+
+
+@pytest.mark.parametrize(
+    ("data", "encoding", "shown"),
+    [
+        (b"\x91\x01", MSGPACK, {"payload": [1]}),
+        (b"[1]", JSON, {"payload": [1]}),
+        (b"1", RAW, {"data": "MQ=="}),
+        (b"\xc1", MSGPACK, {"data": "wQ==", "encoding": MSGPACK}),
+        (None, MSGPACK, {"encoding": MSGPACK}),
+    ],
+    ids=["msgpack", "JSON", "bytes", "malformed", "no data"],
+)
+def test_an_entry_in_json_has_its_value_as_payload_and_anything_else_as_data(data, encoding, shown):
+    entry = LogEntry("a", 1, "cursor", 2.5, data=data, encoding=encoding).for_json()
+    place = {"topic": "a", "sequence": 1, "cursor": "cursor", "stored_at": 2.5}
+    assert msgspec.json.decode(msgspec.json.encode(entry)) == place | shown
+
+
 def test_a_made_up_cursor_is_a_gap(log):
     log.post("a")
     assert after(log, "c" + "_" * 28) == after(log, end_of(log)[:9] + "A" * 11 + "_" * 9) == ([1], True)
@@ -254,6 +296,15 @@ def test_the_index_waits_for_a_backup_and_for_room_on_the_disk(log, monkeypatch)
     monkeypatch.setattr(StoreFile, "_free_bytes", lambda _: 10 << 20)
     log.ask(Tables.index_topics)
     assert log.ask(lambda tables: tables.totals.indexed) == 0
+
+
+def test_the_index_is_not_trimmed_on_a_disk_that_is_nearly_full(log, small_steps, disk):
+    log.post(*["a"] * 300)
+    index(log)
+    log.purge()
+    disk.free_bytes = 10 << 20
+    log.ask(Tables.expire)
+    assert query(log, "SELECT min(sequence) FROM topics") == [(1,)]
 
 
 def test_large_messages_bound_a_scan_and_a_step_of_the_index(log):

@@ -57,6 +57,12 @@ def test_whole_copy_is_counted_and_stays_as_it_is(copy):
     assert (copy.read_bytes(), list(copy.parent.iterdir())) == (content, [copy])
 
 
+def test_copy_with_delays_and_retries_is_whole(store):
+    store.settle(store.fetch(consumer="worker"), "retry", 60, consumer="worker")
+    store.database.close()
+    assert find_damage(store.path) == ""
+
+
 def test_file_of_format_1_is_checked_too(tmp_path):
     path = Path(shutil.copy(REPOSITORY / "tests/stored/store1/jobs.sqlite3", tmp_path))
     assert verify_store(path) > 0
@@ -83,6 +89,19 @@ def test_damage_is_named(copy, harm, named):
     harm(copy)
     with pytest.raises(Corrupt, match=named):
         verify_store(copy)
+
+
+def test_column_that_no_index_names_is_checked_too(open_store):
+    store = open_store()
+    store.append(b"a")
+    store.database.close()
+    replace(store.path, b"is_delayed INTEGER", b"is_relayed INTEGER")
+    assert find_damage(store.path) == "no such column: is_delayed"
+
+
+def test_copy_that_cannot_be_read_is_not_called_damaged(tmp_path):
+    with pytest.raises(Unavailable, match="cannot be read"):
+        find_damage(tmp_path / "missing")
 
 
 def test_whole_copy_with_fewer_messages_than_its_store_is_damaged(copy):
