@@ -307,6 +307,7 @@ class SupervisorCore:
             self._registry_changed = True
         if child.is_leaving:
             self._report("child.stopped", child, pid=pid, reason=reason)
+            child.state = "stopped"  # `_taking_down` may still list it, and would wait for it forever.
             self._forget(child)
             return
         if former_state == "stopping":

@@ -270,3 +270,14 @@ def test_new_version_cancels_the_delay_of_a_restart():
     found.is_importing = True
     have(found, spec("link:a", version="2"))
     assert found.status("link:a").retry_in_s == -1
+
+
+def test_child_that_is_removed_while_it_is_taken_down_blocks_neither_restarts_nor_the_stop():
+    found = world(A, strategy="rest_for_one")
+    found.stubborn.add("link:a")
+    found.die("gateway:1")
+    have(found)
+    found.die("link:a")
+    assert found.state("gateway:1") == "running"
+    found.feed(StopRequested())
+    assert found.is_stopped
