@@ -316,6 +316,8 @@ class SupervisorCore:
             comes_back = self._mode == "running" and child.spec.restart != "temporary"
             child.state = "waiting" if comes_back else "stopped"
             child.is_due = comes_back
+            if not comes_back:
+                child.settled = True
             return
         child.is_changing = False
         child.deaths.appendleft((now, reason, child.incarnation))

@@ -281,3 +281,11 @@ def test_child_that_is_removed_while_it_is_taken_down_blocks_neither_restarts_no
     assert found.state("gateway:1") == "running"
     found.feed(StopRequested())
     assert found.is_stopped
+
+
+def test_temporary_child_that_is_replaced_before_it_is_ready_holds_back_no_later_child():
+    found = world()
+    found.slow.add("link:a")
+    have(found, spec("link:a", restart="temporary"), B)
+    have(found, spec("link:a", restart="temporary", version="2"), B)
+    assert (found.state("link:a"), found.state("link:b")) == ("stopped", "running")
