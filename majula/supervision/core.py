@@ -1,22 +1,28 @@
-"""The decisions of one supervisor: `handle(event, now) -> effects`.
+"""The decisions of one supervisor. `SupervisorCore.handle` takes an event and the time, and returns the effects.
 
-The states of a child, as `status` shows them:
+A child has one of these states, which `status` shows:
 
-    waiting --Create--> starting --ready--> running
-       ^                   |  |               |  |
-       |                   |  +--- dies ------+  +- Stop -> stopping -> waiting (a sibling's death took it down) or stopped
-       +--- restart is due +--- budget spent -> quarantined -> (60 s) -> starting, on probation
+    state         meaning                          next states
+    waiting       It is about to start.            starting
+    starting      It is created, but not ready.    running, stopping, or a state after a death
+    running       It is ready.                     stopping, or a state after a death
+    stopping      It was told to stop.             waiting if it is to restart, otherwise stopped
+    quarantined   Its restart budget is spent.     starting, after 60 s and on probation
+    stopped       No restart is planned.
 
-A `waiting` child starts when its delay is over, no other child is being stopped, and the children before it are ready.
-one_for_one requires the last condition at the first start only, rest_for_one and one_for_all always. Children stop in reverse
-order, one after the other.
+After a death, a child is waiting, quarantined or stopped. If its process has ended, a new version of its spec makes it waiting,
+and the stop of the supervisor makes it stopped.
+
+A waiting child starts when its delay is over, no sibling is being taken down, and the children before it are ready. With
+one_for_one, the last condition holds only for the first start. Children are taken down in reverse order, one after the other,
+when the supervisor stops or its strategy restarts the siblings of a dead child.
 
 Children of a varying kind (`SupervisorSettings.varying`) depend on the configuration. If a change removes or replaces one, it
-stops independently of this order, so that it delays no other child if it hangs. A removed one is forgotten when it has ended.
+stops outside that order, so that it delays no other child if it hangs. A removed child is forgotten when it has ended.
 
-A child of `SupervisorSettings.optional_host` that keeps failing starts in a process of its own, where it ends no sibling. If the
-host is killed or hangs, nobody knows the culprit: then all its children count as failing, and so all move out before their
-budgets are spent.
+A child that keeps failing in `SupervisorSettings.optional_host` starts in a process of its own, where it cannot end a sibling. If
+the host is killed or hangs, the culprit is unknown. Then all its children count as failing, and so all of them move out before
+their budgets are spent.
 """
 
 from __future__ import annotations
@@ -30,7 +36,18 @@ import msgspec
 from majula import roles
 from majula.hangs import Activity
 from majula.messages.base import Role
-from majula.messages.supervision import Children, ChildSpec, Escalate, Happening, Report, RoleEntry, Roles, RoleSubtree, Status
+from majula.messages.supervision import (
+    Children,
+    ChildSpec,
+    Escalate,
+    Happening,
+    Report,
+    RoleEntry,
+    Roles,
+    RoleState,
+    RoleSubtree,
+    Status,
+)
 from majula.supervision.budget import RestartBudget
 from majula.supervision.child import Child
 from majula.supervision.drain import StagedDrain
@@ -66,23 +83,30 @@ from majula.supervision.events import (
 from majula.supervision.registry import RoleRegistry
 from majula.supervision.spec import SupervisorSettings, validate, with_settings
 
-# A timer that is late by so much shows that the supervisor itself has not run, as when the machine sleeps.
-_STOOD_STILL_S = 2.0
+# A timer that is later than this shows that the supervisor itself has not run, as when the machine sleeps.
+_MAX_TIMER_DELAY_S = 2.0
 
 _SETTING_CHANGED = "a setting changed"
 
+_REPORT_OF_END: dict[RoleState, Happening] = {
+    "starting": "child.start_failed",
+    "running": "child.died",
+    "stopping": "child.stopped",
+}
+
 Mode = Literal["idle", "running", "draining", "drained", "given_up", "stopping", "stopped"]
+"""The state of the supervisor itself. It starts children only while it is running, and never returns to that mode."""
 
 
 class SupervisorCore:
     """One supervisor. Its actor passes each event with the time, and carries out the effects in order.
 
     Args:
-        role: the supervisor's role.
-        entry: the root supervisor's own entry, for the registry; None for others.
-        may_create: whether a child that is due can be created now. If not, it keeps waiting, and CodeLoaded must follow.
+        role: The supervisor's own role.
+        entry: The root supervisor's own entry in the registry. Other supervisors pass None, because their parent lists them.
+        may_create: Tells whether a child that is due can be created now. If not, the child waits, and `CodeLoaded` must follow.
     Raises:
-        SpecError: invalid settings.
+        SpecError: The settings are invalid.
     """
 
     def __init__(
@@ -97,44 +121,35 @@ class SupervisorCore:
         self._role = role
         self._settings = settings
         self._may_create = may_create
+        self._mode: Mode = "idle"
+        self._drain: StagedDrain | None = None
+
+        # The order of this dict is the start order.
+        self._children = {spec.role: Child(spec, settings) for spec in settings.children}
+        # The children that must stop before any child starts. They are in start order, so the last one stops first.
+        self._taking_down: list[Child] = []
+
+        # `_registry` has the roles below this supervisor. `_roles` has those of the whole node, as the root has published them.
         self._registry = RoleRegistry(settings.incarnations)
         if entry is not None:
             self._registry.add(role, entry)
-        self._roles = Roles(version=0, entries={})
-        self._children = {
-            spec.role: Child(spec, position, RestartBudget(settings.budget), settings.pings)
-            for position, spec in enumerate(settings.children)
-        }
-        self._taking_down: list[Child] = []  # in start order; the last one stops first
-        self._tick_at = inf
-        self._sequence = 0
-        self._drain: StagedDrain | None = None
-        self._mode: Mode = "idle"
-        self._effects: list[Effect] = []
         self._registry_changed = False
+        self._roles = Roles(version=0, entries={})
+
+        self._ping_at = inf
+        self._ping_sequence = 0
+        self._effects: list[Effect] = []
 
     # --- interface
 
-    def next_deadline(self) -> float:
-        """The time for the next TimerFired; inf: none."""
-        drain_at = inf if self._drain is None else self._drain.next_deadline()
-        return min(self._tick_at, drain_at, min((c.timer_at for c in self._children.values()), default=inf))
-
-    def awaited_pids(self) -> set[int]:
-        """The processes whose activity the next TimerFired needs: those of the children that start or owe an answer."""
-        return {child.pid for child in self._children.values() if child.is_pinged and (child.asked or child.state == "starting")}
-
     def handle(self, event: Event, now: float) -> list[Effect]:
-        """The effects of an event. Events of earlier incarnations and of unknown roles have none."""
+        """Apply an event, and return its effects. Events of earlier incarnations and of unknown roles are ignored."""
         self._excuse_standstill(now)
         match event:
             case SupervisorStarted():
-                self._mode = "running"
-                self._tick_at = self._settings.pings.next_at(now)
-                # Publish the entry of the root, or replace the subtree of this supervisor's previous incarnation in its parent.
-                self._registry_changed = True
+                self._on_started(now)
             case CodeLoaded():
-                pass  # `_advance` starts the children.
+                pass  # `_advance` starts the children that have waited for their code.
             case ChildCreated():
                 self._on_created(event)
             case ChildReady():
@@ -150,23 +165,37 @@ class SupervisorCore:
             case ChildEscalated():
                 self._on_escalated(event, now)
             case RolesReceived():
-                if event.roles.version > self._roles.version:
-                    self._roles = event.roles
-                    self._effects.append(SendRoles(roles=self._roles, to=self._running()))
+                self._on_roles(event.roles)
             case SettingsReceived():
                 self._on_settings(event, now)
             case DrainRequested():
                 self._on_drain(event.deadline_s, now)
             case StopRequested():
-                self._on_stop(now)
+                self._on_stop()
             case TimerFired():
                 self._on_timer(event, now)
             case _:
                 assert_never(event)
+
         self._advance(now)
-        self._publish()
-        effects, self._effects = self._effects, []
+        self._publish_registry()
+
+        effects = self._effects
+        self._effects = []
         return effects
+
+    def next_deadline(self) -> float:
+        """The time of the next `TimerFired`, or `inf` if no timer is needed."""
+        deadlines = [child.timer_at for child in self._children.values()]
+        deadlines.append(self._ping_at)
+        if self._drain is not None:
+            deadlines.append(self._drain.next_deadline())
+        return min(deadlines)
+
+    def awaited_pids(self) -> set[int]:
+        """The processes whose activity the next `TimerFired` needs. These are the children that start or owe an answer."""
+        pinged = [child for child in self._children.values() if child.is_pinged]
+        return {child.pid for child in pinged if child.owes_answer or child.state == "starting"}
 
     @property
     def roles(self) -> Roles:
@@ -178,376 +207,491 @@ class SupervisorCore:
         return self._registry.as_subtree()
 
     def status(self, number: int, pid: int, now: float) -> Status:
-        """The children in start order, for `majula status`. pid: the supervisor's process id."""
+        """The children in start order, for `majula status`. `number` is that of the request, and `pid` is the supervisor's."""
+        # After a standstill, the request may come before the timer. The children must not look silent for all that time.
         self._excuse_standstill(now)
-        return Status(
-            number=number,
-            supervisor=self._role,
-            pid=pid,
-            children=tuple(child.status(now) for child in self._children.values()),
-        )
+        children = tuple(child.status(now) for child in self._children.values())
+        return Status(number=number, supervisor=self._role, pid=pid, children=children)
 
-    # --- events
+    # --- the work that follows each event
+
+    def _advance(self, now: float) -> None:
+        """Continue a drain and a takedown. Unless the takedown waits for a child, start the due children or finish the stop."""
+        if self._drain is not None:
+            self._advance_drain(self._drain, now)
+
+        self._advance_takedown(now)
+        if self._taking_down:
+            return  # A child that started now would run beside siblings that still depend on its previous incarnation.
+
+        if self._mode == "running":
+            self._start_due_children(now)
+        elif self._mode == "stopping":
+            self._finish_stop()
+
+    # --- starting children
+
+    def _on_started(self, now: float) -> None:
+        self._mode = "running"
+        self._ping_at = self._settings.pings.next_at(now)
+        # The root must publish its own entry. Any other supervisor must replace the subtree of its predecessor in its parent.
+        self._registry_changed = True
+
+    def _start_due_children(self, now: float) -> None:
+        for child in self._children.values():
+            if child.is_due and self._may_create(child.spec):
+                self._create(child, now)
+            if self._holds_back_later_children(child):
+                return
+
+    def _holds_back_later_children(self, child: Child) -> bool:
+        if self._settings.strategy == "one_for_one":
+            # The children are independent after their first start, so the restart of one must not delay that of another.
+            return not child.is_settled
+        # A stopped child does not return, so the later ones would wait for it forever.
+        return child.state not in ("running", "stopped")
+
+    def _create(self, child: Child, now: float) -> None:
+        if child.state == "quarantined":
+            child.budget.retried(now)
+
+        # Only this start gets the changed isolation. So the child returns to the host when its failures are long past.
+        spec = child.spec
+        if spec.isolation == self._settings.optional_host and child.keeps_failing(now):
+            spec = msgspec.structs.replace(spec, isolation="process")
+
+        child.start(self._registry.next_incarnation(spec.role), now)
+        self._effects.append(Create(spec=spec, incarnation=child.incarnation, incarnations=self._registry.incarnations()))
 
     def _on_created(self, event: ChildCreated) -> None:
-        child = self._children.get(event.role)
-        if child is not None and child.incarnation == event.incarnation and child.is_alive:
-            child.address, child.pid = event.address, event.pid
-            if self._roles.entries:
-                # It needs the registry during its start, and gets the next version after it.
-                self._effects.append(SendRoles(roles=self._roles, to=(event.role,)))
+        child = self._living_child(event.role, event.incarnation)
+        if child is None:
+            return
+        child.address = event.address
+        child.pid = event.pid
+
+        # The child needs the registry during its start, but the next version may be published only when the child is ready.
+        if self._roles.entries:
+            self._effects.append(SendRoles(roles=self._roles, to=(event.role,)))
 
     def _on_ready(self, event: ChildReady, now: float) -> None:
-        child = self._children.get(event.role)
-        if child is None or child.incarnation != event.incarnation or child.state != "starting":
+        child = self._living_child(event.role, event.incarnation)
+        # A child may get ready after it was told to stop. It must not count as running then, or its end would be a death.
+        if child is None or child.state != "starting":
             return
         child.set_ready(event.pid, now)
         self._registry.add(event.role, RoleEntry(address=child.address, incarnation=child.incarnation, pid=child.pid))
         self._registry_changed = True
         self._report("child.started", child)
 
-    def _on_subtree(self, event: SubtreeReceived) -> None:
+    def _living_child(self, role: Role, incarnation: int) -> Child | None:
+        """The child that an event is about, or None if the event is late.
+
+        The child may have been removed, restarted or put into quarantine since the event was caused.
+        """
+        child = self._children.get(role)
+        if child is None or child.incarnation != incarnation or not child.is_alive:
+            return None
+        return child
+
+    # --- timers and pings
+
+    def _on_timer(self, event: TimerFired, now: float) -> None:
+        # The pings come first, because they may move the deadline of a start.
+        if now >= self._ping_at:
+            self._ping_at = self._settings.pings.next_at(now)
+            self._ping_sequence += 1
+            for child in self._children.values():
+                if child.is_pinged:
+                    self._ping(child, event.activities.get(child.pid))
+
+        for child in self._children.values():
+            if now >= child.timer_at:
+                self._on_child_deadline(child)
+
+    def _ping(self, child: Child, activity: Activity | None) -> None:
+        """Count the past interval for a child. Then ping it again, or kill it if it has missed too many pings."""
+        if child.state == "starting":
+            child.extend_start(activity)
+        if child.owes_answer:
+            child.ping_wait.miss(activity)
+
+        if not child.ping_wait.is_spent:
+            child.owes_answer = True
+            self._effects.append(PingChild(role=child.spec.role, sequence=self._ping_sequence))
+        elif not child.kill_reason:
+            # A process that waits for a disk outlasts its kill. It must not be reported again in each interval.
+            self._kill("child.hung", child, child.ping_wait.verdict(f"{self._settings.pings.misses} pings unanswered"))
+
+    def _on_answered(self, event: ChildAnswered, now: float) -> None:
         child = self._children.get(event.role)
-        if child is not None and child.is_alive and self._registry.replace_subtree(event.role, event.part):
-            self._registry_changed = True
+        # A late answer must not bring the statistics and findings of an ended process back into the status.
+        if child is None or not child.is_active:
+            return
+        child.ping_wait.reset()
+        child.owes_answer = False
+        child.heard_at = now
+        child.statistics = event.statistics
+        child.queues = event.queues
+        child.findings = event.findings
+
+    def _on_child_deadline(self, child: Child) -> None:
+        # The child may keep its state for a while, until its process ends or a sibling is ready. The timer must not spin then.
+        child.timer_at = inf
+        if child.state == "starting":
+            self._kill("child.hung", child, child.start_wait.verdict(f"not ready within {child.spec.start_s:g} s"))
+        elif child.state == "stopping":
+            self._kill("child.killed", child, f"killed: did not stop within {child.spec.shutdown_s:g} s")
+        else:
+            child.is_due = True  # The delay of its restart, or its quarantine, is over.
+
+    def _kill(self, context: Happening, child: Child, reason: str) -> None:
+        child.kill_reason = reason
+        self._report(context, child, reason=reason)
+        self._effects.append(Kill(child.spec.role))
+
+    def _excuse_standstill(self, now: float) -> None:
+        """Renew the timeouts of the children if this supervisor has not run for a while.
+
+        Its children have probably not run either, so that time must not count against them.
+        """
+        if now <= self.next_deadline() + _MAX_TIMER_DELAY_S:
+            return
+        for child in self._children.values():
+            child.heard_at = now
+            if child.timer_at == inf:
+                continue  # A child that is killed already must not get a new timeout, which would kill it again.
+            if child.state == "starting":
+                child.timer_at = now + child.spec.start_s
+            elif child.state == "stopping":
+                child.timer_at = now + child.spec.shutdown_s
+
+    # --- children that end
+
+    def _on_exited(self, event: ChildExited, now: float) -> None:
+        child = self._living_child(event.role, event.incarnation)
+        if child is None:
+            return
+
+        # If this supervisor has killed the child, the event only says "killed by SIGKILL", or that the child's host has ended.
+        # The supervisor's own reason says more, and the child is to blame even if its host has ended too.
+        if child.kill_reason:
+            event = msgspec.structs.replace(event, reason=child.kill_reason, is_bystander=False)
+
+        self._report(_REPORT_OF_END[child.state], child, reason=event.reason)
+        child.set_ended()
+        self._unregister(child)
+
+        if child.is_leaving:
+            child.set_stopped()  # A takedown may still list the child, and would wait for it forever.
+            del self._children[event.role]
+        elif child.state == "stopping":
+            self._handle_stopped(child, event, now)
+        else:
+            self._handle_death(child, event, now)
+
+    def _handle_stopped(self, child: Child, event: ChildExited, now: float) -> None:
+        """Handle the end of a child that was told to stop. That is not a death, so it spends no restart budget."""
+        if child.is_changing:
+            cause = _SETTING_CHANGED
+            if not event.normal:
+                cause += f"; {event.reason}"
+            child.planned_stops.appendleft((now, cause, child.incarnation))
+
+        # While the supervisor runs, it stops a child only because of a sibling or a setting, and wants it back.
+        if self._mode == "running" and child.spec.restart != "temporary":
+            child.set_due()
+        else:
+            child.set_stopped()
+
+    def _handle_death(self, child: Child, event: ChildExited, now: float) -> None:
+        """Handle the end of a child that was not told to stop."""
+        # If a setting has caused the start that failed, it no longer excuses the absence of the child.
+        child.is_changing = False
+        child.deaths.appendleft((now, event.reason, child.incarnation))
+
+        has_finished = child.spec.restart == "transient" and event.normal
+        if self._mode != "running" or child.spec.restart == "temporary" or has_finished:
+            child.set_stopped()
+        elif event.is_bystander:
+            # Only the sibling that has ended the host spends its budget. Otherwise its crash loop would also spend the budget
+            # of a vital child, and so end the node.
+            child.set_due()
+            self._report("child.restarting", child, reason=event.reason, in_s=0.0)
+        else:
+            self._handle_failure(child, event.reason, now)
+
+    def _handle_failure(self, child: Child, reason: str, now: float) -> None:
+        """Charge a death to the child's budget. Then restart the child, put it into quarantine, or give up."""
+        child.failed_at.append(now)
+        delay_s = child.budget.died(now)
+        if delay_s is not None:
+            self._plan_restart(child, reason, delay_s, now)
+        elif self._is_vital(child):
+            child.set_stopped()
+            self._give_up(Escalate(offender=child.spec.role, reason=reason))
+            return  # No sibling would restart, so the strategy must not take any down.
+        else:
+            self._quarantine(child, reason, now)
+        self._take_down(self._dependents_of(child))
+
+    def _plan_restart(self, child: Child, reason: str, delay_s: float, now: float) -> None:
+        if delay_s == 0.0:
+            child.set_due()
+        else:
+            child.state = "waiting"
+            child.timer_at = now + delay_s
+        self._report("child.restarting", child, reason=reason, in_s=delay_s)
+
+    def _dependents_of(self, child: Child) -> list[Child]:
+        """The siblings that the strategy restarts when this child fails."""
+        children = list(self._children.values())
+        match self._settings.strategy:
+            case "one_for_one":
+                return []
+            case "rest_for_one":
+                return children[children.index(child) + 1 :]
+            case "one_for_all":
+                return [sibling for sibling in children if sibling is not child]
+            case unknown:
+                assert_never(unknown)
+
+    # --- quarantine and escalation
+
+    def _is_vital(self, child: Child) -> bool:
+        """Whether the child is vital itself, or no other member of its vital group runs or is about to start."""
+        if not child.spec.vital_group:
+            return child.spec.vital
+        for sibling in self._children.values():
+            is_other_member = sibling is not child and sibling.spec.vital_group == child.spec.vital_group
+            if is_other_member and sibling.state in ("starting", "running", "waiting"):
+                return False
+        return True
+
+    def _quarantine(self, child: Child, reason: str, now: float) -> None:
+        retry_s = self._settings.budget.retry_s
+        child.state = "quarantined"
+        child.timer_at = now + retry_s
+        # A child that never gets ready must not keep the later ones from their first start.
+        child.is_settled = True
+        self._report("child.quarantined", child, reason=reason, in_s=retry_s)
+
+    def _on_escalated(self, event: ChildEscalated, now: float) -> None:
+        """Handle a child supervisor that gives up. A vital child of it has spent its budget, so its own counts as spent too."""
+        child = self._children.get(event.role)
+        # The escalation is pointless if the child is ending anyway, or if this supervisor restarts no children any more.
+        if child is None or not child.is_active or self._mode != "running":
+            return
+        if self._is_vital(child):
+            self._give_up(event.escalate)
+            return
+
+        child.kill_reason = f"gave up: {event.escalate.offender}: {event.escalate.reason}"
+        child.deaths.appendleft((now, child.kill_reason, child.incarnation))
+        self._effects.append(Kill(event.role))
+
+        # `_on_exited` ignores the end of a child in quarantine, so the process must be forgotten here.
+        child.address = ""
+        child.pid = 0
+        self._unregister(child)
+        self._quarantine(child, child.kill_reason, now)
+
+    def _give_up(self, escalate: Escalate) -> None:
+        """Restart no more children, and tell the parent. Running children continue until the parent ends this supervisor."""
+        self._mode = "given_up"
+        # The status must not announce restarts that will not happen. Living children keep the timeout of their start or stop.
+        for child in self._children.values():
+            if not child.is_alive:
+                child.timer_at = inf
+
+        report = Report(self._role, "child.escalated", escalate.offender, pid=0, incarnation=0, reason=escalate.reason)
+        self._effects.append(SendReport(report))
+        self._effects.append(SendEscalation(escalate))
+
+    # --- changed settings
 
     def _on_settings(self, event: SettingsReceived, now: float) -> None:
         """Apply new settings. Every supervisor gets those of all roles."""
-        if event.role == self._role:
-            if self._mode in ("idle", "running"):
-                self._set_varying(msgspec.msgpack.decode(event.config, type=Children), now)
-            return
-        for child in self._children.values():
-            before = child.spec
-            (child.spec,) = with_settings((child.spec,), event.role, event.config)
-            if child.spec != before and child.spec.role == event.role and child.is_alive and child.address:
-                self._effects.append(SendSettings(event.role))
+        if event.role != self._role:
+            self._apply_role_settings(event.role, event.config)
+        elif self._mode in ("idle", "running"):
+            # In the other modes no child starts. A change could only stop children, and would cut their drain short.
+            self._apply_children(msgspec.msgpack.decode(event.config, type=Children), now)
 
-    def _set_varying(self, new: Children, now: float) -> None:
-        """Replace the children of varying kinds."""
-        for role, version in new.versions.items():
-            if (stays := self._children.get(role)) is not None:
-                self._replace_spec(stays, msgspec.structs.replace(stays.spec, version=version), now)
-        wanted = {spec.role: spec for spec in new.children}
-        for child in [found for found in self._children.values() if roles.kind_of(found.spec.role) in self._settings.varying]:
-            spec = wanted.pop(child.spec.role, None)
+    def _apply_role_settings(self, role: Role, config: bytes) -> None:
+        """Keep the settings of a role for its next start, and forward them if it is a child that runs."""
+        # The role may also be below a child supervisor. That one must get the new settings in its spec, in case it restarts.
+        for child in self._children.values():
+            former_spec = child.spec
+            (child.spec,) = with_settings((former_spec,), role, config)
+            has_new_settings = child.spec.role == role and child.spec != former_spec
+            if has_new_settings and child.address:
+                self._effects.append(SendSettings(role))
+
+    def _apply_children(self, wanted: Children, now: float) -> None:
+        """Apply the versions of the fixed children. Then remove, replace and add children of the varying kinds."""
+        for role, version in wanted.versions.items():
+            child = self._children.get(role)
+            if child is not None:
+                self._replace_spec(child, msgspec.structs.replace(child.spec, version=version), now)
+
+        wanted_specs = {spec.role: spec for spec in wanted.children}
+        varying = [child for role, child in self._children.items() if roles.kind_of(role) in self._settings.varying]
+        for child in varying:
+            spec = wanted_specs.pop(child.spec.role, None)
             if spec is None:
                 self._remove(child, now)
             else:
                 self._replace_spec(child, spec, now)
-        for spec in wanted.values():
-            added = Child(spec, self._next_position(), RestartBudget(self._settings.budget), self._settings.pings)
-            added.is_changing = True
-            self._children[spec.role] = added
-        validate(msgspec.structs.replace(self._settings, children=tuple(child.spec for child in self._children.values())))
+
+        for spec in wanted_specs.values():
+            child = Child(spec, self._settings)
+            child.is_changing = True
+            self._children[spec.role] = child
+
+        # An invalid spec is a programming error. It must fail here with its name, before the child is created.
+        specs = tuple(child.spec for child in self._children.values())
+        validate(msgspec.structs.replace(self._settings, children=specs))
 
     def _remove(self, child: Child, now: float) -> None:
         child.is_leaving = True
-        if child.state in ("starting", "running"):
+        if child.is_active:
             child.is_changing = True
             self._stop(child, now)
         elif not child.is_alive:
-            self._forget(child)
+            # No `ChildExited` will follow. A child that is stopping already is forgotten when it ends.
+            del self._children[child.spec.role]
 
     def _replace_spec(self, child: Child, spec: ChildSpec, now: float) -> None:
-        """Restart the child if the version of its spec has changed. Other changes reach a running child as settings."""
+        """Restart the child if its version has changed, or if it was removed before. Other changes reach it as settings."""
         must_restart = child.is_leaving or spec.version != child.spec.version
         child.spec = spec
         child.is_leaving = False
         if not must_restart:
             return
+
+        # The change may have fixed the cause of earlier deaths. So they do not count, and a delay or quarantine ends now.
         child.budget = RestartBudget(self._settings.budget)
-        if child.state in ("starting", "running"):
+        if child.is_active:
             child.is_changing = True
             self._stop(child, now)
         elif not child.is_alive:
-            child.state = "waiting"
-            child.is_due = True
-            child.timer_at = inf
+            child.set_due()
 
-    def _stop(self, child: Child, now: float) -> None:
-        child.state, child.timer_at = "stopping", now + child.spec.shutdown_s
-        if child.address and child.spec.shutdown_s > 0:
-            self._effects.append(StopChild(child.spec.role))
-        else:
-            child.timer_at = inf
-            self._effects.append(Kill(child.spec.role))
-
-    def _forget(self, child: Child) -> None:
-        del self._children[child.spec.role]
-        if self._registry.remove(child.spec.role):
-            self._registry_changed = True
-
-    def _next_position(self) -> int:
-        return max((child.position for child in self._children.values()), default=-1) + 1
-
-    def _on_answered(self, event: ChildAnswered, now: float) -> None:
-        child = self._children.get(event.role)
-        if child is not None and child.state in ("starting", "running"):
-            child.ping_patience.reset()
-            child.asked = False
-            child.heard_at = now
-            child.statistics = event.statistics
-            child.queues = event.queues
-            child.findings = event.findings
-
-    def _on_exited(self, event: ChildExited, now: float) -> None:
-        child = self._children.get(event.role)
-        if child is None or child.incarnation != event.incarnation or not child.is_alive:
-            return
-        former_state = child.state
-        pid = child.pid
-        reason = child.verdict or event.reason
-        if child.is_changing and former_state == "stopping":
-            cause = _SETTING_CHANGED if event.normal else f"{_SETTING_CHANGED}; {reason}"
-            child.planned_stops.appendleft((now, cause, child.incarnation))
-        is_bystander = event.is_bystander and not child.verdict
-        child.set_ended()
-        if self._registry.remove(event.role):
-            self._registry_changed = True
-        if child.is_leaving:
-            self._report("child.stopped", child, pid=pid, reason=reason)
-            child.state = "stopped"  # `_taking_down` may still list it, and would wait for it forever.
-            self._forget(child)
-            return
-        if former_state == "stopping":
-            self._report("child.stopped", child, pid=pid, reason=reason)
-            # Stopped because of a sibling or a setting: it restarts, unless it is temporary.
-            comes_back = self._mode == "running" and child.spec.restart != "temporary"
-            child.state = "waiting" if comes_back else "stopped"
-            child.is_due = comes_back
-            if not comes_back:
-                child.settled = True
-            return
-        child.is_changing = False
-        child.deaths.appendleft((now, reason, child.incarnation))
-        self._report("child.start_failed" if former_state == "starting" else "child.died", child, pid=pid, reason=reason)
-        if self._mode != "running":
-            child.state = "stopped"
-        elif child.spec.restart == "temporary" or (child.spec.restart == "transient" and event.normal):
-            child.state = "stopped"
-            child.settled = True
-        elif is_bystander:
-            # Only the budget of the sibling counts, so that it goes into quarantine and does not take a vital child with it.
-            child.state = "waiting"
-            child.is_due = True
-            self._report("child.restarting", child, reason=reason, in_s=0.0)
-        else:
-            self._restart(child, reason, now)
-
-    def _on_drained(self, role: Role) -> None:
-        child = self._children.get(role)
-        if child is not None and self._drain is not None and self._drain.take_answer(role):
-            self._report("child.drained", child)
-
-    def _on_escalated(self, event: ChildEscalated, now: float) -> None:
-        """A child supervisor gives up, because a vital child of its own has spent its budget. So its own budget counts as spent
-        too."""
-        child = self._children.get(event.role)
-        if child is None or child.state not in ("starting", "running") or self._mode != "running":
-            return
-        if self._is_vital(child):
-            self._give_up(event.escalate)
-            return
-        child.verdict = f"gave up: {event.escalate.offender}: {event.escalate.reason}"
-        child.deaths.appendleft((now, child.verdict, child.incarnation))
-        self._effects.append(Kill(event.role))
-        self._quarantine(child, child.verdict, now)
+    # --- drain
 
     def _on_drain(self, deadline_s: float, now: float) -> None:
-        if self._mode != "running":
-            if self._mode != "draining":
-                self._effects.append(AllDrained())
-            return
-        self._mode = "draining"
-        self._drain = StagedDrain(self._settings.drain_stages, deadline_s, now)
-
-    def _on_stop(self, now: float) -> None:
-        if self._mode in ("stopping", "stopped"):
-            return
-        self._mode = "stopping"
-        self._tick_at = inf
-        self._drain = None
-        for child in self._children.values():
-            if not child.is_alive:
-                child.state, child.timer_at = "stopped", inf
-        self._take_down([child for child in self._children.values() if child.state in ("starting", "running")])
-
-    def _on_timer(self, event: TimerFired, now: float) -> None:
-        if now >= self._tick_at:
-            self._tick_at = self._settings.pings.next_at(now)
-            self._sequence += 1
-            for child in self._children.values():
-                if child.is_pinged:
-                    self._watch(child, event.activities.get(child.pid))
-        for child in self._children.values():
-            if now < child.timer_at:
-                continue
-            if child.state == "starting":
-                child.timer_at = inf
-                self._hung(child, child.start_patience.verdict(f"not ready within {child.spec.start_s:g} s"))
-            elif child.state == "stopping":
-                child.timer_at = inf
-                child.verdict = f"killed: did not stop within {child.spec.shutdown_s:g} s"
-                self._report("child.killed", child, reason=child.verdict)
-                self._effects.append(Kill(child.spec.role))
-            elif child.state in ("waiting", "quarantined"):
-                # Clear the timer: the child may have to wait for a sibling, and the timer must not fire until then.
-                child.is_due, child.timer_at = True, inf
-
-    # --- decisions
-
-    def _excuse_standstill(self, now: float) -> None:
-        """Renew the children's deadlines after a standstill.
-
-        If this supervisor has not run, its children have probably not either, so that time does not count against them.
-        """
-        if now <= self.next_deadline() + _STOOD_STILL_S:
-            return
-        for child in self._children.values():
-            child.heard_at = now
-            if child.state in ("starting", "stopping") and child.timer_at < inf:
-                child.timer_at = now + (child.spec.start_s if child.state == "starting" else child.spec.shutdown_s)
-
-    def _watch(self, child: Child, activity: Activity | None) -> None:
-        if child.state == "starting":
-            child.extend_start(activity)
-        if child.asked:
-            child.ping_patience.miss(activity)
-        if child.ping_patience.is_spent:
-            if not child.verdict:
-                self._hung(child, child.ping_patience.verdict(f"{self._settings.pings.misses} pings unanswered"))
-            return
-        child.asked = True
-        self._effects.append(PingChild(role=child.spec.role, sequence=self._sequence))
-
-    def _hung(self, child: Child, verdict: str) -> None:
-        child.verdict = verdict
-        self._report("child.hung", child, reason=verdict)
-        self._effects.append(Kill(child.spec.role))
-
-    def _restart(self, child: Child, reason: str, now: float) -> None:
-        child.failed_at.append(now)
-        delay_s = child.budget.died(now)
-        if delay_s is None:
-            if self._is_vital(child):
-                child.state = "stopped"
-                self._give_up(Escalate(offender=child.spec.role, reason=reason))
-                return
-            self._quarantine(child, reason, now)
-        else:
-            child.state = "waiting"
-            child.is_due, child.timer_at = (True, inf) if delay_s == 0.0 else (False, now + delay_s)
-            self._report("child.restarting", child, reason=reason, in_s=delay_s)
-        match self._settings.strategy:
-            case "one_for_one":
-                pass
-            case "rest_for_one":
-                self._take_down([c for c in self._children.values() if c.position > child.position])
-            case "one_for_all":
-                self._take_down([c for c in self._children.values() if c is not child])
-            case never:
-                assert_never(never)
-
-    def _is_vital(self, child: Child) -> bool:
-        """Whether the child is vital itself, or all other members of its vital group are in quarantine or stopped."""
-        if child.spec.vital or not child.spec.vital_group:
-            return child.spec.vital
-        return not any(
-            other.state in ("starting", "running", "waiting")
-            for other in self._children.values()
-            if other is not child and other.spec.vital_group == child.spec.vital_group
-        )
-
-    def _quarantine(self, child: Child, reason: str, now: float) -> None:
-        retry_s = self._settings.budget.retry_s
-        child.state = "quarantined"
-        child.settled = True
-        child.is_due = False
-        child.timer_at = now + retry_s
-        child.address = ""
-        child.pid = 0
-        if self._registry.remove(child.spec.role):
-            self._registry_changed = True
-        self._report("child.quarantined", child, reason=reason, in_s=retry_s)
-
-    def _give_up(self, escalate: Escalate) -> None:
-        """Restart no more children. Running ones continue until the parent ends this supervisor."""
-        self._mode = "given_up"
-        for child in self._children.values():
-            if not child.is_alive:
-                child.timer_at = inf
-        self._effects.append(SendReport(Report(self._role, "child.escalated", escalate.offender, 0, 0, reason=escalate.reason)))
-        self._effects.append(SendEscalation(escalate))
-
-    def _take_down(self, children: list[Child]) -> None:
-        self._taking_down += [c for c in children if c.state in ("starting", "running") and c not in self._taking_down]
-        self._taking_down.sort(key=lambda c: c.position)
-
-    def _advance(self, now: float) -> None:
-        """Continue the present work: drain, stop the next child, or else start those that are due."""
-        if self._drain is not None:
-            self._advance_drain(self._drain, now)
-        while self._taking_down:
-            child = self._taking_down[-1]
-            if child.state in ("starting", "running"):
-                self._stop(child, now)
-            if child.state == "stopping":
-                return
-            self._taking_down.pop()
         if self._mode == "running":
-            self._start_those_due(now)
-        elif self._mode == "stopping" and not any(c.is_alive for c in self._children.values()):
-            self._mode = "stopped"
-            self._effects.append(AllStopped())
+            self._mode = "draining"
+            self._drain = StagedDrain(self._settings.drain_stages, deadline_s, now)
+        elif self._mode != "draining":
+            # The actor waits for an answer, and no drain is under way whose end would give it.
+            self._effects.append(AllDrained())
+
+    def _on_drained(self, role: Role) -> None:
+        # The answer may come after the deadline of the drain, or after a stop has abandoned the drain.
+        if self._drain is not None and self._drain.take_answer(role):
+            self._report("child.drained", self._children[role])
 
     def _advance_drain(self, drain: StagedDrain, now: float) -> None:
-        self._effects += drain.advance([role for role, child in self._children.items() if child.state == "running"], now)
+        running = [role for role, child in self._children.items() if child.state == "running"]
+        self._effects += drain.advance(running, now)
         if drain.is_over:
             self._drain = None
             self._mode = "drained"
             self._effects.append(AllDrained())
 
-    def _start_those_due(self, now: float) -> None:
-        earlier_are_ready = True
+    # --- stopping children
+
+    def _on_stop(self) -> None:
+        if self._mode in ("stopping", "stopped"):
+            return  # `AllStopped` must be sent only once.
+        self._mode = "stopping"
+        # From now on, `shutdown_s` limits a child that hangs.
+        self._ping_at = inf
+        # A drain that went on would tell children to drain while they stop, and its end would replace the mode.
+        self._drain = None
+
         for child in self._children.values():
-            if child.state in ("waiting", "quarantined") and child.is_due and earlier_are_ready and self._may_create(child.spec):
-                self._create(child, now)
-            if self._settings.strategy == "one_for_one":
-                earlier_are_ready = earlier_are_ready and child.settled
-            else:
-                earlier_are_ready = earlier_are_ready and child.state in ("running", "stopped")
+            if not child.is_alive:
+                child.set_stopped()
+        self._take_down(list(self._children.values()))
 
-    def _create(self, child: Child, now: float) -> None:
-        if child.state == "quarantined":
-            child.budget.retried(now)
-        spec = child.spec
-        if spec.isolation == self._settings.optional_host and child.keeps_failing(now):
-            spec = msgspec.structs.replace(spec, isolation="process")
-        child.start(self._registry.next_incarnation(spec.role), now)
-        self._effects.append(Create(spec=spec, incarnation=child.incarnation, incarnations=self._registry.incarnations()))
+    def _take_down(self, children: list[Child]) -> None:
+        """Add children to the takedown. `_advance_takedown` stops them."""
+        # A child that is stopping because of a setting does not join, so that it delays no other child if it hangs.
+        joining = [child for child in children if child.is_active]
+        # An earlier takedown may be under way, and both together must keep the start order.
+        self._taking_down = [child for child in self._children.values() if child in joining or child in self._taking_down]
 
-    # --- reports and registry
+    def _advance_takedown(self, now: float) -> None:
+        """Drop the last children of the takedown if they have ended, and stop the next one."""
+        while self._taking_down:
+            child = self._taking_down[-1]
+            if child.is_active:
+                self._stop(child, now)
+            if child.is_alive:
+                return  # The child may need the earlier ones until it has ended.
+            self._taking_down.pop()
 
-    def _running(self) -> tuple[Role, ...]:
-        return tuple(role for role, child in self._children.items() if child.is_alive and child.address)
+    def _stop(self, child: Child, now: float) -> None:
+        child.state = "stopping"
+        # A child without an address cannot get the message.
+        if child.address and child.spec.shutdown_s > 0:
+            child.timer_at = now + child.spec.shutdown_s
+            self._effects.append(StopChild(child.spec.role))
+        else:
+            child.timer_at = inf  # The timeout of its start must not kill it again.
+            self._effects.append(Kill(child.spec.role))
 
-    def _publish(self) -> None:
+    def _finish_stop(self) -> None:
+        # A child that stops because of a setting is not part of the takedown, and may outlast it.
+        if any(child.is_alive for child in self._children.values()):
+            return
+        self._mode = "stopped"
+        self._effects.append(AllStopped())
+
+    # --- registry and reports
+
+    def _on_subtree(self, event: SubtreeReceived) -> None:
+        child = self._children.get(event.role)
+        # The roles of a supervisor end with it. A late report would list them again, and nothing would remove them.
+        if child is None or not child.is_alive:
+            return
+        if self._registry.replace_subtree(event.role, event.part):
+            self._registry_changed = True
+
+    def _on_roles(self, registry: Roles) -> None:
+        # The parent may send a version twice, for example after its outbox was full.
+        if registry.version > self._roles.version:
+            self._roles = registry
+            self._effects.append(SendRoles(roles=registry, to=self._reachable_roles()))
+
+    def _unregister(self, child: Child) -> None:
+        if self._registry.remove(child.spec.role):
+            self._registry_changed = True
+
+    def _publish_registry(self) -> None:
+        """Send the registry if this event has changed it. The root sends it down the tree, and the others send theirs up."""
         if not self._registry_changed:
             return
         self._registry_changed = False
         if self._settings.is_root:
             self._roles = self._registry.as_roles()
-            self._effects.append(SendRoles(roles=self._roles, to=self._running(), to_watcher=True))
+            self._effects.append(SendRoles(roles=self._roles, to=self._reachable_roles(), to_watcher=True))
         else:
             self._effects.append(SendSubtree(self._registry.as_subtree()))
 
-    def _report(self, context: Happening, child: Child, *, pid: int | None = None, reason: str = "", in_s: float = -1.0) -> None:
+    def _reachable_roles(self) -> tuple[Role, ...]:
+        """The children that can get a message. A child has an address from its creation until its end."""
+        return tuple(role for role, child in self._children.items() if child.address)
+
+    def _report(self, context: Happening, child: Child, *, reason: str = "", in_s: float = -1.0) -> None:
         report = Report(
             supervisor=self._role,
             context=context,
             offender=child.spec.role,
-            pid=child.pid if pid is None else pid,
+            pid=child.pid,
             incarnation=child.incarnation,
             reason=reason,
             in_s=in_s,

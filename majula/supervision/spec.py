@@ -19,7 +19,7 @@ from majula.supervision.drain import DrainStage
 _ROLE = re.compile(r"[a-z][a-z0-9_]*(:[A-Za-z0-9._-]{1,128})?")
 _DOTTED = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)+")
 _HOST = re.compile(r"process|host:[A-Za-z0-9._-]{1,64}")
-_LONGEST_S = 3_600.0
+_MAX_DURATION_S = 3_600.0
 """Maximum for starts and shutdowns. A larger number has the wrong unit."""
 
 
@@ -118,8 +118,8 @@ def validate(settings: SupervisorSettings) -> None:
     """
     if settings.strategy not in get_args(Strategy):
         raise SpecError(f"strategy {settings.strategy!r} must be one of {', '.join(get_args(Strategy))}")
-    if not 0 < settings.pings.interval_s <= _LONGEST_S:
-        raise SpecError(f"pings.interval_s {settings.pings.interval_s!r} is not in (0, {_LONGEST_S:g}]")
+    if not 0 < settings.pings.interval_s <= _MAX_DURATION_S:
+        raise SpecError(f"pings.interval_s {settings.pings.interval_s!r} is not in (0, {_MAX_DURATION_S:g}]")
     if settings.pings.misses < 1:
         raise SpecError(f"pings.misses {settings.pings.misses!r} is less than 1")
     if settings.budget.deaths < 1:
@@ -142,10 +142,10 @@ def _validate_child(child: ChildSpec) -> None:
     if child.restart not in get_args(Restart):
         raise SpecError(f"{child.role}: restart {child.restart!r} must be one of {', '.join(get_args(Restart))}")
     # `not a <= x <= b` refuses NaN too.
-    if not 0.0 <= child.shutdown_s <= _LONGEST_S:
-        raise SpecError(f"{child.role}: shutdown_s {child.shutdown_s!r} is not in [0, {_LONGEST_S:g}]")
-    if not 0.0 < child.start_s <= _LONGEST_S:
-        raise SpecError(f"{child.role}: start_s {child.start_s!r} is not in (0, {_LONGEST_S:g}]")
+    if not 0.0 <= child.shutdown_s <= _MAX_DURATION_S:
+        raise SpecError(f"{child.role}: shutdown_s {child.shutdown_s!r} is not in [0, {_MAX_DURATION_S:g}]")
+    if not 0.0 < child.start_s <= _MAX_DURATION_S:
+        raise SpecError(f"{child.role}: start_s {child.start_s!r} is not in (0, {_MAX_DURATION_S:g}]")
     if child.vital_group and child.vital:
         raise SpecError(f"{child.role}: vital_group {child.vital_group!r} makes no sense beside `vital`")
     if child.restart != "permanent" and (child.vital or child.vital_group):

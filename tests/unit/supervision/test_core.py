@@ -160,6 +160,24 @@ def test_process_that_outlasts_its_kill_is_killed_once_and_waited_for(shutdown_s
     assert world.is_stopped
 
 
+def test_child_that_a_stop_kills_during_its_start_is_not_killed_again_for_that_start():
+    world = World((spec("one", shutdown_s=0.0),))
+    world.slow.add("one")
+    world.unkillable.add("one")
+    world.begin().feed(StopRequested())
+    world.run_for(60.0)
+    assert world.log == ["one start", "one kill"]
+
+
+def test_child_that_gets_ready_after_it_was_told_to_stop_is_not_listed():
+    world = World((spec("one"),))
+    world.slow.add("one")
+    world.stubborn.add("one")
+    world.begin().feed(StopRequested())
+    world.ready("one")
+    assert (world.log, world.roles.entries) == (["one start", "one stop"], {})
+
+
 def test_kill_of_a_child_that_does_not_stop_is_reported_as_the_reason_of_its_end():
     world = World((spec("one", shutdown_s=3.0),)).begin()
     world.stubborn.add("one")
@@ -500,6 +518,7 @@ def test_status_shows_the_last_answer_of_a_child_and_its_age():
     world = World((spec("one"),)).begin()
     world.frozen.add("one")
     world.run_for(1.0)
+    assert world.status("one").silent_s == 1.0
     world.feed(ChildAnswered("one", {"clients": 3}, {"a9": 70}, (FINDING,)))
     world.run_for(0.5)
     child = world.status("one")
