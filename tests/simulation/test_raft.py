@@ -21,10 +21,13 @@ QUICK = (
     "dropped changes leave no trace",
 )
 SEEDS_A_BUG = 200
+LOSSES = (0.02, 0.15)
+# Some mistakes, such as the campaign of a newcomer, show in only one run of six. So CI needs a few dozen seeds.
+CI_RUNS = [(loss, seed) for loss in LOSSES for seed in range(4)] + [(LOSSES[seed % 2], seed) for seed in range(4, 34)]
+LONG_RUNS = [(loss, seed) for loss in LOSSES for seed in range(200) if (loss, seed) not in CI_RUNS]
 
 
-@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 200))])
-@pytest.mark.parametrize("loss", [0.02, 0.15])
+@pytest.mark.parametrize(("loss", "seed"), [*CI_RUNS, *(pytest.param(*run, marks=pytest.mark.long) for run in LONG_RUNS)])
 def test_group_survives_what_can_happen(seed: int, loss: float) -> None:
     count = raft.run(Plan(seed=seed, loss=loss, steps=STEPS))
     assert count.answers > 30  # so many come in the ten seconds after the last fault alone
