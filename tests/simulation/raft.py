@@ -21,6 +21,7 @@ from unittest.mock import patch
 from majula.raft import forgotten, log, spares, state
 from majula.raft.commands import Command, Put, encode_command
 from majula.raft.messages import AnyMessage, decode_message, encode_message
+from tests.clocks import Progress
 from tests.simulation.network import Faults, Network, SimulationFailure
 from tests.simulation.node import Plan
 from tests.simulation.raft_clients import KEYS, Client
@@ -69,6 +70,7 @@ class World:
         """The `peers` in each node's configuration."""
         self.history = History(self.fail)
         self.operator = Operator(self)
+        self._progress = Progress()
         self.stalls = 0
         self.snapshots = 0
         self.lives = dict.fromkeys(self.nodes, 0)
@@ -318,6 +320,13 @@ class World:
             watched=sum(watcher.watched for watcher in self.watchers),
         )
 
+    def check_clock(self) -> None:
+        """Count a round of a loop, and fail if too many have passed at one instant."""
+        try:
+            self._progress.check(self.net.now)
+        except AssertionError as error:
+            self.fail(str(error))
+
     def check_alone(self, member: Member, term: int | None) -> None:
         """A member that nobody hears does not lead, and begins no terms. term: as it was when this was looked at before."""
         if member.is_dead or member.paused_until > self.net.now - ALONE_S or member.core.peers == (member.name,):
@@ -459,6 +468,7 @@ def _go_through(world: World, until: int | None) -> None:
         end = net.now + duration_s
         while net.next_at() <= end and net.steps != until:
             net.step()
+            world.check_clock()
             if net.steps > world.plan.steps + 200_000:
                 world.fail("the members do not come to rest")
         return net.steps == until
@@ -466,6 +476,7 @@ def _go_through(world: World, until: int | None) -> None:
     net.at(0.5, world.fault)
     while net.steps < world.plan.steps and net.steps != until:
         net.step()
+        world.check_clock()
     net.trace("no more faults")
     world.is_quiet = True
     net.faults.loss = 0.0

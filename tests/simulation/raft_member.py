@@ -128,6 +128,7 @@ class Member:
     def turn(self) -> None:
         before = self.state.revision
         while (ready := self.core.take()) is not None:
+            self.world.check_clock()
             self._carry_out(ready)
         if self.state.revision != before:
             self.watches.on_applied(self.state, before)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from majula.raft.core import Entry, RaftCore, Ready, Stored, Timing
 from majula.raft.messages import COMMAND, MEMBERS, Members, SnapshotHeader, decode_members, decode_message, encode_message
 from majula.raft.problems import Problem
+from tests.clocks import Progress
 
 STEP_S = 0.001
 
@@ -60,6 +61,7 @@ class Group:
         self.older: set[str] = set()
         """Nodes that say that they are of version 1."""
         self.messages = 0
+        self._progress = Progress()
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers, self._ids = count(), count(100)
         self.nodes = {name: Node(name, next(self._ids)) for name in (*peers, *learners)}
@@ -110,6 +112,7 @@ class Group:
             if at > end:
                 break
             self.now = max(self.now, at)
+            self._progress.check(self.now)
             if self._events and self._events[0][0] <= self.now:
                 heappop(self._events)[2]()
             else:
@@ -146,6 +149,7 @@ class Group:
         """Carry out what the cores ask for."""
         for node in list(self.nodes.values()):
             while node.is_up and (ready := node.core.take()) is not None:
+                self._progress.check(self.now)
                 self._carry_out(node, ready)
 
     def _soon(self, node: Node, core: RaftCore, action: Callable[[], None], after_s: float = STEP_S) -> None:
