@@ -4,7 +4,8 @@ import pytest
 
 from majula.auth.remote_policy import RemoteRule
 from majula.gateway.mesh import early
-from majula.gateway.mesh.early import LINKING_S
+from majula.gateway.mesh.early import LINKING_S, EarlyPublications
+from majula.wire.headers import Publish
 from tests.sizes import sizes_of
 from tests.unit.gateway.mesh.absent_nodes import UNKNOWN_LOSS, Lines, heard
 
@@ -134,3 +135,20 @@ def test_far_beyond_the_limit_of_topics_every_node_is_told(lines, monkeypatch):
     assert sizes_of(lines.switch)["early.EarlyPublications.missed_topics"] == 2
     lines.come_back("b")
     assert heard(reader) == [UNKNOWN_LOSS]
+
+
+def test_topic_of_a_kept_publication_counts_against_the_limit_of_bytes(monkeypatch):
+    monkeypatch.setattr(early, "MAX_EARLY_BYTES", 1_000)
+    publications = EarlyPublications(lambda: None)
+    publications.add(Publish("t" * 200), bytes(700), 1, ())
+    assert publications.is_full
+
+
+def test_nothing_is_remembered_once_the_links_have_had_their_time():
+    publications = EarlyPublications(lambda: None)
+    publications.open(0.0)
+    publications.add(Publish("t"), b"frame", 1, ())
+    publications.add_missed("u")
+    publications.known_nodes.add("b")
+    publications.close()
+    assert not (publications.by_topic or publications.missed_topics or publications.known_nodes)

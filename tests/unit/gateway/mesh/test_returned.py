@@ -7,9 +7,11 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
+from majula.gateway.mesh import returned as returned_forwards
 from majula.wire.frames import PREFIX_BYTES
 from majula.wire.headers import JSON, Call, Error, Fault, Receipt, Request, Result, Send
 from majula.wire.mesh import INTERACTIVE, encode_forward_header, forward_frame, life
+from tests.sizes import sizes_of
 from tests.unit.gateway.clients import call_header, fault_code, message, provider
 from tests.unit.gateway.mesh_world import Mesh
 
@@ -95,3 +97,46 @@ def test_a_message_for_which_a_link_on_the_way_has_no_room_is_sent_again() -> No
     (receipt,) = ann.headers()
     assert isinstance(receipt, Receipt)
     assert (receipt.code, receipt.up_to) == ("overloaded", 1)
+
+
+def test_call_that_comes_back_to_another_gateway_ends_no_call_there():
+    mesh = Mesh(2, gateways=2)
+    provider(mesh["b"])
+    callers = [mesh["a"].client(gateway=gateway) for gateway in (1, 2)]
+    callers[0].send(Call(5, "f"))
+    sent = mesh.forwards()[0]
+    callers[1].send(Call(5, "f"))
+    mesh.deliver(sent, "a", "gateway:2")
+    mesh.settle()
+    assert [caller.frames() for caller in callers] == [[], []]
+
+
+def test_client_is_told_at_once_if_the_reply_to_its_request_comes_back():
+    mesh = Mesh(2)
+    ann = mesh["a"].client("ann")
+    replies = []
+
+    def hold_reply(sent):
+        if b'"node"' in sent[3]:
+            replies.append(sent)
+        return sent not in replies
+
+    mesh.carries = hold_reply
+    ann.send(Request(9, "node.info", JSON, "b"))
+    assert ann.frames() == []
+    mesh.deliver(*replies, "b", "gateway:1")
+    mesh.settle()
+    (error,) = ann.headers()
+    assert (error.request, error.code) == (9, "unavailable")
+
+
+def test_returns_are_counted_for_a_bounded_number_of_results(monkeypatch):
+    monkeypatch.setattr(returned_forwards, "_COUNTED", 2)
+    mesh = Mesh(2)
+    serves, caller = provider(mesh["b"]), mesh["a"].client("c")
+    for number in range(1, 6):
+        caller.send(Call(number, "f"))
+        returned(mesh, "b", lambda: serves.send(Result(call_header(serves).call, 1)))
+        mesh.advance(0.25)
+        assert caller.headers() == [Result(number, 1)]
+    assert sizes_of(mesh["b"].switches[0])["returned.ReturnedForwards._returns"] == 2
