@@ -9,7 +9,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from majula.auth import make_token
-from majula.auth.audit import DETAIL_BYTES, encode_lines, last_number, make_entry, newest, whole_bytes
+from majula.auth.audit import (
+    DETAIL_BYTES,
+    about_stored,
+    encode_lines,
+    last_number,
+    make_entry,
+    newest,
+    whole_bytes,
+    without_routine,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -82,3 +91,22 @@ def test_no_garbage_in_a_file_is_an_exception(data: bytes) -> None:
     assert newest(data, before=0, limit=10) == []
     assert last_number(data) == 0
     assert 0 <= whole_bytes(data) <= len(data)
+
+
+@pytest.mark.parametrize(
+    "detail",
+    [{"nested": {"x": "y" * 5_000}}, {f"name {number}": "" for number in range(500)}],
+    ids=["large mapping", "many empty texts"],
+)
+def test_detail_that_cannot_be_shortened_is_replaced_by_its_size(detail):
+    assert make_entry(1, NOW, "uid:1", "a.b", detail).detail.keys() == {"too_large"}
+
+
+def test_search_for_stored_things_skips_other_entries():
+    data = entry(1) + entry(2, keys=["drain_s"]) + entry(3)
+    assert [found.number for found in about_stored(data)] == [2]
+
+
+def test_damaged_line_is_kept_when_routine_entries_are_dropped():
+    routine = encode_lines([make_entry(2, NOW, "tok-a", "elections.join", {})])
+    assert without_routine(entry(1) + routine + b"garbage\n", 1_000) == entry(1) + b"garbage\n"

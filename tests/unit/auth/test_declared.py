@@ -6,7 +6,7 @@ import pytest
 
 from majula.api.sdk.tokens import NoToken, TokenFunction
 from majula.auth.book import encode_entry
-from majula.auth.declared import Declared
+from majula.auth.declared import Declared, find_declared
 from majula.auth.operations import TokensRequest
 from majula.auth.registry import TokenRecord, TokenRegistry
 from majula.auth.tokens import digest_of
@@ -24,6 +24,7 @@ APP = Declared("app", digest_of(SECRET), ("tunnel:a", "call:math.*"))
         ("app", ("*:*",), False),
         ("app", ("tunnel:a", "call:math.add"), True),
         ("app", (*APP.scopes, "-call:math.add"), True),
+        ("app", ("publish:*",), True),
         ("renamed", APP.scopes, True),
     ],
 )
@@ -59,3 +60,10 @@ async def test_client_can_change_from_a_stored_token_to_a_declared_one_and_no_er
     source.note_accepted(await source.fetch())
     with pytest.raises(NoToken, match=r"ValueError: .*'\*\*\*'"):
         await source.fetch()
+
+
+def test_token_is_found_by_its_name_or_its_id_but_not_by_the_id_of_a_former_secret():
+    other = Declared("other", digest_of("other"), ())
+    former = Declared("app", digest_of("former"), APP.scopes)
+    assert [find_declared([other, APP], wanted) for wanted in ("app", "declared:app", APP.id)] == [APP] * 3
+    assert [find_declared([other, APP], wanted) for wanted in ("ap", former.id, "")] == [None] * 3

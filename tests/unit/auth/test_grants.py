@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import weakref
+
 import pytest
 
 from majula.auth import ALL, Grants, grants_of
-from majula.auth.scopes import VERBS
+from majula.auth.scopes import VERBS, parse_scopes
 from majula.errors import InvalidRequest, PermissionDenied
 
 
@@ -130,6 +132,7 @@ def test_every_verb_on_everything_is_all() -> None:
 
 def test_unknown_verb_of_an_operation_is_permitted_to_nobody_but_all() -> None:
     assert not grants("publish:*").allows("fly", "a")
+    assert ALL.missing("fly", "a") == ""
 
 
 def test_equal_scopes_share_their_grants() -> None:
@@ -146,3 +149,83 @@ def test_answers_are_remembered_within_a_bound() -> None:
     for number in range(2_000):
         assert found.allows("publish", f"a.{number}")
         assert not found.allows("publish", f"b.{number}")
+
+
+def test_name_that_a_client_has_used_is_forgotten_after_many_others():
+    class Name(str):
+        """A name whose life can be watched."""
+
+    found = Grants(parse_scopes(("publish:a.>",)))
+    name = Name("a.first")
+    kept = weakref.ref(name)
+    found.allows("publish", name)
+    del name
+    found.allows("publish", "a.second")
+    assert kept() is not None
+    for number in range(1_000):
+        found.allows("publish", f"a.{number}")
+    assert kept() is None
+
+
+@pytest.mark.parametrize(
+    ("scopes", "allows_some", "denies_all"),
+    [
+        ((), False, False),
+        (("publish:*",), False, False),
+        (("call:a",), True, False),
+        (("call:a", "-call:b.>"), True, False),
+        (("call:a", "-call:*"), False, True),
+        (("call:a", "-*:*"), False, True),
+        (("-call:>",), False, True),
+    ],
+)
+def test_verb_as_a_whole_is_of_use_if_a_scope_allows_it_and_none_denies_all_of_it(scopes, allows_some, denies_all):
+    assert (grants(*scopes).allows_some("call"), grants(*scopes).denies_all("call")) == (allows_some, denies_all)
+
+
+def test_refusal_says_whether_a_scope_is_missing_or_denies():
+    found = grants("call:math.*", "-call:math.secret")
+    with pytest.raises(PermissionDenied, match="does not grant call:add"):
+        found.require("call", "add")
+    with pytest.raises(PermissionDenied, match=r"denies this: -call:math\.secret"):
+        found.require("call", "math.secret")
+
+
+@pytest.mark.parametrize("store", ["jobs", "jobs-dead"])
+@pytest.mark.parametrize("scope", ["-call:@store.jobs.*", "-call:@store.jobs.>", "-call:@store.>", "-*:*"])
+def test_denial_of_all_functions_of_a_store_denies_the_store_and_its_dead_letters(scope, store):
+    with pytest.raises(PermissionDenied) as caught:
+        grants("*:*", scope).require_store_not_denied(store)
+    assert caught.value.detail == {"scope": scope}
+
+
+@pytest.mark.parametrize("scope", ["-call:@store.jobs.take", "-call:@store.mail.*", "-call:@store.jobs-dead.*", "-publish:*"])
+def test_denial_of_one_function_or_of_another_store_does_not_deny_a_store(scope):
+    grants(scope).require_store_not_denied("jobs")
+
+
+def test_topic_that_is_only_the_level_of_the_node_needs_observe_too():
+    assert grants("subscribe:*").missing("subscribe", "$SYS") == "observe:$SYS"
+
+
+def test_star_means_everybody_only_in_a_broadcast():
+    assert grants("subscribe:>", "-subscribe:a.b").allows("subscribe", "*", pattern=True)
+
+
+@pytest.mark.parametrize(
+    ("scopes", "may_serve"),
+    [
+        (("serve:*", "-proxy:*"), False),
+        (("*:*", "-proxy:>"), False),
+        (("serve:*", "-proxy:shop"), True),
+        (("serve:*", "-tunnel:*"), True),
+        (("proxy:*",), False),
+    ],
+)
+def test_denial_of_all_proxies_denies_sites_and_no_right_to_proxies_grants_one(scopes, may_serve):
+    assert grants(*scopes).allows("serve", "example.org") is may_serve
+
+
+def test_host_of_a_site_is_denied_however_the_scope_spells_it():
+    assert not grants("serve:*", "-serve:Example.ORG").allows("serve", "example.org")
+    assert not grants("publish:Orders").allows("publish", "orders")

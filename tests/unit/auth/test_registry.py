@@ -82,6 +82,12 @@ def test_making_a_token_is_noted_without_its_secret() -> None:
     )
 
 
+def test_expiry_of_a_new_token_is_noted():
+    request = TokenCreateRequest(scopes=("publish:a",), expires_in_s=60.0)
+    applied = TokenRegistry().apply(Create(request, "uid:1"), NOW, randomness())
+    assert applied.audit_note.detail["expires"] == "2023-11-14T22:14:20Z"
+
+
 def test_ids_stay_apart_when_random_bytes_come_twice() -> None:
     registry = TokenRegistry()
     source = iter([bytes(8), bytes(32), bytes(8), bytes(8), bytes([1] * 8), bytes([1] * 32)])
@@ -100,6 +106,7 @@ def test_ids_stay_apart_when_random_bytes_come_twice() -> None:
         {"clients": ()},
         {"clients": ("a.>.b",)},
         {"clients": ("ä" * 129,)},
+        {"clients": ("a" * 129,)},
         {"scopes": ("publish:" + "a" * 249,)},
         {"clients": tuple(f"c{n}" for n in range(33))},
         {"expires_in_s": -1.0},
@@ -132,6 +139,7 @@ def test_registry_is_bounded_and_says_so() -> None:
 
 
 def test_only_active_tokens_make_the_registry_full() -> None:
+    assert not TokenRegistry([record(1)], most=2).is_full(NOW)
     assert TokenRegistry([record(1), record(2, expires_at=NOW + 1)], most=2).is_full(NOW)
     for ended in (record(2, revoked_at=NOW), record(2, expires_at=NOW - LEEWAY_S), record(2, used_at=1.0)):
         registry = TokenRegistry([record(1), ended], most=2)
@@ -208,6 +216,19 @@ def test_what_ended_a_month_ago_is_forgotten() -> None:
     assert [found.id for found in registry] == ["tok-3", "tok-4"]
 
 
+@pytest.mark.parametrize(("revoked_at", "expires_at"), [(NOW, NOW + 1_000), (NOW + 1_000, NOW - LEEWAY_S)])
+def test_token_that_was_revoked_and_has_expired_is_forgotten_a_month_after_the_earlier_end(revoked_at, expires_at):
+    registry = TokenRegistry([record(1, revoked_at=revoked_at, expires_at=expires_at)])
+    assert registry.forget(NOW + KEPT_S - 1) == []
+    assert [found.id for found in registry.forget(NOW + KEPT_S)] == ["tok-1"]
+
+
+def test_revocation_that_is_stored_late_keeps_the_time_at_which_it_took_effect():
+    registry = TokenRegistry([record(1)])
+    applied = registry.apply(Revoke("tok-1", "uid:1", at=NOW), NOW + 600, randomness())
+    assert registry.get("tok-1").revoked_at == applied.audit_note.at == NOW
+
+
 # --- single use
 
 
@@ -281,6 +302,11 @@ def test_list_stops_at_1024() -> None:
 def test_negative_offset_is_refused() -> None:
     with pytest.raises(InvalidRequest):
         TokenRegistry().lines(TokensRequest(offset=-1), NOW)
+
+
+def test_negative_limit_is_refused():
+    with pytest.raises(InvalidRequest):
+        TokenRegistry().lines(TokensRequest(limit=-1), NOW)
 
 
 def test_copy_is_changed_by_itself() -> None:

@@ -3,6 +3,7 @@
 import pytest
 
 from majula.auth.remote_policy import RemoteRule
+from majula.tables.mesh import mesh_key
 from majula.topics.retained import REMOVAL
 from majula.topics.retained_order import HERE
 from tests.unit.topics.retained_values import OTHERS, SECRET, SENSOR, WALL, Manager, announced_by, settle, update
@@ -214,3 +215,73 @@ def test_restarted_node_gets_a_value_that_a_limited_node_had_adopted():
     settle(garage, house, shed)
     shed = restarted(shed, garage, house)
     assert restarted(house, garage, shed, rules=rules).has("shed.light")
+
+
+def house_with_an_open_value():
+    house, older = Manager("house", SENSOR, OTHERS), OlderManager("older")
+    house.put("door.code")
+    settle(house, older)
+    assert SECRET in house.told["door.code"] and [*house.readers.findings()]
+    return house, older
+
+
+def test_value_is_sealed_as_soon_as_the_older_node_loses_its_right():
+    house, _ = house_with_an_open_value()
+    house.set_rules(RemoteRule(("sensor", "older")), OTHERS)
+    assert SECRET not in house.told["door.code"]
+    assert not [*house.readers.findings()]
+
+
+def test_older_node_keeps_a_value_over_a_change_that_leaves_its_right():
+    house, older = house_with_an_open_value()
+    house.set_rules(RemoteRule(("guest",)), SENSOR, OTHERS)
+    settle(house, older)
+    assert older.has("door.code") and [*house.readers.findings()]
+
+
+def test_finding_ends_when_every_node_may_read_the_open_value():
+    house, _ = house_with_an_open_value()
+    house.set_rules(RemoteRule(("sensor",), ("subscribe:door.>",)), OTHERS)
+    assert not [*house.readers.findings()]
+
+
+def test_older_node_that_returns_is_no_finding_if_no_value_is_left_open():
+    house, older = house_with_an_open_value()
+    house.see({})
+    house.take(house.order.remove("door.code", 0.0, WALL))
+    settle(house, older)
+    assert not [*house.readers.findings()]
+
+
+@pytest.mark.parametrize(("rules", "is_outdated"), [((SENSOR, OTHERS), True), ((), False)])
+def test_older_node_makes_a_node_announce_its_values_again_only_if_reading_is_limited(rules, is_outdated):
+    readers = Manager("house", *rules).readers
+    readers.read({mesh_key("older", HERE): b""})
+    assert readers.take_outdated() is is_outdated
+
+
+def test_removal_is_announced_as_it_is(nodes):
+    house, _, _ = nodes
+    house.put("door.code")
+    changes = house.order.remove("door.code", 0.0, WALL)
+    house.take(changes)
+    assert house.told[REMOVAL + "door.code"] == changes.node[REMOVAL + "door.code"]
+
+
+def test_value_that_is_removed_just_after_its_key_has_come_is_not_read_again(nodes):
+    house, friend, _ = nodes
+    house.put("door.code")
+    house.put("door.alarm")
+    mesh = announced_by(house)
+    key = mesh_key("house", f"{HERE}{HERE}friend")
+    sealed_key = mesh.pop(key)
+    friend.see(mesh)
+    friend.readers.read({key: sealed_key, mesh_key("house", "door.code"): None})
+    assert friend.readers.take_reread().keys() == {mesh_key("house", "door.alarm")}
+
+
+def test_presence_of_a_node_is_never_taken_for_a_sealed_value():
+    readers = Manager("house").readers
+    presence = {mesh_key("friend", HERE): b"\xc1"}
+    assert readers.read(presence) == (presence, [])
+    assert readers.statistics() == {"retained_sealed": 0}

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from majula.auth.scopes import VERBS, Scope, covers, overlaps, parse_scope, parse_scopes
+from majula.auth.scopes import VERBS, Scope, covers, includes, intersection, likely_slip, overlaps, parse_scope, parse_scopes
 from majula.errors import InvalidRequest
 from majula.topics.names import check_pattern, matches
 
@@ -94,3 +96,60 @@ def test_any_text_is_a_scope_that_reads_back_or_is_refused(text: str) -> None:
     except InvalidRequest:
         return
     assert str(scope) == text
+
+
+@pytest.mark.parametrize("text", ["publish", ":a", "-:a"])
+def test_text_without_a_verb_or_a_colon_is_refused_with_the_form_of_a_scope(text):
+    with pytest.raises(InvalidRequest, match="a scope is `verb:pattern`"):
+        parse_scope(text)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "advice"),
+    [
+        ("a,call:b", "write each scope by itself"),
+        ("a;call:b", "write each scope by itself"),
+        (" a", "leave out white space and quotes"),
+        ('"a"', "leave out white space and quotes"),
+        ("a b", ""),
+    ],
+)
+def test_scope_that_probably_names_nothing_gets_advice(pattern, advice):
+    assert likely_slip(Scope("call", pattern)).rpartition(": ")[2] == advice
+
+
+def names_of(scope):
+    """The short names that a scope matches. They have a level that no pattern below names."""
+    names = {".".join(levels) for length in (1, 2, 3) for levels in product(["a", "b", "c", "$SYS"], repeat=length)}
+    return {name for name in names if scope.pattern == "*" or matches(scope.pattern, name)}
+
+
+def test_patterns_cover_overlap_and_intersect_exactly_as_the_names_that_they_match():
+    patterns = ["*", ">", "a", "b", "$SYS", *map(".".join, product(["a", "*", "$SYS"], ["a", "b", "*", ">"]))]
+    names = {Scope("call", pattern): names_of(Scope("call", pattern)) for pattern in patterns}
+    for one, other in product(names, repeat=2):
+        shared = names[one] & names[other]
+        assert covers(one.levels, other.levels, pattern=True) == (names[one] >= names[other]), (one, other)
+        assert overlaps(one.levels, other.levels, pattern=True) == bool(shared), (one, other)
+        pattern = intersection(one, other)
+        assert (names[Scope("call", pattern)] if pattern else set()) == shared, (one, other)
+
+
+def test_wildcard_in_a_literal_name_is_an_ordinary_level():
+    assert covers(("a", "*"), ("a", ">"), pattern=False)
+    assert not overlaps(("a", "b"), ("a", "*"), pattern=False)
+
+
+@pytest.mark.parametrize(
+    ("wide", "narrow", "expected"),
+    [
+        (("call:a.>",), ("call:a.b",), True),
+        (("*:a.>",), ("call:a.b",), True),
+        (("publish:a.>",), ("call:a.b",), False),
+        (("call:a.>",), ("*:a.b",), False),
+        (("call:*", "-call:a"), ("call:*", "-*:a"), True),
+        (("call:*", "-call:a"), ("call:*", "-publish:a"), False),
+    ],
+)
+def test_scopes_include_others_only_verb_by_verb(wide, narrow, expected):
+    assert includes(wide, narrow) is expected

@@ -91,6 +91,8 @@ def test_token_that_no_issuer_has_signed_is_refused(case):
         ({"sub": "\ud800"}, "invalid `sub`"),
         ({"sub": "a" * 111}, "room for 110"),
         ({"scope": {"a": 1}}, "invalid `scope`"),
+        ({"scope": {"call:cart.a": 1}}, "a text or a list of texts"),
+        ({"scope": ["call:cart.a", 7]}, "a text or a list of texts"),
         ({"scope": "call:cart.a, call:cart.b"}, "write each scope by itself"),
         ({"scopes": ["call:cart.a"]}, "name it `scope`"),
         ({"scope": "openid"}, "invalid `scope`"),
@@ -147,3 +149,35 @@ def test_narrowed_scopes_allow_exactly_what_both_allow(limit, claimed):
 
 def test_signed_token_is_removed_from_a_text():
     assert without_tokens(f"offered majula.bearer.{signed()}, once") == "offered majula.bearer.eyJ***, once"
+
+
+PROVIDER = replace(SHOP, issuer="https://login.example/")
+
+
+def test_entry_of_an_identity_provider_accepts_its_url_and_not_its_name():
+    assert verify(signed(iss=PROVIDER.issuer), PROVIDER).token.id == "user:shop.ann"
+    with pytest.raises(Unverified, match="names no entry"):
+        verify(signed(iss="shop"), PROVIDER)
+
+
+@pytest.mark.parametrize(
+    ("claimed", "cause"),
+    [
+        ("https://login.example", "differ by a trailing slash"),
+        ("https://other.example/", "names no entry"),
+        ("/", "names no entry"),
+        (None, "names no entry"),
+    ],
+)
+def test_unknown_issuer_is_refused_with_a_hint_if_only_a_slash_differs(claimed, cause):
+    with pytest.raises(Unverified, match=cause):
+        verify(signed(iss=claimed), SHOP, PROVIDER)
+
+
+def test_refusal_names_the_key_only_if_no_entry_has_verified_the_signature():
+    newer = replace(SHOP, key="n" * 32)
+    with pytest.raises(Unverified, match="not signed with the key and algorithm of the issuer shop"):
+        verify(signed(key="x" * 32), SHOP, newer)
+    for issuers in ((SHOP, newer), (newer, SHOP)):
+        with pytest.raises(Unauthorized, match="another audience"):
+            verify(signed(aud="billing"), *issuers)

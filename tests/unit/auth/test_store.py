@@ -21,7 +21,7 @@ import pytest
 from majula import datadir, storage
 from majula.auth import digest_of, store
 from majula.auth.operations import AuditRequest, TokenCreateAnswer, TokenCreateRequest
-from majula.auth.registry import AuditNote, ChangeResult, Create, MarkUsed, Revoke, TokenClaim
+from majula.auth.registry import KEPT_S, AuditNote, ChangeResult, Create, MarkUsed, Revoke, TokenClaim
 from majula.auth.store import USES_WRITTEN_S, AuditFiles, TokenStore
 from majula.errors import ConfigError, DiskFull, InvalidRequest, MajulaError, Unauthorized, Unavailable
 from majula.storage import write_synced
@@ -141,7 +141,62 @@ def test_last_use_is_written_when_the_vault_is_closed(tmp_path: Path) -> None:
     assert token_store(tmp_path).registry.get(token).last_used_at == NOW + 1
 
 
+def test_last_use_is_written_once_however_many_commits_and_closes_follow(tmp_path, monkeypatch):
+    found = token_store(tmp_path)
+    token = answer(found.commit([creation()], NOW)[0]).token.id
+    found.commit([MarkUsed({token: NOW + 1})], NOW + 1)
+    found.commit([MarkUsed({})], NOW + 2)
+    found.close(NOW + 2)
+    assert token_store(tmp_path).registry.get(token).last_used_at == NOW + 1
+    replace_writes(monkeypatch, lambda path, *_: pytest.fail(f"{path} is written"))
+    found.close(NOW + 3)
+    found.commit([MarkUsed({})], NOW + 2 * USES_WRITTEN_S)
+
+
+@pytest.mark.parametrize(("stepped_s", "notes"), [(0.0, ["new"]), (KEPT_S, ["old", "new"])])
+def test_change_forgets_tokens_that_ended_a_month_ago_unless_the_clock_has_stepped(tmp_path, stepped_s, notes):
+    found = token_store(tmp_path)
+    token = answer(found.commit([creation("old")], NOW)[0]).token.id
+    found.commit([Revoke(token, "uid:1")], NOW)
+    found.commit([creation("new")], NOW + KEPT_S, stepped_s=stepped_s)
+    assert [record.note for record in token_store(tmp_path).registry] == notes
+
+
+def watch_syncs(patch):
+    """The folders that the store syncs from now on, each with the names that it has then."""
+    synced = []
+    patch.setattr(store, "sync_directory", lambda folder: synced.append((folder, {path.name for path in folder.iterdir()})))
+    return synced
+
+
+@pytest.mark.parametrize(
+    "write",
+    [lambda found: found.commit([creation()], NOW), lambda found: found.note([AuditNote("uid:1", "a.b", {})], NOW)],
+    ids=["change", "note"],
+)
+def test_first_write_makes_the_new_folder_outlast_a_power_cut(tmp_path, monkeypatch, write):
+    synced = watch_syncs(monkeypatch)
+    found = token_store(tmp_path)
+    write(found)
+    write(found)
+    assert [names for folder, names in synced if folder == tmp_path] == [{"auth"}]
+
+
 # --- what cannot be stored has not happened
+
+
+def test_note_that_was_written_but_not_synced_is_refused_and_removed(tmp_path, monkeypatch):
+    def write(path, data, flags):
+        write_synced(path, data, flags)
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    found = token_store(tmp_path)
+    found.note([AuditNote("uid:1", "a.b", {})], NOW)
+    with monkeypatch.context() as broken:
+        replace_writes(broken, write)
+        with pytest.raises(Unavailable):
+            found.note([AuditNote("uid:1", "c.d", {})], NOW)
+    assert [entry.what for entry in found.audited(AuditRequest()).entries] == ["a.b"]
 
 
 @pytest.mark.parametrize(
@@ -386,3 +441,52 @@ def test_rotation_of_routine_entries_alone_leaves_no_damaged_file(tmp_path: Path
     for _ in range(5):
         files.append([AuditNote("tok-a", "elections.join", {})] * 10, NOW)
     assert datadir.find_damage(tmp_path) == ()
+
+
+NOTE = AuditNote("uid:1", "a.b", {})
+
+
+def test_entry_has_the_time_of_its_note_or_else_that_of_its_writing(tmp_path):
+    entries = audit_files(tmp_path).append([NOTE._replace(at=NOW - 20), NOTE], NOW)
+    assert [entry.at for entry in entries] == ["2023-11-14T22:13:00.000Z", "2023-11-14T22:13:20.000Z"]
+
+
+def test_rest_of_a_failed_write_does_not_damage_the_next_entry(tmp_path):
+    files = audit_files(tmp_path)
+    files.append([NOTE], NOW)
+    with (tmp_path / "audit.jsonl").open("ab") as file:
+        file.write(b'{"number":2,"at":"20')
+    files.append([NOTE], NOW)
+    assert [entry.number for entry in files.read()] == [2, 1]
+
+
+def test_entries_that_a_crash_has_left_in_two_files_are_read_once(tmp_path):
+    files = audit_files(tmp_path)
+    files.append([NOTE] * 2, NOW)
+    (tmp_path / "audit.1.jsonl").write_bytes((tmp_path / "audit.jsonl").read_bytes())
+    assert [entry.number for entry in files.read()] == [2, 1]
+
+
+def test_older_file_that_cannot_be_read_spoils_only_the_pages_that_reach_it(tmp_path):
+    found = token_store(tmp_path)
+    found.note([NOTE] * 2, NOW)
+    (tmp_path / "auth" / "audit.1.jsonl").mkdir()
+    assert len(found.audited(AuditRequest(limit=2)).entries) == 2
+    with pytest.raises(Unavailable, match="the audit cannot be read"):
+        found.audited(AuditRequest(limit=3))
+
+
+def test_rotation_is_on_disk_before_a_new_file_takes_the_name_of_the_full_one(tmp_path, monkeypatch):
+    files = audit_files(tmp_path)
+    files.append([NOTE] * 20, NOW)
+    synced = watch_syncs(monkeypatch)
+    files.append([NOTE], NOW)
+    assert synced == [(tmp_path, {"audit.1.jsonl", "audit.1.jsonl.bak"})]
+
+
+def test_page_of_the_audit_has_0_to_1024_entries(tmp_path):
+    found = token_store(tmp_path)
+    found.note([NOTE] * 1_025, NOW)
+    assert [len(found.audited(AuditRequest(limit=limit)).entries) for limit in (0, 2, 5_000)] == [0, 2, 1_024]
+    with pytest.raises(InvalidRequest):
+        found.audited(AuditRequest(limit=-1))

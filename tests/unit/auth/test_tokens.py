@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import pickle
+import tracemalloc
 
 import pytest
 from hypothesis import given
@@ -115,3 +116,28 @@ def test_index_tells_digests_apart_that_begin_alike() -> None:
 def test_digest_of_an_undecodable_text_is_no_exception() -> None:
     assert len(digest_of("\udcff")) == 64
     assert len(digest_of("ä")) == 64
+
+
+def test_removal_leaves_the_digests_that_begin_alike():
+    index = TokenIndex[str]()
+    digest = digest_of("one")
+    twin = digest[:16] + "0" * 48
+    index.put(digest, "first")
+    index.put(twin, "stranger")
+    for _ in range(2):
+        index.remove(twin)
+    assert index.find("one") == "first"
+
+
+def test_removed_tokens_take_no_memory():
+    index = TokenIndex[str]()
+    digests = [digest_of(str(number)) for number in range(1_000)]
+    tracemalloc.start()
+    try:
+        for digest in digests:
+            index.put(digest, "value")
+            index.remove(digest)
+        size, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert size < 50_000

@@ -3,10 +3,14 @@
 import secrets
 from pathlib import Path
 
+import msgspec
+import pytest
+
 from majula.auth.operations import TokenCreateRequest
-from majula.auth.registry import AuditNote, Create, Revoke
+from majula.auth.registry import AuditNote, Create, Revoke, TokenClaim
+from majula.auth.remote_policy import RemoteRule
 from majula.auth.store import TokenStore
-from majula.auth.withdrawal import forwarded
+from majula.auth.withdrawal import Withdrawals, can_be_withdrawn, forwarded
 from majula.proxy.operations import MappedPath
 
 
@@ -58,3 +62,52 @@ def test_issuer_is_listed_once_and_only_until_it_is_removed(tmp_path: Path) -> N
     assert store.left_by("tok-a", 2.0) == ("token issuer shop",)
     store.note([AuditNote("tok-a", "config.change", {"keys": ["token_issuers"], "removed": ["token issuer shop"]})], 3.0)
     assert store.left_by("tok-a", 4.0) == ()
+
+
+@pytest.mark.parametrize(
+    ("who", "port", "reason"),
+    [
+        ("tok-revoked", "a", "the token tok-revoked was revoked"),
+        ("tok-valid", "b", ""),
+        ("uid:1", "b", ""),
+        ("node:gone", "a", "node gone was removed from the mesh"),
+        ("node:friend", "a", ""),
+        ("node:friend", "b", "mesh.remote_policy no longer allows tunnel:b to clients of node 'friend'"),
+    ],
+)
+def test_right_ends_with_its_token_with_its_node_or_with_the_rule_that_gave_it(who, port, reason):
+    withdrawals = Withdrawals(["tok-revoked"], [RemoteRule(("*",), ("tunnel:a",))], frozenset({"gone"}), declared={})
+    assert withdrawals.reason(who, [("tunnel", "a"), ("tunnel", port)]) == reason
+
+
+def test_only_a_removed_node_has_a_reason_of_removal():
+    withdrawals = Withdrawals((), (), frozenset({"gone"}))
+    assert [withdrawals.removal(node) for node in ("gone", "friend")] == ["node gone was removed from the mesh", ""]
+
+
+def test_rights_of_tokens_and_nodes_can_be_withdrawn_and_those_of_local_users_cannot():
+    assert [can_be_withdrawn(who) for who in ("tok-a", "node:b", "uid:1", "")] == [True, True, False, False]
+
+
+def test_token_leaves_the_valid_tokens_that_it_has_created(tmp_path):
+    store = TokenStore(tmp_path, secrets.token_bytes)
+
+    def create(who, **fields):
+        (result,) = store.commit([Create(TokenCreateRequest(("file:*",), **fields), who)], 1.0)
+        return result.answer.token.id
+
+    active = create("tok-a")
+    used = create("tok-a", single_use=True)
+    store.commit([TokenClaim(used, "session"), Revoke(create("tok-a"), "uid:1")], 2.0)
+    create("tok-a", expires_in_s=1)
+    create("tok-b")
+    assert store.left_by("tok-a", 1_000.0) == (f"token {active}", f"token {used}")
+
+
+def test_forwarded_request_is_named_by_its_texts_that_are_not_empty():
+    class Request(msgspec.Struct):
+        name: str = "db"
+        note: str = ""
+        port: int = 5432
+
+    assert forwarded("tok-a", "b", "tunnels.open", Request()).detail["request"] == "tunnels.open name=db"
