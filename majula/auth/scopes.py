@@ -117,7 +117,7 @@ def covers(allowed: tuple[str, ...], wanted: tuple[str, ...], *, pattern: bool) 
             return len(wanted) > position
         if position >= len(wanted) or (pattern and wanted[position] == ">"):
             return False
-        if level != "*" and (level != wanted[position] or (pattern and wanted[position] == "*")):
+        if level != "*" and level != wanted[position]:
             return False
     return len(wanted) == len(allowed)
 

@@ -18,7 +18,6 @@ T = TypeVar("T")
 
 PREFIX = "mjl_"
 SECRET_BYTES = 32
-TOKEN_CHARACTERS = 47
 
 _START = 16
 _SHAPE = re.compile(r"mjl_[A-Za-z0-9_-]{43}")
@@ -83,7 +82,7 @@ def make_token_id(random: bytes) -> str:
 
 def is_token(text: str) -> bool:
     """Whether the text has the form of a token."""
-    return len(text) == TOKEN_CHARACTERS and _SHAPE.fullmatch(text) is not None
+    return _SHAPE.fullmatch(text) is not None
 
 
 def has_token(text: str) -> bool:
