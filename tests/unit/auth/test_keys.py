@@ -73,6 +73,7 @@ def test_member_of_a_set_that_has_another_purpose_or_is_malformed_verifies_nothi
 UNFIT = {
     "URL": ("HS256", "https://login.example/.well-known/jwks.json", "fetches no keys"),
     "short secret": ("HS256", "s" * 31, "at least 32 bytes"),
+    "cut JWK set as a secret": ("HS256", key_set(JWK)[:-2], "takes a shared secret"),
     "private key as a secret": ("HS256", PRIVATE_PEM, "takes a shared secret"),
     "SSH key as a secret": (
         "HS256",

@@ -127,6 +127,9 @@ def test_removal_leaves_the_digests_that_begin_alike():
     for _ in range(2):
         index.remove(twin)
     assert index.find("one") == "first"
+    index.put(twin, "stranger")
+    index.remove(digest)
+    assert index.find("one") is None
 
 
 def test_removed_tokens_take_no_memory():
