@@ -1,4 +1,4 @@
-"""Publications to other nodes.
+"""Sends publications to other nodes.
 
 The nodes that want a topic are grouped into routes by their next hop, so a publication crosses each link once, however many nodes
 are behind it. It waits in the queue of that neighbour until the link takes it. Then it is packed into a FORWARD with the
@@ -36,7 +36,7 @@ _MAX_ROUTES = 4_096
 _COPIES_WAIT_S = 0.1
 # A backlog waits longer. Ahead of the copies it would pile up at the receiver, and then overflow the queues of subscribers.
 _BACKLOG_WAIT_S = 5.0
-# The pause after a batch of copies. The link needs it to report its congestion, and drops what comes far beyond that.
+# This pause after a batch of copies lets the link report its congestion. A link drops the frames that come far beyond that point.
 _COPIES_PAUSE_S = 0.01
 
 
@@ -48,7 +48,7 @@ class TopicEgress:
         encode_header: returns the constant part of the header of a FORWARD to some nodes.
 
     Attributes:
-        dropped_messages: those for which a queue had no room, or whose nodes were neither reachable nor detached.
+        dropped_messages: the messages that met a full queue, or whose nodes were neither reachable nor detached.
         slow: the queues that have dropped their first publication, and are not reported yet.
         on_rerouted: called when the results of `find_routes` become invalid.
     """
@@ -82,10 +82,10 @@ class TopicEgress:
         self._policy = RemotePolicy()
 
         self._routes: dict[tuple[NeighbourQueue | None, tuple[str, ...]], MeshRoute] = {}
-        # Queues that wait for answers after a move, or between two batches of copies.
+        # The queues that wait for answers after a move, or between two batches of copies.
         self._paused_until: dict[NeighbourQueue, float] = {}
 
-        # The detached nodes: absent ones in the order in which they left, and those whose answer is awaited.
+        # A detached node is either absent, or back but has not answered yet. The absent ones are in the order of their leaving.
         self._absent: dict[str, None] = {}
         self._returning: set[str] = set()
         # Their publications gather here, so that many small ones share a FORWARD.
@@ -120,6 +120,7 @@ class TopicEgress:
         """Send a PUBLISH with this many messages. It is counted even if it is dropped, so that the subscribers are told."""
         if route.needs_mark:
             self._queue_mark(route)
+        # Only the first message of a route since the last count costs a call.
         if not route.uncounted:
             self.counts.add(route, now)
         route.uncounted += messages
@@ -127,35 +128,43 @@ class TopicEgress:
         queue = route.queue
         if queue is None:
             self.dropped_messages += messages
-            return
+            return  # The nodes are neither reachable nor detached.
         size = queue.bytes + len(frame)
         if size > _QUEUE_FACTOR * self._limits.queue_bytes and not self._try_exceed_limit(queue, len(frame)):
             self.dropped_messages += messages
             return
+
         queue.bytes = size
         queue.waiting.append((route, frame))
         if queue is self._unsent:
+            # No link empties this queue, and only kept frames count against a limit.
             if size >= RUN_BYTES:
                 self._keep_unsent()
         elif len(queue.waiting) == 1:
+            # A queue with earlier frames is scheduled already, or will be when its congestion or pause ends.
             self._schedule(queue)
 
     def _try_exceed_limit(self, queue: NeighbourQueue, frame_bytes: int) -> bool:
         """Return whether a full queue takes this frame all the same."""
         if queue is self._unsent:
             return True  # `KeptFrames` has the limit for these frames.
+
         # One very large frame is not counted. Otherwise it would never fit, or push out all others.
         limit = _QUEUE_FACTOR * self._limits.queue_bytes
-        if 2 * frame_bytes > limit and not queue.large_bytes:
+        is_large = 2 * frame_bytes > limit
+        if is_large and not queue.large_bytes:
             queue.large_bytes = frame_bytes
         if queue.bytes + frame_bytes - queue.large_bytes <= limit:
             return True
+
+        # A queue is reported once. Otherwise each dropped publication would cause an event.
         if not queue.was_slow:
             queue.was_slow = True
             self.slow.append(queue)
         return False
 
     def _queue_mark(self, route: MeshRoute) -> None:
+        """Put a MARK with the present counts behind the publications that wait on a route."""
         route.needs_mark = False
         queue = route.queue
         # A detached node gets one MARK when it is attached. A kept one would bring each node the counts of all others.
@@ -164,6 +173,7 @@ class TopicEgress:
             self._schedule(queue)
 
     def _route(self, queue: NeighbourQueue | None, destinations: tuple[str, ...], *, knows_after: bool) -> MeshRoute:
+        """Return the cached route, or make it. Publications share a FORWARD only if they have the same route object."""
         key = (queue, destinations)
         route = self._routes.get(key)
         if route is None:
@@ -176,9 +186,11 @@ class TopicEgress:
     # --- nodes that leave and return
 
     def is_detached(self, node: str) -> bool:
+        """Return whether the publications for a node are only kept, and not sent."""
         return node in self._absent or node in self._returning
 
     def _lagging_nodes(self) -> set[str]:
+        """Return the nodes that are known or likely to lack publications."""
         stalled = (node for node, hop in self._hops.items() if hop.is_stalled)
         return {*stalled, *self._absent, *self._returning, *self._resending.asked_nodes(), *self._resending.nodes_with_gaps()}
 
@@ -191,12 +203,13 @@ class TopicEgress:
             self.give_up(node)
 
     def catch_up(self, ingress: RemoteGateway, now: float) -> None:
-        """Begin to send a detached node what it has missed. It is reachable now."""
+        """Begin to send a detached node the publications that it has missed. It is reachable now."""
+        # The MOVED can name only frames that are numbered and kept.
         self._keep_unsent()
         if self._resending.last_publications([ingress.node]):
             self.detach(ingress, now)
         else:
-            self._attach(ingress, now)
+            self._attach(ingress, now)  # No copies will come, so new publications have nothing to overtake.
 
     def detach(self, ingress: RemoteGateway, now: float) -> None:
         """Only keep the publications for a reachable node, until it has answered."""
@@ -205,9 +218,11 @@ class TopicEgress:
         self._resending.require_answer(ingress, now)
 
     def _attach(self, ingress: RemoteGateway, now: float) -> None:
+        """Send new publications to a detached node again."""
         self._end_detachment(ingress.node)
         # This MOVED also names the frames that were kept since the first one.
         self._resending.moved(ingress, now)
+        # The node has got no MARK while it was detached.
         self.counts.repeat_mark(ingress.node, now)
 
     def begin_anew(self, node: str, now: float) -> None:
@@ -232,6 +247,7 @@ class TopicEgress:
             self.on_rerouted()
 
     def _keep_unsent(self) -> None:
+        """Pack, number and keep the publications for the detached nodes. No link gets these FORWARDs."""
         self._pack_waiting(self._unsent, self._unsent.bytes, [])
 
     # --- paths that move
@@ -240,17 +256,19 @@ class TopicEgress:
         """Move the waiting publications to the present routes, in their order, before anything else is published there."""
         self._routes.clear()
         self.on_rerouted()
+
         waiting: list[tuple[MeshRoute, bytes]] = []
         for queue in self._links.neighbours():
             waiting += queue.take_all()
             if queue.has_copies:
+                # The nodes that lack them may have gone, or be behind another neighbour now.
                 queue.has_copies = bool(self._nodes_with_gaps(queue))
             if not queue.has_copies:
                 queue.link.queues.pop(queue, None)  # A link that has gone takes no batch, which would remove the queue.
 
         used_routes: dict[MeshRoute, None] = {}
-        for former, frame in waiting:
-            nodes: Iterable[str] = former.destinations
+        for former_route, frame in waiting:
+            nodes: Iterable[str] = former_route.destinations
             if checks_rights:
                 nodes = [node for node in nodes if _may_receive(self._policy.rights(node), frame)]
             for route in self.find_routes(nodes):
@@ -258,6 +276,8 @@ class TopicEgress:
                 if route.queue is not None:
                     route.queue.append(route, frame)
                     used_routes[route] = None
+
+        # The counts include all of these messages, so a MARK ahead of them would show a loss. It also schedules the queue.
         for route in used_routes:
             self._queue_mark(route)
         self._keep_unsent()
@@ -268,36 +288,42 @@ class TopicEgress:
         self.reroute(checks_rights=True)
 
     def answered(self, ingress: RemoteGateway, now: float) -> None:
-        """Go on after a gateway of this node has answered a MOVED."""
+        """Go on after a gateway of another node has answered a MOVED. `ingress` is the ingress of that node."""
         node = ingress.node
         if node in self._returning:
+            # The answer may concern another gateway of the node, or an earlier MOVED.
             if not self._resending.is_asking(ingress):
                 self._attach(ingress, now)
                 self._resending.require_answer(ingress, now)  # The copies follow that answer, so a drain waits for it.
         elif node in self._resending.nodes_with_gaps():
-            self._pause(self._links.neighbour(self._hops[node]), now + _COPIES_WAIT_S)
+            queue = self._links.neighbour(self._hops[node])
+            self._pause(queue, now + _COPIES_WAIT_S)
+            # If this was the last answer that the queue has waited for, the pause ends at once.
             self.resume_queues(now)
 
     def pause_backlogs(self, moved: Collection[str], now: float) -> None:
         """Let long queues with publications for these nodes wait for the copies."""
         for queue in self._links.neighbours():
             if queue.bytes <= RUN_BYTES:
-                continue
+                continue  # The receiver can easily hold so few publications until the copies arrive.
             routes = {route for route, _ in queue.waiting}
             if any(among(route.destinations, moved) for route in routes):
                 self._paused_until.pop(queue, None)  # A shorter pause concerned the former path.
                 self._pause(queue, now + _BACKLOG_WAIT_S)
 
     def resume_queues(self, now: float) -> None:
-        """End the pause of each queue whose nodes have answered, are stalled, or have had their time."""
+        """End each pause that has timed out, or whose queue expects no further answer soon."""
         for queue, until in list(self._paused_until.items()):
             asked = self._behind(queue, self._resending.asked_nodes())
-            if now >= until or all(self._is_stalled(node) or node in self._returning for node in asked):
+            # A stalled node cannot answer, and the first answer of a returning one leads to no copies.
+            expects_answer = any(not self._is_stalled(node) and node not in self._returning for node in asked)
+            if now >= until or not expects_answer:
                 del self._paused_until[queue]
                 queue.has_copies = bool(self._nodes_with_gaps(queue))
                 self._schedule(queue)
 
     def _pause(self, queue: NeighbourQueue, until: float) -> None:
+        """Take a queue from its link. A present pause is not prolonged, or each further answer would delay the copies."""
         self._paused_until.setdefault(queue, until)
         queue.link.queues.pop(queue, None)
 
@@ -305,7 +331,7 @@ class TopicEgress:
         return list(self._behind(queue, self._resending.nodes_with_gaps()))
 
     def _behind(self, queue: NeighbourQueue, nodes: Iterable[str]) -> Iterator[str]:
-        """Return those of these reachable nodes whose publications take this queue."""
+        """Select the nodes whose publications take this queue. All of them must be reachable."""
         for node in nodes:
             hop = self._hops[node]
             if hop.peer == queue.peer and hop.link == queue.link.role:
@@ -320,7 +346,8 @@ class TopicEgress:
         """Let the publications for a neighbour wait here, or go on."""
         queue = self._links.find_neighbour(link, peer)
         if queue is None:
-            return
+            return  # A queue that is made later asks for the congestion itself.
+
         queue.is_congested = is_congested
         if is_congested:
             queue.link.queues.pop(queue, None)
@@ -329,7 +356,7 @@ class TopicEgress:
 
     def _schedule(self, queue: NeighbourQueue) -> None:
         """Offer a queue to its link, if it has frames and may send them."""
-        if queue.is_congested or queue is self._unsent or queue in self._paused_until:
+        if queue.is_congested or queue in self._paused_until:
             return
         if queue.waiting or queue.has_copies:
             queue.link.queues[queue] = None
@@ -340,10 +367,12 @@ class TopicEgress:
         size = 0
         while size < limit_bytes and link.queues:
             queue = next(iter(link.queues))
+            # The copies are older than the waiting publications, so they go first.
             if queue.has_copies:
                 size += self._pack_copies(queue, limit_bytes - size, packed)
             else:
                 size += self._pack_waiting(queue, limit_bytes - size, packed)
+
             if queue.has_copies:
                 self._pause(queue, now + _COPIES_PAUSE_S)
             elif not queue.waiting:
@@ -351,11 +380,13 @@ class TopicEgress:
         return size
 
     def _pack_waiting(self, queue: NeighbourQueue, limit_bytes: int, packed: list[bytes]) -> int:
+        """Pack the oldest publications of a queue until `limit_bytes` are reached, and keep them. Return their bytes."""
         waiting = queue.waiting
         count = len(waiting)
         position = 0
         size = 0
         while position < count and size < limit_bytes:
+            # A FORWARD has one set of destinations. Only adjacent frames share it, so that their order stays.
             route = waiting[position][0]
             run = []
             run_bytes = 0
@@ -380,6 +411,7 @@ class TopicEgress:
         return size
 
     def _pack_copies(self, queue: NeighbourQueue, limit_bytes: int, packed: list[bytes]) -> int:
+        """Pack the next batch of copies for the nodes behind a neighbour. Return their bytes."""
         size = 0
         for copy in self._resending.take_copies(self._nodes_with_gaps(queue), limit_bytes):
             for body, nodes in self._allowed_bodies(copy).items():
@@ -390,7 +422,7 @@ class TopicEgress:
         return size
 
     def _allowed_bodies(self, copy: LackedFrame) -> dict[bytes, list[str]]:
-        """Return what the nodes may read of a copy by now. Even an empty body is sent, because the next one waits for it."""
+        """Return the bodies that the present rights leave of a copy, each with the nodes that get it."""
         by_rights: dict[Rights, list[str]] = {}
         for node in copy.destinations:
             by_rights.setdefault(self._policy.rights(node), []).append(node)
@@ -401,6 +433,7 @@ class TopicEgress:
             if rights.subscribe is not None:
                 frames = [body[start:end] for start, _, end in find_frames(body, 0, len(body))]
                 body = b"".join(frame for frame in frames if _may_receive(rights, frame))
+            # Even an empty body is sent, because the node's next publication waits for its number.
             bodies.setdefault(body, []).extend(nodes)
         return bodies
 
@@ -419,7 +452,8 @@ class TopicEgress:
         """End pauses and long absences, and send the MARKs that are due. Return the nodes whose MARK found no path."""
         self.resume_queues(now)
         while now >= self._give_up_at():
-            self.give_up(next(iter(self._absent)))
+            longest_absent = next(iter(self._absent))
+            self.give_up(longest_absent)
         # Frames age only from the moment when they are kept.
         self._keep_unsent()
 
@@ -432,14 +466,19 @@ class TopicEgress:
         return unreachable
 
     def _give_up_at(self) -> float:
+        """Return when the next absent node is given up."""
         if not self._absent:
             return inf
-        return self._outages.kept_until(next(iter(self._absent)))
+        longest_absent = next(iter(self._absent))
+        return self._outages.kept_until(longest_absent)
 
     def under_way(self) -> bool:
         """Return whether publications wait for a node whose path works."""
-        busy = (queue for queue in self._links.neighbours() if queue.waiting or queue.has_copies or queue in self._paused_until)
-        nodes = {queue.peer for queue in busy} | self._returning | self._resending.awaited_nodes()
+        nodes = self._returning | self._resending.awaited_nodes()
+        for queue in self._links.neighbours():
+            # A paused queue may be empty, but copies can follow its pause.
+            if queue.waiting or queue.has_copies or queue in self._paused_until:
+                nodes.add(queue.peer)
         return not all(map(self._is_stalled, nodes))
 
     def statistics(self) -> dict[str, int]:
@@ -453,7 +492,7 @@ class TopicEgress:
 def _may_receive(rights: Rights, frame: bytes) -> bool:
     """Return whether a node with these rights may get this PUBLISH, MARK or AFTER."""
     if rights.subscribe is None or frame[TYPE_AT] in (MARK_TYPE, AFTER_TYPE):
-        return True
+        return True  # MARK and AFTER carry no messages, and the node needs them to follow the numbers.
     header, _ = split_frame(frame)
     assert isinstance(header, Publish)
     return rights.subscribe.allows("subscribe", header.topic)
