@@ -1,8 +1,8 @@
 """Counts the messages that a gateway publishes to each other node, so that the node can tell its subscribers how many were lost.
 
 A publication can be lost between nodes because a queue is full, or because no path is known for too long. So a MARK tells each
-node how many messages it was sent in all. One precedes the first message on a new route, one follows the last message within a
-second, and one is sent after each outage. A node that has received fewer messages tells its subscribers.
+node how many messages it was sent in all. A MARK precedes the first message on a new route, follows the last message within a
+second, and is sent after each outage. A node that has received fewer messages tells its subscribers.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class PublicationCounts:
     """The counts of one gateway.
 
     Args:
-        is_metered: a MARK is not worth a packet of its own. It goes with the next message, or alone after a minute.
+        is_metered: this node pays for each packet. So a MARK goes with the next message, or alone after a minute.
 
     Attributes:
         mark_at: when to call `take_due`.
@@ -37,9 +37,11 @@ class PublicationCounts:
         # The part of each total that was meant for former ingress gateways of the node.
         self._earlier: dict[str, int] = {}
 
-        self._unmarked: dict[MeshRoute, None] = {}  # routes with messages since the last `take_due`
-        self._repeats: set[str] = set()  # nodes whose last MARK may be lost
-        self._postponed: dict[str, float] = {}  # when the MARK of a metered node goes alone
+        # The routes that have had messages since the last `take_due`, and the nodes whose last MARK may be lost.
+        self._unmarked: dict[MeshRoute, None] = {}
+        self._repeats: set[str] = set()
+        # On a metered node, this says for each destination when its MARK stops waiting for a message.
+        self._postponed: dict[str, float] = {}
 
     def add(self, route: MeshRoute, now: float) -> None:
         """Note that this route has got its first message since the last call of `update_totals`."""
@@ -65,7 +67,7 @@ class PublicationCounts:
         return self._earlier.get(node, 0)
 
     def ingress_replaced(self, node: str) -> None:
-        """Note that the node has a new ingress gateway, which does not miss the messages so far."""
+        """Note that the node has a new ingress gateway. That gateway must not report the messages so far as lost."""
         self._earlier[node] = self.total(node)
 
     def repeat_mark(self, node: str, now: float) -> None:
@@ -75,6 +77,8 @@ class PublicationCounts:
             self.mark_at = min(self.mark_at, now + _MARK_S)
 
     def forget(self, node: str) -> None:
+        """Drop the counts of a node."""
+        # Messages that are still counted in a route would bring the node back at the next update.
         self.update_totals()
         self._totals.pop(node, None)
         self._earlier.pop(node, None)
@@ -83,6 +87,7 @@ class PublicationCounts:
         """Return the nodes that get a MARK now."""
         if now < self.mark_at:
             return set()
+
         nodes = self._repeats
         self._repeats = set()
         for route in self._unmarked:
@@ -97,6 +102,8 @@ class PublicationCounts:
         nodes.update(node for node, due_at in self._postponed.items() if now >= due_at)
         self._postponed = {node: due_at for node, due_at in self._postponed.items() if node not in nodes}
         self.mark_at = min(self._postponed.values(), default=inf)
+
+        # A route calls `add` only if it has no uncounted messages. Without this, its next message would plan no MARK.
         self.update_totals()
         return nodes
 
@@ -104,6 +111,7 @@ class PublicationCounts:
         """Return the MARK frame for these nodes."""
         self.update_totals()
         if self._postponed:
+            # This MARK makes the postponed ones needless.
             for node in destinations:
                 self._postponed.pop(node, None)
         return encode_frame(Mark({node: self._totals.get(node, 0) for node in destinations}))

@@ -1,9 +1,9 @@
 """Keeps the first publications of a gateway for the nodes that it does not know yet.
 
-After a restart, clients are back sooner than the links, and send what they have buffered. The gateway cannot tell yet which other
-nodes want that. So for `LINKING_S` it sends publications only to the nodes that it *knows*, and keeps them for all others. When
-it has all subscriptions of another node, that node gets what matches them, and is known from then on. Later subscriptions get
-no earlier publications, as always.
+After a restart, clients are back sooner than the links, and send their buffered publications. The gateway cannot tell yet which
+other nodes want these. So for `LINKING_S` it sends publications only to the nodes that it *knows*, and keeps them for all others.
+When it has all subscriptions of another node, it sends that node the matching publications, and knows the node from then on.
+Later subscriptions get no earlier publications, as always.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from majula.wire.calls import AWAY_S
 from majula.wire.headers import Publish
 
 LINKING_S: Final = AWAY_S
-"""Calls wait as long for a node that restarts."""
+"""How long publications are kept after the start. Calls wait just as long for a node that restarts."""
 MAX_EARLY_BYTES: Final = 16 << 20
-"""Twice the buffer of a client."""
+"""This is twice the buffer of a client."""
 MAX_EARLY_TOPICS: Final = 16_384
-"""Each node that links costs one lookup for each topic."""
+"""The topics are limited too, because each node that links costs one lookup for each topic."""
 # The memory of a kept publication beside its frame.
 _ENTRY_BYTES: Final = 160
 
@@ -29,8 +29,8 @@ class EarlyPublication:
     """A kept PUBLISH.
 
     Attributes:
-        position: its place among all kept ones.
-        groups: the queue groups that have got it.
+        position: its place in the order of all kept publications.
+        groups: the queue groups that have got it already.
     """
 
     __slots__ = ("frame", "groups", "messages", "position", "topic")
@@ -50,8 +50,10 @@ class EarlyPublications:
         on_rerouted: called when routes that refer to this object become invalid.
 
     Attributes:
-        ends_at: when to call `close`; infinite while it is not open.
-        is_full: further publications are not kept.
+        is_open: only the known nodes get publications at once.
+        is_full: a limit is reached, so further publications are not kept.
+        ends_at: when to call `close`. It is infinite while this object is not open.
+        missed_topics: the topics of the publications that were not kept.
     """
 
     def __init__(self, on_rerouted: Callable[[], None]) -> None:
@@ -66,10 +68,12 @@ class EarlyPublications:
         self._bytes = 0
 
     def open(self, now: float) -> None:
+        """Begin to keep publications."""
         self.is_open = True
         self.ends_at = now + LINKING_S
 
     def close(self) -> None:
+        """Drop all kept publications. From now on, every node gets publications at once."""
         self.is_open = False
         self.ends_at = inf
         self.known_nodes = set()
@@ -83,8 +87,10 @@ class EarlyPublications:
         self._bytes += len(frame) + len(header.topic) + _ENTRY_BYTES
         publication = EarlyPublication(self._count, header.topic, frame, messages, groups)
         self.by_topic.setdefault(header.topic, []).append(publication)
+
         if self._bytes >= MAX_EARLY_BYTES or len(self.by_topic) >= MAX_EARLY_TOPICS:
             self.is_full = True
+            # The cached routes would go on calling this method.
             self._on_rerouted()
 
     def add_missed(self, topic: str) -> None:
@@ -93,5 +99,5 @@ class EarlyPublications:
             self.missed_topics.add(topic)
 
     def misses_any_topic(self) -> bool:
-        """Return whether too many topics have been missed to remember them."""
+        """Return whether any topic may have been missed, because there were too many to remember."""
         return len(self.missed_topics) >= MAX_EARLY_TOPICS

@@ -1,11 +1,11 @@
-"""What a gateway remembers of the nodes whose path is broken, or was a moment ago.
+"""Tracks the nodes whose path is broken, or was broken a moment ago.
 
 An *outage* of a node begins when its path stalls or loses a link, and ends when the path has worked for a few seconds. While the
 node has no row in the forwarding table, it is *absent*. Publications for an absent node pass through three stages:
 
-    for `mesh.catch_up_s` and a little    they are kept, and the node gets them when it returns
-    for another minute                    they are counted, and its subscribers are told the number
-    from then on                          the first one makes the outage *uncounted*, and its subscribers are told that
+1. For `mesh.catch_up_s` plus `KEPT_S`, they are kept. The node gets them when it returns. A setting of 0 skips this stage.
+2. For another minute, they are only counted. The node's subscribers are told how many they have missed.
+3. From then on, the first one makes the outage *uncounted*. The subscribers are told that they have missed an unknown number.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from majula.routing.forwarding import Hop
 from majula.tables.mesh import split_far_role
 
 MAX_ABSENT_NODES: Final = 10_000
-"""The default of `mesh.max_nodes`, so that a server remembers its whole mesh when its own line is cut."""
+"""This is the default of `mesh.max_nodes`, so that a server remembers its whole mesh when its own connection is cut."""
 COUNTED_S: Final = 60.0
 """Counting ends, because a node that never returns must not cost the publishers anything."""
 RECOVERY_S: Final = 5.0
@@ -31,8 +31,8 @@ class Outage:
     """The outage of one node.
 
     Attributes:
-        ends_at: when the outage is over; infinite until the path works.
-        is_uncounted: publications for the node may be lost that no MARK counts.
+        ends_at: when the outage is over. It is infinite until the path works.
+        is_uncounted: the node may have missed publications that no MARK counts.
     """
 
     __slots__ = ("ends_at", "is_uncounted")
@@ -47,7 +47,7 @@ class Outages:
 
     Attributes:
         catch_up_s: the setting `mesh.catch_up_s`.
-        absent_since: the absent nodes, the oldest first.
+        absent_since: when each absent node has left. The longest absence comes first.
     """
 
     def __init__(self, catch_up_s: float) -> None:
@@ -65,10 +65,11 @@ class Outages:
         return outage
 
     def begin(self, node: str, now: float) -> Outage:
-        """Begin an outage, or let the present one go on."""
+        """Begin an outage, or cancel the end of the present one."""
         outage = self.get(node, now)
         if outage is None:
-            outage = self._outages[node] = Outage()
+            outage = Outage()
+            self._outages[node] = outage
         outage.ends_at = inf
         return outage
 
@@ -76,6 +77,7 @@ class Outages:
         self._outages.pop(node, None)
 
     def add_absent(self, node: str, last_row: Hop, now: float) -> None:
+        """Note that a node has lost its row in the forwarding table."""
         self.begin(node, now)
         self.absent_since[node] = now
         self._last_rows[node] = last_row
@@ -86,7 +88,7 @@ class Outages:
         return self._last_rows.pop(node)
 
     def take_excess(self) -> list[str]:
-        """Forget the nodes that have been absent for the longest time, as far as there are too many, and return them."""
+        """If too many nodes are absent, forget those that have left first. Return the forgotten nodes."""
         forgotten = []
         while len(self.absent_since) > MAX_ABSENT_NODES:
             node = next(iter(self.absent_since))
@@ -99,10 +101,11 @@ class Outages:
         """Return until when publications are kept for an absent node."""
         if not self.catch_up_s:
             return self.absent_since[node]
-        # A link needs some seconds to return after its line has.
+        # After the network is back, a link needs some seconds to connect.
         return self.absent_since[node] + self.catch_up_s + KEPT_S
 
     def is_past_counting(self, node: str, now: float) -> bool:
+        """Return whether a node has been absent for so long that its publications need not be counted."""
         return node in self.absent_since and now >= self.kept_until(node) + COUNTED_S
 
     def may_send_copies(self, node: str, now: float) -> bool:
@@ -115,4 +118,7 @@ class Outages:
     def may_return(self, gateway: Role, now: float) -> bool:
         """Return whether `NODE/gateway:PORT` is a gateway of an absent node that may still send copies."""
         node, role = split_far_role(gateway)
-        return node in self._last_rows and role in self._last_rows[node].gateways and self.may_send_copies(node, now)
+        last_row = self._last_rows.get(node)
+        if last_row is None:
+            return False
+        return role in last_row.gateways and self.may_send_copies(node, now)

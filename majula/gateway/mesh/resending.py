@@ -1,4 +1,4 @@
-"""Sends kept frames again when the path to another node has moved, or is back after an outage.
+"""Retransmits kept frames when the path to another node has moved, or is back after an outage.
 
 Frames on the former path come late, or never. So both gateways compare their state on the new one:
 
@@ -7,7 +7,7 @@ Frames on the former path come late, or never. So both gateways compare their st
                                      <--    RECEIVED: the numbers of the FORWARDs that it has
     the others, with their numbers   -->    takes each number once, by whichever path it comes first
 
-Copies of publications are made only when the link takes them, and one copy serves all nodes behind the same neighbour that lack
+Copies of publications are made only when the link takes them. One copy serves all nodes behind the same neighbour that lack
 it. Publications belong to the moves of a node's ingress gateway, the `RemoteGateway` without a role.
 """
 
@@ -35,7 +35,13 @@ _MAX_BATCH_COPIES: Final = 250
 
 
 class _Move(Struct):
-    """A MOVED without an answer."""
+    """A MOVED that has no answer yet.
+
+    Attributes:
+        due_at: when the MOVED is sent next.
+        needs_answer: the MOVED is repeated even if no frames are kept for the gateway.
+        names_publication: the MOVED has announced a publication when it was last due, so copies may follow its answer.
+    """
 
     remote: RemoteGateway
     began_at: float
@@ -56,18 +62,23 @@ class Resending:
         self.due_at = inf
         self.resent = 0
         self._kept = kept
-        self._moves: dict[int, _Move] = {}  # by number; a gateway has at most one
-        self._last_move = 0
-        self._floors: dict[str, int] = {}  # by node: publications up to this number are never sent again
-        self._gaps: dict[str, int] = {}  # by node: it lacks the publications after this number
 
-    # --- what is not sent again
+        # The open moves by their numbers. A gateway has at most one.
+        self._moves: dict[int, _Move] = {}
+        self._last_move = 0
+        # The publications up to a node's floor are never sent to it again.
+        self._floors: dict[str, int] = {}
+        # A node with a gap lacks the publications after this number.
+        self._gaps: dict[str, int] = {}
+
+    # --- frames that are not sent again
 
     def try_withdraw(self, remote: RemoteGateway, sequence: int, now: float) -> bool:
         """Make sure that a FORWARD which a link has returned never arrives. That fails if it was sent twice."""
         if sequence <= remote.last_resent:
-            if remote.move not in self._moves:
-                self.moved(remote, now + _MIN_REPEAT_S)  # If it has not arrived by then, it is sent once more.
+            # The returned frame may be the copy, and the original may be lost. Another answer has it sent once more then.
+            if not self.is_asking(remote):
+                self.moved(remote, now + _MIN_REPEAT_S)
             return False
         self._kept.discard(remote, sequence)
         return True
@@ -75,7 +86,7 @@ class Resending:
     def forget(self, remote: RemoteGateway) -> None:
         """Drop the unicasts for this gateway and stop its copies, because it has gone or its calls have failed."""
         self._kept.discard_all(remote)
-        if not remote.gateway:
+        if not remote.gateway:  # Only the moves of the ingress gateway concern publications.
             self._gaps.pop(remote.node, None)
 
     def set_floor(self, node: str, sequence: int) -> None:
@@ -88,11 +99,12 @@ class Resending:
     # --- moves
 
     def moved(self, remote: RemoteGateway, now: float) -> None:
-        """Ask a gateway what has arrived, if frames for it are kept."""
+        """Ask a gateway which frames have arrived, if any are kept for it."""
         # An answer to an earlier MOVED would say nothing about the new path.
         earlier = self._moves.pop(remote.move, None)
         needs_answer = earlier is not None and earlier.needs_answer
         if not remote.gateway:
+            # The copies so far may have taken the former path, so the rest waits for the new answer.
             self._gaps.pop(remote.node, None)
 
         self._last_move += 1
@@ -102,6 +114,7 @@ class Resending:
 
     def require_answer(self, remote: RemoteGateway, now: float) -> None:
         """Ask a gateway until it answers or is gone, even if no frames for it are kept."""
+        # A new move would make the answer that is on its way invalid.
         if not self.is_asking(remote):
             self.moved(remote, now)
         self._moves[remote.move].needs_answer = True
@@ -114,6 +127,7 @@ class Resending:
         """Return the MOVEDs to send now."""
         if now < self.due_at:
             return []
+
         self._moves = {number: move for number, move in self._moves.items() if move.remote.is_open}
         due_moves = {number: move for number, move in self._moves.items() if now >= move.due_at}
         publications = self.last_publications({move.remote.node for move in due_moves.values()})
@@ -125,14 +139,18 @@ class Resending:
             if not remote.gateway:
                 publication = publications.get(remote.node, 0)
             move.names_publication = publication > 0
+
             age_s = now - move.began_at
-            move.due_at = now + min(max(age_s / 2, _MIN_REPEAT_S), _MAX_REPEAT_S)
+            pause_s = max(age_s / 2, _MIN_REPEAT_S)
+            move.due_at = now + min(pause_s, _MAX_REPEAT_S)
 
             # After `KEPT_S`, the unicasts that the move may have cost are gone. Publications are kept for longer.
-            if move.needs_answer or publication or (self._kept.unicasts(remote) and age_s < KEPT_S):
+            may_lack_unicasts = age_s < KEPT_S and bool(self._kept.unicasts(remote))
+            if move.needs_answer or move.names_publication or may_lack_unicasts:
                 headers.append((remote, Moved(number, publication)))
             elif age_s >= _SETTLING_S:
                 del self._moves[number]
+
         self.due_at = min((move.due_at for move in self._moves.values()), default=inf)
         return headers
 
@@ -144,7 +162,7 @@ class Resending:
         """
         move = self._moves.get(received.move)
         if move is None or not move.remote.is_open:
-            return []
+            return []  # The answer is repeated, or concerns a former path or a former start of the node.
         remote = move.remote
         answers_as_ingress = is_ingress and not remote.gateway and remote.node == answerer.node
         if remote is not answerer and not answers_as_ingress:
@@ -152,7 +170,9 @@ class Resending:
         del self._moves[received.move]
 
         if not remote.gateway:
+            # A new ingress gateway reports nothing of the publications that its predecessor has delivered.
             self._gaps[remote.node] = max(received.publication, self._floors[remote.node])
+
         missing = []
         for sequence, forward in self._kept.unicasts(remote).items():
             if received.lacks(sequence):
@@ -173,7 +193,7 @@ class Resending:
         return (move.remote.node for move in self._moves.values() if move.names_publication and move.remote.is_open)
 
     def awaited_nodes(self) -> set[str]:
-        """Return those of the asked nodes whose answer is required."""
+        """Return the asked nodes whose answer is required."""
         required = (move for move in self._moves.values() if move.needs_answer)
         return {move.remote.node for move in required if move.names_publication and move.remote.is_open}
 
@@ -192,6 +212,7 @@ class Resending:
             if limit_bytes <= 0 or len(copies) >= _MAX_BATCH_COPIES:
                 break
         else:
+            # No copy is left, so the gaps are closed.
             for node in gaps:
                 del self._gaps[node]
         self.resent += len(copies)

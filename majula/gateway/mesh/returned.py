@@ -1,12 +1,13 @@
-"""FORWARDs of this gateway that come back, because a link on their path had no room for them (`majula.link.control_frames`).
+"""Handles the FORWARDs of this gateway that come back because a link on their path was full (`majula.link.control_frames`).
 
-    CALL             another provider is tried, or its caller gets `overloaded`
-    RESULT           is sent again after a pause, three times. Then the caller gets `provider_lost`, on the control lane
-    SEND             its flow sends it again
-    ASK              the client that asked gets `overloaded`
-    REPLY, ACK       the client that asked gets `unavailable`, on the control lane
+    CALL         The gateway tries another provider, or the caller gets `overloaded`.
+    RESULT       The gateway sends it again after a pause, up to three times. Then the caller gets `provider_lost`.
+    SEND         Its flow sends it again.
+    ASK          The client that asked gets `overloaded`.
+    REPLY, ACK   The client that asked gets `unavailable`.
 
-All other frames are lost: nobody waits for an answer to them, or the request is repeated.
+An error that replaces an answer takes the control lane, so that it passes the congestion. All other frames are dropped, because
+nobody waits for an answer to them, or their request is repeated.
 """
 
 from __future__ import annotations
@@ -25,11 +26,12 @@ from majula.wire.mesh import ASK_TYPE, ForwardHeader, decode_ask
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
 
-# A queue that was full is half empty by then.
+# A queue that was full is half empty after this time.
 _RETRY_AFTER_S = 0.25
-_RESENDS = 3
-# Results whose returns are counted. The oldest is forgotten.
-_COUNTED = 4_096
+_MAX_RESENDS = 3
+# The gateway never learns that a result has arrived. So it counts the returns of so many results, and forgets the oldest.
+_MAX_COUNTED_RESULTS = 4_096
+_LOST_ANSWER = "the answer was lost on a congested link"
 
 
 class ReturnedForwards:
@@ -43,35 +45,40 @@ class ReturnedForwards:
         self._messages = switch.messages
         self._requests = switch.outgoing_requests
         self._overflows = switch.egress.overflows
-        self._returns: dict[tuple[str, int, int], int] = {}  # by the role and life of the caller's gateway, and its call
+        # How often each result has come back. The key is the role and life of the caller's gateway, and the number of the call.
+        self._returns: dict[tuple[str, int, int], int] = {}
 
     def receive(self, forward: ForwardHeader, sequence: int, chunk: bytes, spans: Iterable[Span], now: float) -> None:
-        """The frames of a FORWARD that this gateway had sent.
+        """Take the frames of a FORWARD that this node has sent, and that a link has returned.
 
         Raises:
             ProtocolError: a frame is malformed.
         """
         if forward.sender != self._role or forward.life != self._mesh.life:
-            return  # the gateway before this one had sent it, and its calls ended with it
+            return  # Another gateway or a former life has sent it, so its numbers do not name the calls of this one.
         node = forward.destinations[0]
         if not self._mesh.try_withdraw(node, forward.receiver, sequence, now):
-            return
+            return  # A copy may still arrive, so a call must not be reported as not begun.
+
+        # There is no peer if the gateway has gone since, or if the FORWARD was addressed to the node's ingress.
         peer = self._peers.get(far_role(node, forward.receiver))
-        congested = f"a link on the way to node {node!r} is congested"
+        reason = f"a link on the way to node {node!r} is congested"
         for start, body, end in spans:
             if chunk[start + TYPE_AT] == ASK_TYPE:
+                # `read_header` knows only the frames of clients.
                 number = decode_ask(chunk[start + PREFIX_BYTES : body]).number
-                refusal = Error(number, Overloaded.code, congested, {"retry_after_s": _RETRY_AFTER_S})
+                refusal = Error(number, Overloaded.code, reason, {"retry_after_s": _RETRY_AFTER_S})
                 self._requests.answered(node, refusal, b"", now)
                 continue
+
             match read_header(chunk, (start, body, end)):
                 case Call(call=number) if peer is not None:
-                    fault = Fault(Overloaded.code, congested, NOT_BEGUN, _RETRY_AFTER_S)
+                    fault = Fault(Overloaded.code, reason, NOT_BEGUN, _RETRY_AFTER_S)
                     self._calls.result(peer, Result(number, 0, fault), b"", now)
                 case Result(call=number) if isinstance(peer, RemoteGateway):
                     self._resend(peer, number, chunk[start:end], now)
                 case Reply(request=number) | Ack(request=number) if isinstance(peer, RemoteGateway):
-                    lost_answer = Unavailable("the answer was lost on a congested link", retry_after_s=_RETRY_AFTER_S)
+                    lost_answer = Unavailable(_LOST_ANSWER, retry_after_s=_RETRY_AFTER_S)
                     self._mesh.answer_urgently(peer, error_frame(lost_answer, request=number))
                 case Send() as header:
                     self._messages.returned(header, chunk[start:end], now)
@@ -79,14 +86,19 @@ class ReturnedForwards:
                     pass
 
     def _resend(self, peer: RemoteGateway, number: int, frame: bytes, now: float) -> None:
+        """Queue a returned RESULT again, or fail its call if it has come back too often."""
         key = (peer.role, peer.life, number)
         returns = self._returns.pop(key, 0) + 1
-        if returns > _RESENDS:
-            lost = Fault(ProviderLost.code, "the answer was lost on a congested link")
-            self._mesh.answer_urgently(peer, encode_frame(Result(number, 0, lost)))
+        if returns > _MAX_RESENDS:
+            fault = Fault(ProviderLost.code, _LOST_ANSWER)
+            self._mesh.answer_urgently(peer, encode_frame(Result(number, 0, fault)))
             return
-        if len(self._returns) >= _COUNTED:
-            del self._returns[next(iter(self._returns))]
+
+        if len(self._returns) >= _MAX_COUNTED_RESULTS:
+            oldest = next(iter(self._returns))
+            del self._returns[oldest]
         self._returns[key] = returns
+
+        # Without the pause, the result would meet the same full queue at once.
         self._mesh.pause(peer, now)
         self._overflows.put_result(peer, frame, number, now)

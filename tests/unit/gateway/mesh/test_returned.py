@@ -131,7 +131,7 @@ def test_client_is_told_at_once_if_the_reply_to_its_request_comes_back():
 
 
 def test_returns_are_counted_for_a_bounded_number_of_results(monkeypatch):
-    monkeypatch.setattr(returned_forwards, "_COUNTED", 2)
+    monkeypatch.setattr(returned_forwards, "_MAX_COUNTED_RESULTS", 2)
     mesh = Mesh(2)
     serves, caller = provider(mesh["b"]), mesh["a"].client("c")
     for number in range(1, 6):
