@@ -7,12 +7,14 @@ from random import Random
 import pytest
 
 from majula.errors import ProtocolError
+from majula.raft.core import TERMS_AHEAD_MAX
 from majula.raft.messages import (
     AnyMessage,
     Append,
     AppendAnswer,
     Campaign,
     Entry,
+    Hashes,
     Hello,
     HelloAnswer,
     Members,
@@ -24,6 +26,7 @@ from majula.raft.messages import (
     encode_message,
 )
 from tests.unit.raft.group import Group
+from tests.unit.raft.scripted import OTHER_GROUP, Scripted, leading, on_disk
 
 NUMBERS = (0, 1, 2, 3, 4, 5, 9, 100, 2**31, 2**62)
 
@@ -82,3 +85,52 @@ def test_messages_of_strangers_are_ignored_and_counted() -> None:
 def test_malformed_message_is_refused(body: bytes) -> None:
     with pytest.raises(ProtocolError):
         decode_message(body)
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "changes"),
+    [
+        (Append, (2, 1, 9, 0), {"group": OTHER_GROUP}),
+        (Append, (2, 1, 9, 0), {"term": 2 + TERMS_AHEAD_MAX}),
+        (VoteRequest, (9, 9), {"group": OTHER_GROUP}),
+        (VoteRequest, (9, 9), {"group": 0}),
+        (AppendAnswer, (0, 0), {"group": OTHER_GROUP}),
+        (Hashes, ((),), {}),
+    ],
+)
+def test_message_of_another_group_or_with_an_absurd_term_changes_nothing(kind, fields, changes):
+    member = Scripted()
+    assert member.receive("b", kind, *fields, **{"term": 5} | changes) == []
+    assert (member.core.term, member.core.leader, member.core.ignored) == (1, "", 1)
+
+
+def test_member_follows_no_leader_without_a_group_even_before_its_founding():
+    member = Scripted(on_disk(terms=[1], applied=0))
+    assert member.append(group=0) == []
+    assert (member.core.leader, member.core.ignored) == ("", 1)
+
+
+def test_answer_to_a_hello_does_not_change_the_term():
+    member = Scripted()
+    member.answer_hello("b", group=OTHER_GROUP, term=9)
+    assert (member.core.term, member.core.ignored) == (1, 0)
+
+
+def test_leader_ignores_and_counts_a_second_leader_of_its_term():
+    leader = leading()
+    assert leader.append((3, 2), [2]) == []
+    assert (leader.core.leader, leader.core.ignored) == ("a", 1)
+
+
+def test_configured_peer_that_the_log_does_not_list_is_trusted_only_while_there_is_no_leader():
+    member = Scripted(peers="abd")
+    assert [node for node in "bcde" if member.core.trusts(node)] == list("bcd")
+    member.append()
+    assert [node for node in "bcde" if member.core.trusts(node)] == list("bc")
+
+
+def test_leader_stays_trusted_although_the_entry_that_lists_it_has_not_arrived():
+    member = Scripted(peers="abd")
+    member.append(node="d")
+    member.append(terms=[1], node="d", commit=3)
+    assert member.applied == [3]

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
+from majula.raft.messages import Append, AppendAnswer
+from majula.raft.reads import ROUND_S
 from tests.unit.raft.group import Group
+from tests.unit.raft.scripted import GROUP, HEARTBEAT_S, IDS, NEW_DISK, elected, leading, receivers
 
 
 def test_read_waits_for_one_round_of_heartbeats() -> None:
@@ -80,3 +85,90 @@ def test_new_leader_answers_reads_when_it_knows_what_is_committed() -> None:
     leader.core.read("question", group.now)
     group.run_until(lambda: leader.readable == ["question"])
     assert leader.commands == [b"1"]
+
+
+def test_round_does_not_begin_before_the_first_entry_of_a_leader_is_committed():
+    leader = elected()
+    assert leader.read("x") == []
+    leader.acknowledge("b", 2, round=1)
+    leader.run(3 * ROUND_S)
+    assert leader.readable == []
+
+
+def test_read_that_has_waited_for_the_first_commit_asks_all_members_if_one_does_not_answer():
+    leader = elected()
+    leader.read("x")
+    leader.run(2.5 * ROUND_S)
+    assert receivers(Append, leader.acknowledge("b", 3)) == "b"
+    assert receivers(Append, leader.run(0.9 * ROUND_S)) == ""
+    assert leader.core.next_deadline() < leader.now + ROUND_S
+    leader.run(0.2 * ROUND_S)  # The members hear of the commit.
+    assert receivers(Append, leader.run(0.5 * ROUND_S)) == "bc"
+
+
+def test_read_is_answered_only_when_all_that_was_committed_before_it_is_applied():
+    leader = leading()
+    leader.holds_writes = True
+    leader.propose()
+    leader.propose()
+    for node in "bc":
+        leader.acknowledge(node, 5)
+    leader.read("x")
+    leader.acknowledge("b", 5, round=1)
+    assert (leader.applied, leader.readable) == ([3, 4], [])
+    leader.finish_write()
+    assert (leader.applied, leader.readable) == ([3, 4, 5], ["x"])
+
+
+@pytest.mark.parametrize(("node", "changes"), [("b", {"round": 0}), ("b", {"member": NEW_DISK}), ("d", {})])
+def test_only_a_voter_that_answers_this_round_confirms_a_read(node, changes):
+    leader = leading(learners="d")
+    leader.read("x")
+    leader.acknowledge(node, 0, **{"round": 1} | changes)
+    assert leader.readable == []
+    leader.acknowledge("c", 3, round=1)
+    assert leader.readable == ["x"]
+
+
+def test_confirmed_read_can_be_taken_before_the_rest_of_a_turn():
+    leader = leading()
+    leader.read("x")
+    leader.core.receive("b", AppendAnswer(GROUP, IDS["b"], 2, 3, 1), leader.now)
+    assert leader.core.take_readable() == ["x"]
+    leader.turn()
+    assert leader.readable == []
+
+
+def test_late_round_asks_again_only_the_members_that_have_not_answered():
+    leader = leading("abcde")
+    leader.run(0.1)
+    assert receivers(Append, leader.read("x")) == "bc"
+    leader.acknowledge("b", 3, round=1)
+    assert leader.run(0.9 * ROUND_S) == []
+    assert receivers(Append, leader.run(0.2 * ROUND_S)) == "cde"
+
+
+def test_round_is_not_late_at_the_deadline_of_the_one_before_it():
+    leader = leading()
+    leader.run(0.1)
+    leader.read("first")
+    leader.acknowledge("b", 3, round=1)
+    leader.run(0.5 * ROUND_S)
+    leader.read("second")
+    assert leader.run(ROUND_S) == []
+    assert receivers(Append, leader.run(ROUND_S)) == "bc"
+
+
+def test_round_is_not_late_because_another_timer_fires():
+    leader = leading()
+    leader.run(0.1)
+    leader.read("x")
+    assert leader.fire_at(leader.now + 0.5 * ROUND_S) == []
+
+
+def test_leader_without_reads_wakes_only_for_its_heartbeats():
+    leader = leading()
+    leader.read("x")
+    leader.acknowledge("b", 3, round=1)
+    leader.run(3 * ROUND_S)
+    assert leader.core.next_deadline() == HEARTBEAT_S

@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 
 from majula.raft.core import NotLeader
+from majula.raft.syncs import Syncs
 from tests.unit.raft.group import Group
 
 
@@ -60,3 +61,15 @@ def test_leader_asks_another_member_if_the_first_does_not_take_over(diverged, so
     group["a"].sync_s = 1e6
     group["a"].core.propose(b"x", group.now)
     group.run_until(lambda: group[sound].core.is_leader)
+
+
+@pytest.mark.parametrize(
+    ("took_s", "longest_s", "slow_s"),
+    [((0.5, 0.75, 1.0), 1.0, 0.5), ((1.0, 1.0), 1.0, 0.0), ((1.0, 0.125, 1.0), 1.0, 0.0), ((2.0, 0.5, 0.5, 0.5), 0.5, 0.5)],
+)
+def test_disk_is_slow_after_three_slow_writes_in_a_row(took_s, longest_s, slow_s):
+    syncs = Syncs(election_s=1.0)
+    for seconds in took_s:
+        syncs.began(0.0)
+        syncs.ended(seconds)
+    assert (syncs.longest_s(9.0), syncs.slow_s(9.0), syncs.is_stalled(9.0)) == (longest_s, slow_s, False)

@@ -72,3 +72,23 @@ def test_snapshot_for_a_member_that_stays_away_is_released() -> None:
     world.sender.needed("c", 1, 3_599.0)
     world.sender.expire(3_600.0)
     assert len(world.sender) == 1
+
+
+def test_wait_for_an_answer_triples_up_to_a_minute():
+    world = World()
+    sent_at = [now for now in range(201) if world.sender.needed("b", 1, now) is not None]
+    assert sent_at == [0, 2, 8, 26, 80, 140, 200]
+
+
+def test_snapshot_that_was_sent_lately_can_be_resumed():
+    world = World()
+    part = world.sender.needed("b", 1, 1_000.0)
+    world.sender.expire(1_060.0)
+    assert world.sender.wanted("b", answer(part), 1_060.0) is not None
+
+
+def test_member_that_leads_no_more_releases_its_snapshots():
+    world = World()
+    part = world.sender.needed("b", 1, 0.0)
+    world.sender.end()
+    assert (len(world.sender), world.sender.wanted("b", answer(part), 0.0)) == (0, None)

@@ -9,8 +9,10 @@ import pytest
 from majula.raft.effects import Timing
 from majula.raft.elections import SOON_S
 from majula.raft.leader import COMMIT_S
+from majula.raft.messages import Append
 from majula.raft.spares import HOLD_S
 from tests.unit.raft.group import STEP_S, Group
+from tests.unit.raft.scripted import elected, leading, only, receivers
 
 # There, to disk, and back.
 QUICK_S = 3 * STEP_S
@@ -149,3 +151,38 @@ def test_write_that_the_spare_lacks_outlives_the_leader_and_delays_no_election(s
     first_timeout_at = min(group[name].core.next_deadline() for name in "bc")
     assert group.leader().commands == [b"trial", b"1"]
     assert group.now < first_timeout_at + 4 * SOON_S
+
+
+def test_trial_is_decided_by_the_commit_of_its_own_entry():
+    leader = leading()
+    leader.propose()
+    leader.propose()
+    leader.acknowledge("b", 4)
+    assert receivers(Append, leader.propose()) == "b"
+
+
+def test_commit_of_an_earlier_entry_does_not_decide_a_trial():
+    leader = elected()
+    leader.acknowledge("c", 2)
+    leader.propose()
+    leader.acknowledge("b", 3)
+    assert receivers(Append, leader.propose()) == "bc"
+
+
+def test_slow_trial_is_followed_by_another_one():
+    leader = leading()
+    leader.propose()
+    leader.run(HOLD_S / 2)
+    leader.acknowledge("b", 4)
+    assert receivers(Append, leader.propose()) == "bc"
+    leader.acknowledge("b", 5)
+    assert receivers(Append, leader.propose()) == "b"
+
+
+def test_spare_that_gets_a_message_anyway_gets_its_entries_with_it():
+    leader = leading()
+    leader.propose()
+    leader.acknowledge("b", 4)
+    leader.propose()
+    ((node, message),) = only(Append, leader.hello("c"))
+    assert (node, [entry.index for entry in message.entries]) == ("c", [5])

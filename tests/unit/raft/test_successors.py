@@ -73,6 +73,10 @@ def test_node_that_knows_nobody_listens_first(survey):
     assert (survey.is_complete({}, LISTEN_S - 0.1), survey.is_complete({}, LISTEN_S)) == (False, True)
 
 
+def test_node_whose_router_has_not_answered_says_that_it_looks_for_other_nodes():
+    assert Survey("a", "g", now=0.0).problem({}).text.endswith("it looks for other nodes")
+
+
 def test_finding_of_a_large_mesh_stays_short(survey):
     survey.known = {f"node-{number}" for number in range(1_000)}
     assert "and 984 more" in survey.problem({}).text
