@@ -44,18 +44,20 @@ class Bug:
 
 BUGS = {
     # Votes
-    "vote is sent before it is stored": Bug(Elections.answer, "member.send_when_written(node, Vote(", "member.send(node, Vote("),
+    "vote is sent before it is stored": Bug(
+        Elections._answer_vote, "member.send_when_written(node, Vote(", "member.send(node, Vote("
+    ),
     "own vote is not stored": Bug(Elections._vote_for_itself, "member.vote = member.me", "pass"),
     "vote is forgotten at a restart": Bug(Member.__init__, "stored.term, stored.vote", "stored.term, ''"),
-    "two votes in one term": Bug(Elections.answer, 'and member.vote in ("", node)', ""),
-    "vote for an incomplete log": Bug(Elections.answer, "is_complete = (", "is_complete = True or ("),
+    "two votes in one term": Bug(Elections._answer_vote, " and has_free_vote", ""),
+    "vote for an incomplete log": Bug(Elections.answer, "is_up_to_date = (", "is_up_to_date = True or ("),
     "pre-vote is missing": Bug(Elections.begin, "if member.quorum == 1:", "if True:"),
-    "check-quorum is missing": Bug(Leader.on_timer, "return self._since > silent_since or", "return True or"),
+    "check-quorum is missing": Bug(Leader._hears_majority, "if self._listening_since > silent_since:", "if True:"),
     "half of 4 members is a majority": Bug(Member.quorum.fget, "// 2 + 1", "- len(self.peers) // 2"),
     # Replication
     "entries are acknowledged before they are stored": Bug(Follower.append, "if last <= log.written:", "if True:"),
     "own entries count before they are stored": Bug(Leader.advance, "member.log.written", "member.log.last_index"),
-    "entries of earlier terms are committed alone": Bug(Leader.advance, "0 < self.first <= index and ", ""),
+    "entries of earlier terms are committed alone": Bug(Leader.advance, "if not 0 < self.first <= index:", "if False:"),
     "log is not truncated": Bug(Follower._take, "if log.term_at(entry.index) != entry.term:", "if False:"),
     "log is truncated too much": Bug(Follower._take, "if log.term_at(entry.index) != entry.term:", "if True:"),
     "previous entry is not compared": Bug(
@@ -72,18 +74,18 @@ BUGS = {
     # Lost disks
     "new id counts before it is committed": Bug(Roster._settle, "self.counted = {", "self.counted = self.last.ids or {"),
     "newcomer counts as the member it was": Bug(reached, "if counted.get(node) == progress.id", "if node in counted"),
-    "vote of a newcomer counts": Bug(Elections._count, "if self._member.roster.counted.get(node) == id:", "if True:"),
+    "vote of a newcomer counts": Bug(Elections._count, "if self._member.roster.counted.get(node) != member_id:", "if False:"),
     "newcomer has what the lost disk had": Bug(
         Progress.answered, "self.id, self.match, self.round = message.member, 0, 0", "self.id = message.member"
     ),
-    "two members are readmitted at once": Bug(Leader._readmit, " and not member.roster.is_changing", ""),
+    "two members are readmitted at once": Bug(Leader._readmit, "if member.roster.is_changing:", "if False:"),
     # Changes of members
     "majority is that of the file": Bug(Member.quorum.fget, "self.roster.voters or self.configured", "self.configured"),
     "two changes are under way at once": Bug(Leader.change_members, "if member.roster.is_changing:", "if False:"),
     "members change before the first entry of a leader": Bug(RaftCore.change_members, " or not self._leader.is_ready", ""),
     "list of members outlives its entry": Bug(Member.cut, "self.roster.cut(first)", "pass"),
     "learner is added before it has caught up": Bug(with_member, "if learner.match < caught_up_at:", "if False:"),
-    "removed member is not told": Bug(RaftCore._hello, "message.group == self._member.group if message.group else ", ""),
+    "removed member is not told": Bug(RaftCore._hello, "if message.group:", "if False:"),
     # Stalled disks
     "leader with a stalled disk stays": Bug(Leader.on_timer, "self._leave_slow_disk(now)", "pass"),
     "leader hands over without a faster majority": Bug(Leader._leave_slow_disk, "len(faster) >= member.quorum", "faster"),
@@ -104,7 +106,7 @@ BUGS = {
     # State and snapshots
     "repeated write is applied twice": Bug(State.apply, "if outcome is None:", "if True:"),
     "snapshot lacks the ids of writes": Bug(Summary.length.fget, "self.rows + self.ids", "self.rows"),
-    "snapshot lacks the term": Bug(RaftCore.snapshot, "member.log.term_at(index) or 0", "0"),
+    "snapshot lacks the term": Bug(RaftCore.snapshot, "member.log.term_at(member.applied) or 0", "0"),
     "snapshot lacks the members": Bug(RaftCore.snapshot, "member.roster.settled", "Members()"),
 }
 
