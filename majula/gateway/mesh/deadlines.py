@@ -31,12 +31,15 @@ from majula.wire.headers import Call
 from majula.wire.mesh import Ask
 
 MAX_WAITING_BYTES: Final = 32 << 20
-"""Of the waiting calls of all senders. It is twice what a link holds for a stalled neighbour."""
+"""The limit for the waiting calls of all senders. It is twice what a link holds for a stalled neighbour."""
 MAX_DOUBT_S: Final = 2.0
 """A call begins in doubt after this time and a round trip at the latest."""
-_MIN_DOUBT_S: Final = 0.25  # for a call that seems to have no time to spare, as the round trip may be overrated
-_ENTRY_BYTES: Final = 512  # the memory of a waiting call beside its bytes
-_REPEAT_S: Final = 1.0  # A CLOCK or its answer may be lost.
+# A call that seems to have no time to spare still waits so long, because the round trip may be overestimated.
+_MIN_DOUBT_S: Final = 0.25
+# The memory of a waiting call beside its bytes.
+_ENTRY_BYTES: Final = 512
+# A CLOCK is repeated after this time, because it or its answer may be lost.
+_REPEAT_S: Final = 1.0
 # Thousands of calls may each begin at their own time. This pause between two searches of a queue leaves time for other work.
 _PAUSE_PER_CALL_S: Final = 20e-6
 
@@ -52,12 +55,18 @@ class _Arrival(Struct):
     stamped_at: float
     arrived_at: float
     begins_at: float = inf
-    """When it begins in doubt."""
+    """When the call begins in doubt. If this is infinite, the call begins only when its age is known."""
     size_bytes: int = 0
 
 
 class _Queue:
-    """The waiting calls of one gateway, in their order, by the number that their CANCEL would have."""
+    """The waiting calls of one gateway.
+
+    Attributes:
+        calls: the calls in the order of their arrival, by the number that their CANCEL would have.
+        ask_at: when to send the next CLOCK.
+        due_at: when the timer must look at this queue next.
+    """
 
     def __init__(self) -> None:
         self.calls: OrderedDict[int, _Arrival] = OrderedDict()
@@ -66,11 +75,14 @@ class _Queue:
 
 
 class DeadlineGuard:
-    """Decides whether and when the calls of other nodes begin at this gateway."""
+    """Decides whether and when the calls of other nodes begin at this gateway.
+
+    Attributes:
+        due_at: when `on_timer` must be called next, or `inf` if nothing is due.
+    """
 
     def __init__(self, *, mesh: MeshEgress, chores: Chores, begin: Begin) -> None:
         self.due_at = inf
-        """When to call `on_timer`; inf: never."""
         self._mesh = mesh
         self._chores = chores
         self._begin = begin
@@ -80,14 +92,25 @@ class DeadlineGuard:
 
     def admit(self, peer: RemoteGateway, header: Call | Ask, body: bytes, now: float) -> None:
         """Begin a call that has arrived, drop it, or let it wait."""
-        stamped_at = read_stamp(header.source_node if isinstance(header, Call) else header.stamp)
-        # Reads have no stamp, nor has anything from versions up to 0.4.0.
-        # A stream's `hold` begins nothing, and the provider needs it to close the stream.
-        if stamped_at is None or (isinstance(header, Call) and stream_verb(header.headers) == HOLD):
+        if isinstance(header, Call):
+            stamped_at = read_stamp(header.source_node)
+        else:
+            stamped_at = read_stamp(header.stamp)
+
+        if stamped_at is None:
+            # Reads have no stamp, and versions up to 0.4.0 never send one.
             self._begin(peer, header, body, now)
             return
+        if isinstance(header, Call) and stream_verb(header.headers) == HOLD:
+            # A stream's `hold` begins nothing, and the provider needs it to close the stream.
+            self._begin(peer, header, body, now)
+            return
+
+        # The stamp is also a reading of the sender's clock, which may prove the age of the calls that wait.
         peer.clock.observe(stamped_at, now)
         self._release_known(peer, now)
+
+        # Even a call of known age must not overtake those that still wait.
         call = _Arrival(header, body, stamped_at, now)
         if peer.clock.has_waiting_calls or not peer.clock.knows_age(stamped_at, now):
             self._hold(peer, call, now)
@@ -101,29 +124,35 @@ class DeadlineGuard:
             self._dropped += 1
 
     def receive_clock(self, peer: RemoteGateway, header: Clock, now: float) -> None:
-        """Answer a CLOCK, or decide by its answer."""
+        """Answer a CLOCK that asks for the time. If it is an answer itself, release the calls whose age it reveals."""
         if header.answered_ms is None:
-            self._mesh.answer_urgently(peer, encode_frame(Clock(header.asked_ms, int(now * 1000))))
+            answer = Clock(asked_ms=header.asked_ms, answered_ms=int(now * 1000))
+            self._mesh.answer_urgently(peer, encode_frame(answer))
             return
+
         reading = header.answered_ms / 1000
-        if peer.clock.synchronize(reading, asked_at=header.asked_ms / 1000, path_rtt_s=self._path_rtt_s(peer), now=now):
+        asked_at = header.asked_ms / 1000
+        must_ask_again = peer.clock.synchronize(reading, asked_at=asked_at, path_rtt_s=self._path_rtt_s(peer), now=now)
+        if must_ask_again:
             self._ask(peer, now)
         self._release_known(peer, now)
 
     def on_timer(self, now: float) -> None:
-        """End the waits that are over, and ask again for the others."""
+        """End the waits that are over, and repeat the CLOCK for the calls that go on waiting."""
         if now < self.due_at:
             return
         for peer, queue in list(self._queues.items()):
             if now < queue.due_at:
                 continue
             self._release_due(peer, now)
-            if queue.calls:
-                first_at = min(call.begins_at for call in queue.calls.values())
-                queue.due_at = max(first_at, now + len(queue.calls) * _PAUSE_PER_CALL_S)
-                self._keep_asking(peer, queue, now)
-            else:
+            if not queue.calls:
                 del self._queues[peer]
+                continue
+
+            first_begins_at = min(call.begins_at for call in queue.calls.values())
+            pause_ends_at = now + len(queue.calls) * _PAUSE_PER_CALL_S
+            queue.due_at = max(first_begins_at, pause_ends_at)
+            self._keep_asking(peer, queue, now)
         self.due_at = min((queue.due_at for queue in self._queues.values()), default=inf)
 
     def statistics(self) -> dict[str, int]:
@@ -132,12 +161,17 @@ class DeadlineGuard:
     # --- waiting
 
     def _hold(self, peer: RemoteGateway, call: _Arrival, now: float) -> None:
+        """Queue a call until its age is known, and ask its sender for the time."""
         header = call.header
-        number = header.call if isinstance(header, Call) else -header.number
+        if isinstance(header, Call):
+            number = header.call
+        else:
+            number = -header.number  # The CANCEL of an ASK has the negative number.
         queue = self._queues.setdefault(peer, _Queue())
         if number in queue.calls:
             return  # It repeats a write to a Raft group, which must keep its place before later writes.
-        call.begins_at = now + self._patience_s(peer, call, now)
+
+        call.begins_at = now + self._doubt_timeout_s(peer, call, now)
         call.size_bytes = len(msgpack.encode(header)) + len(call.body) + _ENTRY_BYTES
         queue.calls[number] = call
         self._waiting_bytes += call.size_bytes
@@ -147,40 +181,50 @@ class DeadlineGuard:
         self._keep_asking(peer, queue, now)
         self.due_at = min(self.due_at, queue.due_at)
         self._chores.are_due = True
-        while self._waiting_bytes > MAX_WAITING_BYTES:
-            self._release(peer, next(iter(queue.calls)), now)
 
-    def _patience_s(self, peer: RemoteGateway, call: _Arrival, now: float) -> float:
-        """Return how long a call waits before it begins in doubt; inf: it begins only when its age is known."""
+        # Beyond the limit, this sender's oldest calls begin in doubt. Dropping them could fail calls that are timely.
+        while self._waiting_bytes > MAX_WAITING_BYTES:
+            oldest = next(iter(queue.calls))
+            self._release(peer, oldest, now)
+
+    def _doubt_timeout_s(self, peer: RemoteGateway, call: _Arrival, now: float) -> float:
+        """Return how long a call waits before it begins in doubt, or `inf` if it begins only when its age is known."""
         timeout_s = call.header.timeout_ms / 1000
         rtt_s = peer.clock.round_trip_s(self._path_rtt_s(peer))
+
+        # The call and its result need one round trip. The wait takes up to half of the rest, and leaves half to the provider.
         spare_s = timeout_s - rtt_s
-        patience_s = min(spare_s / 2, MAX_DOUBT_S + rtt_s)
-        patience_s = max(patience_s, min(timeout_s / 4, _MIN_DOUBT_S))
-        would_begin_late = peer.clock.estimated_age_s(call.stamped_at, now + patience_s) > timeout_s + TOLERANCE_S
-        # A timely call looks the same after its sender has slept. It must not fail for want of time for the question.
-        if would_begin_late and spare_s > rtt_s:
+        wait_s = min(spare_s / 2, MAX_DOUBT_S + rtt_s)
+        shortest_wait_s = min(timeout_s / 4, _MIN_DOUBT_S)
+        wait_s = max(wait_s, shortest_wait_s)
+
+        # A timely call looks late too if its sender has slept. So a call waits for the answer only if it has the time for that.
+        would_begin_late = peer.clock.estimated_age_s(call.stamped_at, now + wait_s) > timeout_s + TOLERANCE_S
+        has_time_for_answer = spare_s > rtt_s
+        if would_begin_late and has_time_for_answer:
             return inf
-        return patience_s
+        return wait_s
 
     def _path_rtt_s(self, peer: RemoteGateway) -> float:
-        """Return the cost of the path as a time: its round trip, and a second for each metered link."""
+        """Return the cost of the path in seconds. That is its round trip, plus a second for each metered link."""
         return self._mesh.hops[peer.node].cost / 1000
 
     def _keep_asking(self, peer: RemoteGateway, queue: _Queue, now: float) -> None:
+        """Send a CLOCK if one is due, and let the timer fire for the next one."""
         if now >= queue.ask_at:
             queue.ask_at = now + _REPEAT_S
             self._ask(peer, now)
         queue.due_at = min(queue.due_at, queue.ask_at)
 
     def _ask(self, peer: RemoteGateway, now: float) -> None:
-        # Rounded down, the question could seem older than the answer that has caused it.
-        self._mesh.answer_urgently(peer, encode_frame(Clock(ceil(now * 1000))))
+        # If the time were rounded down, the question could seem older than the answer that has caused it.
+        question = Clock(asked_ms=ceil(now * 1000))
+        self._mesh.answer_urgently(peer, encode_frame(question))
 
     # --- the end of a wait
 
     def _release_known(self, peer: RemoteGateway, now: float) -> None:
-        """Release the first calls, as far as their age is known."""
+        """Release the waiting calls in order, and stop at the first one whose age is not known."""
         if not peer.clock.has_waiting_calls:
             return
         queue = self._queues[peer]
@@ -192,7 +236,8 @@ class DeadlineGuard:
         del self._queues[peer]
 
     def _release_due(self, peer: RemoteGateway, now: float) -> None:
-        """Drop the expired calls. Begin those whose wait is over, and to keep the order also the doubtful ones before them."""
+        """Drop the calls that have expired or whose gateway has gone, and begin those whose wait is over."""
+        # These calls would begin in doubt later. They begin early if a call behind them does, so that the order is kept.
         doubtful: list[int] = []
         for number, call in list(self._queues[peer].calls.items()):
             if not peer.is_open or _left_ms(peer, call, now) <= 0:
@@ -201,11 +246,12 @@ class DeadlineGuard:
                 for due in (*doubtful, number):
                     self._release(peer, due, now)
                 doubtful.clear()
-            elif call.begins_at < inf:
+            elif call.begins_at < inf:  # A call that looks expired must not begin in doubt, so it is overtaken.
                 doubtful.append(number)
 
     def _release(self, peer: RemoteGateway, number: int, now: float) -> None:
-        self._begin_or_drop(peer, self._take(peer, number), now)
+        call = self._take(peer, number)
+        self._begin_or_drop(peer, call, now)
 
     def _take(self, peer: RemoteGateway, number: int) -> _Arrival:
         calls = self._queues[peer].calls
@@ -219,10 +265,11 @@ class DeadlineGuard:
         if left_ms > 0:
             self._begin(peer, replace(call.header, timeout_ms=left_ms), call.body, now)
         else:
-            self._dropped += 1
+            self._dropped += 1  # It needs no answer, because its own gateway has failed it.
 
 
 def _left_ms(peer: RemoteGateway, call: _Arrival, now: float) -> int:
     """Return the time that a call has left at most."""
-    age_s = max(peer.clock.proven_age_s(call.stamped_at, now), now - call.arrived_at)
+    waited_s = now - call.arrived_at
+    age_s = max(peer.clock.proven_age_s(call.stamped_at, now), waited_s)
     return call.header.timeout_ms - int(age_s * 1000)

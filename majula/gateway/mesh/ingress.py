@@ -8,8 +8,11 @@
     CLOCK                        see `deadlines`
     MOVED, RECEIVED              see `resending`
 
-A link proves the node's identity and nothing else. The content of its frames is checked here. An invalid frame is counted, and
-never raises. Each sender numbers its unicasts, anew after each start, and each number is accepted once.
+A link proves the node's identity and nothing else, so this module checks the content of its frames. It counts an invalid frame,
+and never raises an error for it.
+
+A *life* is one start of a gateway, and a *unicast* is a FORWARD without the flag TOPIC. A sender numbers its unicasts anew in
+each life, and this gateway accepts each number once.
 
 `mesh.remote_policy` of this node decides what the clients of other nodes may do here.
 """
@@ -57,24 +60,25 @@ if TYPE_CHECKING:
 
 # A remembered gateway of another node takes up to some 3 KB.
 _MAX_SENDERS = 16_384
-# The constant parts of headers are cached: one for each sender, and one for each set of nodes that it publishes to. A part has
-# some 500 bytes, or more with many nodes. Beyond either limit, the cache starts empty.
+# The constant parts of headers are cached. Each sender has one, and one more for each set of nodes that it publishes to. A part
+# takes some 500 bytes, or more with many nodes. The cache is cleared when it reaches either limit.
 _MAX_HEADERS = 8_192
 _MAX_HEADER_BYTES = 4 << 20
 _MAX_NAME_CHARACTERS = 128
 _WINDOW_MASK = (1 << SEQUENCE_WINDOW) - 1
+
 # A new node's first frames may arrive before its row of the forwarding table, and wait for it. A restarted router publishes the
 # table after 3 s at the latest (`routing.node`).
 _EARLY_S = 4.0
 _MAX_EARLY = 1_024
 _MAX_EARLY_BYTES = 4 << 20
-# Calls that were dropped before their sender was known. The sender is told as soon as it can be reached.
+# So many of the calls in dropped early frames are remembered. Each gets an error as soon as its sender can be reached.
 _MAX_DROPPED_CALLS = 4_096
 _RETRY_AFTER_S = 0.25
 
 
 class _Sender:
-    """What has come from one gateway of another node. `publisher` has its rights, and the state of its publications."""
+    """A gateway of another node as a sender of unicasts. `publisher` has its rights, and the state of its publications."""
 
     __slots__ = ("life", "newest", "publisher", "restored_by", "seen")
 
@@ -89,21 +93,24 @@ class _Sender:
         self.newest = 0  # the highest number that has come
         self.seen = 0  # bit n says that the number `newest - n` has come
 
-    def is_repeated(self, sequence: int) -> bool:
-        """Record this number, and return whether it has come before or is too old to tell."""
+    def try_accept(self, sequence: int) -> bool:
+        """Record the number of a unicast. Return False if it has come before, or is too old to tell."""
         ahead = sequence - self.newest
         if ahead > 0:
             if ahead < SEQUENCE_WINDOW:
                 self.seen = (self.seen << ahead | 1) & _WINDOW_MASK
             else:
-                self.seen = 1  # A shift by any distance would let the sender choose our memory.
+                self.seen = 1  # A shift by an unlimited distance would let the sender exhaust our memory.
             self.newest = sequence
-            return False
-        age = -ahead
-        if age >= SEQUENCE_WINDOW or self.seen >> age & 1:
             return True
+
+        age = -ahead
+        if age >= SEQUENCE_WINDOW:
+            return False  # The window no longer shows whether it has come, and a call must not run twice.
+        if self.seen >> age & 1:
+            return False
         self.seen |= 1 << age
-        return False
+        return True
 
 
 class _Origin:
@@ -126,7 +133,7 @@ class _EarlyFrames(NamedTuple):
 
 
 class MeshIngress:
-    """Takes the FORWARDs for one gateway."""
+    """Checks the FORWARDs for one gateway, and passes their frames to the parts of its switch."""
 
     def __init__(self, switch: Switch, now: float) -> None:
         self.topics = TopicIngress(switch, now)
@@ -135,6 +142,7 @@ class MeshIngress:
 
         self._node_id = switch.node_id
         self._role = switch.role
+        # A FORWARD addresses this gateway as the node's ingress gateway, by its role, or by its role and life.
         self._own_names = ("", switch.role, role_in_life(switch.role, switch.mesh.life))
         self._limits = switch.limits
         self._egress = switch.egress
@@ -170,10 +178,11 @@ class MeshIngress:
             publisher = sender.publisher
             publisher.rights = self._routes.policy.rights(publisher.node)
             publisher.allowed_headers.clear()
+        # A call that has a plan is passed on without a check of its rights.
         self._calls.forget()
 
     def ingress_changed(self, now: float) -> None:
-        """Note that this gateway has become the ingress gateway, or is no longer."""
+        """Note that this gateway may have become the ingress gateway, or may have ceased to be it."""
         self.topics.ingress_since = now
         for sender in self._senders.values():
             self.topics.interrupt(sender.publisher, now)
@@ -181,7 +190,7 @@ class MeshIngress:
     # --- FORWARDs
 
     def receive(self, chunk: bytes, spans: Iterable[Span], now: float) -> None:
-        """Take FORWARDs, in order. Their content never raises."""
+        """Handle FORWARDs in order. An invalid one is counted, and raises no error."""
         for span in spans:
             self._received += 1
             try:
@@ -196,31 +205,39 @@ class MeshIngress:
         if origin is None:
             header = decode_forward_header(forward.rest)
             if header.origin == self._node_id:
+                # This is a FORWARD of our own, which a full link on its path has returned.
                 self._returned.receive(header, forward.sequence, chunk, find_frames(chunk, body, end), now)
                 return
             if header.receiver == self._role and header.role not in self._own_names:
-                self._of_former_lives += 1  # It was meant for a predecessor of this gateway.
+                # It was meant for a predecessor of this gateway, which may have run its calls already.
+                self._of_former_lives += 1
                 return
             origin = self._learn_origin(forward.rest, header, now)
 
         sender = origin.sender
         if forward.flags & TOPIC:
-            if origin.life == sender.publisher.life or self._try_begin_publications(origin, now):
-                self.topics.receive(sender.publisher, forward, chunk, span, now)
-        elif origin.life == sender.life or self._try_begin_unicasts(origin):
-            if sender.is_repeated(forward.sequence):
-                self._repeated += 1
+            if origin.life != sender.publisher.life and not self._try_begin_publications(origin, now):
                 return
-            peer = self._peers.get(origin.role)
-            if isinstance(peer, RemoteGateway) and peer.life == origin.life:
-                self._receive_unicasts(sender, peer, chunk, find_frames(chunk, body, end), now)
-            else:
-                self._await_row(_EarlyFrames(now + _EARLY_S, origin, chunk[body:end]))
+            self.topics.receive(sender.publisher, forward, chunk, span, now)
+            return
+
+        if origin.life != sender.life and not self._try_begin_unicasts(origin):
+            return
+        if not sender.try_accept(forward.sequence):
+            self._repeated += 1
+            return
+
+        # A unicast needs its sender's row, because the answers go there. This is `_row_of`, inlined for speed.
+        peer = self._peers.get(origin.role)
+        if isinstance(peer, RemoteGateway) and peer.life == origin.life:
+            self._receive_unicasts(sender, peer, chunk, find_frames(chunk, body, end), now)
+        else:
+            self._await_row(_EarlyFrames(now + _EARLY_S, origin, chunk[body:end]))
 
     # --- senders and their lives
 
     def _try_begin_publications(self, origin: _Origin, now: float) -> bool:
-        """Follow the publications of another life, unless it is over."""
+        """Begin to follow the publications of another life. Return False if that life is over."""
         publisher = origin.sender.publisher
         # An earlier life is valid if the table has it. The node was restored from a backup then, or the later life was forged.
         if origin.life < publisher.life and self._row_of(origin) is None:
@@ -230,7 +247,7 @@ class MeshIngress:
         return True
 
     def _try_begin_unicasts(self, origin: _Origin) -> bool:
-        """Follow the unicasts of another life, unless it is over."""
+        """Begin to follow the unicasts of another life. Return False if that life is over."""
         sender = origin.sender
         if origin.life < sender.life:
             # A node that was restored from a backup counts its starts from there. An earlier life is accepted once for each
@@ -251,10 +268,17 @@ class MeshIngress:
         return None
 
     def _learn_origin(self, rest: bytes, header: ForwardHeader, now: float) -> _Origin:
-        """Check the constant part of a header, and cache it."""
+        """Check the constant part of a header, and cache it.
+
+        Raises:
+            ProtocolError: the sender is invalid, or the FORWARD is not for this gateway.
+        """
         if not roles.is_gateway(header.sender) or header.role not in self._own_names:
             raise ProtocolError("this FORWARD has an invalid sender, or is not for this gateway")
-        if not 0 < header.life < 1 << 63 or max(len(header.origin), len(header.sender)) > _MAX_NAME_CHARACTERS:
+        # Life 0 stands for a sender that has sent nothing yet. The names are stored, so their length must be bounded.
+        is_life_valid = 0 < header.life < 1 << 63
+        is_name_too_long = max(len(header.origin), len(header.sender)) > _MAX_NAME_CHARACTERS
+        if not is_life_valid or is_name_too_long:
             raise ProtocolError("this FORWARD has a sender with an invalid name or life")
 
         role = far_role(header.origin, header.sender)
@@ -274,10 +298,14 @@ class MeshIngress:
 
     def _forget_senders(self, now: float) -> None:
         """Forget the senders that have gone or are forged. Doing it for all at once makes a flood of forged ones cheap."""
-        # A sender that returns would send again what it has kept, if we no longer knew that it has arrived.
-        gone = [role for role in self._senders if role not in self._peers and not self._mesh.outages.may_return(role, now)]
-        for role in gone or list(self._senders):
-            self.topics.forget(self._senders.pop(role).publisher, now)
+        # A sender that may return stays. Otherwise it would retransmit its kept frames, and they would be delivered twice.
+        forgotten = [role for role in self._senders if role not in self._peers and not self._mesh.outages.may_return(role, now)]
+        if not forgotten:
+            forgotten = list(self._senders)  # The limit holds even if all senders are real.
+        for role in forgotten:
+            sender = self._senders.pop(role)
+            self.topics.forget(sender.publisher, now)
+        # A cached header would still lead to a forgotten sender, which no change of the policy reaches.
         self._forget_origins()
 
     def _forget_origins(self) -> None:
@@ -287,23 +315,14 @@ class MeshIngress:
     # --- unicasts that come before their sender's row
 
     def retry(self, now: float) -> None:
-        """Go on with the senders that the forwarding table has now."""
+        """Resume the work that waits for a sender's row. Call it when the forwarding table has got a new gateway."""
         waiting = self._early
         self._early = deque()
         self._early_bytes = 0
         for early in waiting:
             self._retry_early(early, now)
 
-        dropped_calls = list(self._dropped_calls)
-        self._dropped_calls.clear()
-        for origin, number in dropped_calls:
-            peer = self._row_of(origin)
-            if peer is None:
-                self._dropped_calls.append((origin, number))
-                continue
-            reason = f"node {self._node_id!r} did not know the caller's node yet"
-            self._egress.fail(peer, number, Unavailable(reason, retry_after_s=_RETRY_AFTER_S, is_away=True), now)
-
+        self._fail_dropped_calls(now)
         self.topics.ask_for_explanations(now)
 
     def _retry_early(self, early: _EarlyFrames, now: float) -> None:
@@ -322,66 +341,98 @@ class MeshIngress:
         """Keep the frames of a new or restarted gateway, which the table does not have yet."""
         peer = self._peers.get(early.origin.role)
         if isinstance(peer, RemoteGateway) and peer.life > early.origin.life:
+            # The table has a successor of the sender, so the wait would be in vain.
             self._of_former_lives += 1
-        elif len(self._early) >= _MAX_EARLY or self._early_bytes + len(early.body) > _MAX_EARLY_BYTES:
+            return
+        if len(self._early) >= _MAX_EARLY or self._early_bytes + len(early.body) > _MAX_EARLY_BYTES:
             self._drop_early(early)
-        else:
-            self._chores.are_due = True
-            self._early.append(early)
-            self._early_bytes += len(early.body)
+            return
+
+        self._early.append(early)
+        self._early_bytes += len(early.body)
+        self._chores.are_due = True
 
     def _drop_early(self, early: _EarlyFrames) -> None:
-        """Drop the frames of an unknown sender, and note its calls."""
+        """Drop the frames of an unknown sender, and note its calls for `_fail_dropped_calls`."""
         self._stray += 1
         frames = early.body
         try:
             for span in find_frames(frames, 0, len(frames)):
-                if frames[span[0] + TYPE_AT] == CALL_TYPE:
-                    header = read_header(frames, span)
-                    if isinstance(header, Call) and header.call > 0:
-                        self._dropped_calls.append((early.origin, header.call))
+                start, _, _ = span
+                if frames[start + TYPE_AT] != CALL_TYPE:
+                    continue  # `read_header` would refuse the frames that only gateways exchange, such as ASK.
+                header = read_header(frames, span)
+                if isinstance(header, Call) and header.call > 0:
+                    self._dropped_calls.append((early.origin, header.call))
         except ProtocolError:
             self._invalid += 1
+
+    def _fail_dropped_calls(self, now: float) -> None:
+        """Answer the dropped calls of the senders that can be reached now. Otherwise they would wait until their deadlines."""
+        dropped_calls = list(self._dropped_calls)
+        self._dropped_calls.clear()
+        for origin, number in dropped_calls:
+            peer = self._row_of(origin)
+            if peer is None:
+                self._dropped_calls.append((origin, number))
+                continue
+            reason = f"node {self._node_id!r} did not know the caller's node yet"
+            self._egress.fail(peer, number, Unavailable(reason, retry_after_s=_RETRY_AFTER_S, is_away=True), now)
 
     # --- unicasts
 
     def _receive_unicasts(self, sender: _Sender, peer: RemoteGateway, chunk: bytes, spans: list[Span], now: float) -> None:
+        """Handle the frames of one FORWARD. An invalid frame is counted, and the frames after it are still handled."""
         calls = self._calls
-        limit = self._limits.message_bytes
+        limit_bytes = self._limits.message_bytes
         for span in spans:
             start, body, end = span
             kind = chunk[start + TYPE_AT]
-            # The usual call and result are passed on without being decoded.
+
+            # The usual call and result are passed on without being decoded. A plan does not check the size of a call.
             if kind == RESULT_TYPE:
                 if calls.try_plain_result(peer, chunk, span, now):
                     continue
-            elif kind == CALL_TYPE and end - body <= limit and calls.try_peer_call_plan(peer, chunk, span, now):
+            elif kind == CALL_TYPE and end - body <= limit_bytes and calls.try_peer_call_plan(peer, chunk, span, now):
                 continue
+
             try:
                 if kind == ASK_TYPE:
                     ask = decode_ask(chunk[start + PREFIX_BYTES : body])
                     self._deadlines.admit(peer, ask, chunk[body:end], now)
                 elif kind == CLOCK_TYPE:
-                    self._deadlines.receive_clock(peer, decode_clock(chunk[start + PREFIX_BYTES : body]), now)
+                    clock = decode_clock(chunk[start + PREFIX_BYTES : body])
+                    self._deadlines.receive_clock(peer, clock, now)
                 elif kind in (MOVED_TYPE, RECEIVED_TYPE):
-                    self._receive_move(sender, peer, decode_move(chunk[start + PREFIX_BYTES : body]), now)
+                    move = decode_move(chunk[start + PREFIX_BYTES : body])
+                    self._receive_move(sender, peer, move, now)
                 else:
                     self._dispatch(sender.publisher, peer, chunk, span, now)
             except MajulaError:
                 self._invalid += 1
 
     def _receive_move(self, sender: _Sender, peer: RemoteGateway, header: Moved | Received, now: float) -> None:
+        """Retransmit the frames that a RECEIVED lacks, or answer a MOVED with the numbers that have come."""
         publisher = sender.publisher
         if isinstance(header, Received):
             self._mesh.resend(peer, header, now)
             self.topics.explained(publisher, peer.life, header.earlier_messages, now)
             return
+
+        # This step comes first, because the MOVED of a restarted gateway resets `publisher.delivered`.
         self.topics.moved(publisher, peer.life, header, now)
-        seen = sender.seen.to_bytes((sender.seen.bit_length() + 7) // 8, "little")
-        answer = Received(header.move, publisher.delivered, sender.newest, seen, self._mesh.earlier_messages(peer))
+        seen_bytes = (sender.seen.bit_length() + 7) // 8
+        answer = Received(
+            move=header.move,
+            publication=publisher.delivered,
+            newest=sender.newest,
+            seen=sender.seen.to_bytes(seen_bytes, "little"),
+            earlier_messages=self._mesh.earlier_messages(peer),
+        )
         self._mesh.answer_urgently(peer, encode_frame(answer))
 
     def _dispatch(self, publisher: Publisher, peer: RemoteGateway, chunk: bytes, span: Span, now: float) -> None:
+        """Decode a frame of the clients' protocol, and pass it to the part for its feature."""
         start, body, end = span
         header = read_header(chunk, span)
         match header:
@@ -390,6 +441,7 @@ class MeshIngress:
             case Result():
                 self._calls.result(peer, header, chunk[body:end], now)
             case Cancel():
+                # The call may still wait for its sender's clock, or it may have begun.
                 self._deadlines.cancel(peer, header.call)
                 self._calls.cancel(peer, header, now)
             case Hold():
@@ -403,6 +455,7 @@ class MeshIngress:
             case Receipt():
                 self._messages.receipt_from_node(peer.node, header, chunk[start:end], now)
             case Publish() if header.queue and len(header.topic) <= TOPIC_BYTES:
+                # Only the share of a queue group comes as a unicast. Routes are cached by topic, so its length is limited.
                 self.topics.receive_for_group(publisher, header, chunk, span, now)
             case Slow():
                 self.topics.receive_slow(publisher, header, chunk[body:end], now)
@@ -423,18 +476,29 @@ class MeshIngress:
             self._invalid += 1
 
     def serve_call(self, peer: RemoteGateway, rights: Rights, header: Call, body: bytes, now: float) -> None:
-        """Check a decoded CALL of another node, and start or refuse it."""
+        """Check a decoded CALL of another node, and start or refuse it.
+
+        Raises:
+            ProtocolError: the number of the call is invalid.
+        """
         if header.call <= 0:
             raise ProtocolError("the number of a call is more than 0")
-        if rights.call is not None and (scope := rights.call.missing("call", header.function)):
-            self._denied += 1
-            reason = f"node {self._node_id!r} does not allow this: {how_to_allow(peer.node, scope)}"
-            self._egress.fail(peer, header.call, PermissionDenied(reason, scope=f"call:{header.function}"), now)
-        elif len(body) > call_limit(header.function, self._limits.message_bytes):
+
+        if rights.call is not None:
+            missing_scope = rights.call.missing("call", header.function)
+            if missing_scope:
+                self._denied += 1
+                reason = f"node {self._node_id!r} does not allow this: {how_to_allow(peer.node, missing_scope)}"
+                self._egress.fail(peer, header.call, PermissionDenied(reason, scope=f"call:{header.function}"), now)
+                return
+
+        # The caller's node has checked only its own limit, which may be higher.
+        if len(body) > call_limit(header.function, self._limits.message_bytes):
             error = too_large(f"at node {self._node_id!r} the call", len(body), self._limits.message_bytes)
             self._egress.fail(peer, header.call, error, now)
-        else:
-            self._calls.call_from_peer(peer, header, body, now)
+            return
+
+        self._calls.call_from_peer(peer, header, body, now)
 
     # --- the timer and the status
 
@@ -446,7 +510,7 @@ class MeshIngress:
         return deadline
 
     def on_timer(self, now: float) -> None:
-        """Give up missing publications, and drop the frames whose sender has stayed unknown."""
+        """End the waits of publications and calls that are over, and drop the frames whose sender has stayed unknown."""
         self.topics.on_timer(now)
         self._deadlines.on_timer(now)
         while self._early and now >= self._early[0].until:

@@ -18,9 +18,10 @@ S = TypeVar("S")
 """The type of the senders."""
 
 BURST_BYTES: Final = 1 << 20
-"""This much passes at once. It is a quarter of a subscriber's queue."""
+"""So many bytes may be delivered at once. That is a quarter of a subscriber's queue."""
 BYTES_PER_S: Final = 2 << 20
-"""Eight times the highest rate of which a sender can keep two minutes."""
+"""The pace. It is eight times the highest rate at which a sender can keep the publications of two minutes."""
+# The time between two deliveries from a backlog.
 _STEP_S: Final = 0.02
 # The memory of a waiting body beside its bytes.
 _ENTRY_BYTES: Final = 128
@@ -29,10 +30,11 @@ _MIN_MESSAGE_BYTES: Final = 64
 
 
 class Pacer(Generic[S]):
-    """The bodies of FORWARDs that are in order, and wait for their delivery.
+    """A token bucket for the bodies of FORWARDs that are in order, and wait for their delivery.
 
     Attributes:
-        backlogs: the bodies and their weights by their senders, which are served round-robin.
+        backlogs: each sender's bodies with their weights. The senders are served round-robin.
+        bytes: the weight of all waiting bodies.
         due_at: when to call `take_due`.
     """
 
@@ -44,27 +46,31 @@ class Pacer(Generic[S]):
         self._credited_at = -inf
 
     def add(self, sender: S, body: bytes) -> None:
-        size = _weigh(body)
-        self.backlogs.setdefault(sender, deque()).append((body, size))
-        self.bytes += size
+        """Put a body at the end of its sender's backlog."""
+        weight = _weigh(body)
+        backlog = self.backlogs.setdefault(sender, deque())
+        backlog.append((body, weight))
+        self.bytes += weight
 
     def credit(self, body: bytes) -> None:
         """Speed up by the size of a new publication. Otherwise, the backlog of a fast sender would never end."""
         self._credit_bytes += _weigh(body)
 
     def take_due(self, limit_bytes: int, now: float) -> Iterator[tuple[S, bytes]]:
-        """Return the bodies whose time has come, and more as long as over `limit_bytes` wait."""
-        self._credit_bytes = min(self._credit_bytes + (now - self._credited_at) * BYTES_PER_S, BURST_BYTES)
+        """Yield the bodies that the pace allows now, and further ones while more than `limit_bytes` wait."""
+        earned_bytes = (now - self._credited_at) * BYTES_PER_S
+        self._credit_bytes = min(self._credit_bytes + earned_bytes, BURST_BYTES)
         self._credited_at = now
+
         while self.backlogs and (self._credit_bytes > 0 or self.bytes > limit_bytes):
             sender = next(iter(self.backlogs))
             backlog = self.backlogs.pop(sender)
-            body, size = backlog.popleft()
+            body, weight = backlog.popleft()
             if backlog:
-                self.backlogs[sender] = backlog
-            self.bytes -= size
-            # The debt is bounded, so that no long pause follows a huge message, or what was beyond the limit.
-            self._credit_bytes = max(self._credit_bytes - size, -BURST_BYTES)
+                self.backlogs[sender] = backlog  # The sender goes behind all others.
+            self.bytes -= weight
+            # The debt is bounded. Otherwise a long pause would follow a huge message, or the bodies that were beyond the limit.
+            self._credit_bytes = max(self._credit_bytes - weight, -BURST_BYTES)
             yield sender, body
 
         self.due_at = inf
@@ -72,15 +78,17 @@ class Pacer(Generic[S]):
             self.due_at = now + _STEP_S
 
     def take_all(self, sender: S) -> list[bytes]:
+        """Remove and return the whole backlog of a sender, whatever the pace allows."""
         backlog = self.backlogs.pop(sender, deque())
-        self.bytes -= sum(size for _, size in backlog)
+        self.bytes -= sum(weight for _, weight in backlog)
         return [body for body, _ in backlog]
 
 
 def _weigh(body: bytes) -> int:
-    """Return the bytes for which a body counts."""
+    """Return for how many bytes a body counts against the pace and the limit."""
     try:
+        # Only a PUBLISH has a body. A MARK or an AFTER has no run that could be counted.
         messages = sum(count_run(body, begin, end) for _, begin, end in find_frames(body, 0, len(body)) if begin < end)
     except ProtocolError:
-        messages = 0  # Its delivery will refuse it.
+        messages = 0  # The body is invalid, and is refused when it is delivered.
     return max(len(body), messages * _MIN_MESSAGE_BYTES) + _ENTRY_BYTES

@@ -1,12 +1,13 @@
 """The other gateways, of this node and of other nodes, and the queues of frames for them.
 
-    Peer                a gateway of this node; `RemoteGateway`: of another node
-    LinkQueue           for one link actor: FORWARDs that it refused, and the queues with frames for it
+    Peer                another gateway of this node
+    RemoteGateway       a gateway of another node
+    LinkQueue           the FORWARDs that one link actor has refused, and the queues with frames for it
     NeighbourQueue      publications to all nodes behind one neighbour, in the order in which they were published
     MeshRoute           a neighbour queue, and which of the nodes behind it get the publication
     LinkQueues          all link queues and neighbour queues of a gateway
 
-Publications to other nodes wait in neighbour queues, all other frames in the outbox of a peer.
+Publications to other nodes wait in neighbour queues. All other frames wait in the outbox of a peer.
 """
 
 from __future__ import annotations
@@ -28,18 +29,23 @@ from majula.wire.mesh import BULK, INTERACTIVE, TOPIC
 
 RUN_BYTES = 1 << 16
 """The size of a FORWARD's body. A larger one would delay urgent frames on a slow link, and a smaller one costs more headers."""
-# A gateway stands for many clients and reads as fast as it can: its queue has four times the size of a client's.
+# A gateway stands for many clients, and reads as fast as it can. So its queue has four times the size of a client's.
 _PEER_QUEUE_FACTOR = 4
 
 
 class Peer:
     """Another gateway. A restarted one is a new `Peer`.
 
-    It shares `outbox`, `is_open`, `is_dirty` and `write_now` with `Session`, as both can be the endpoint of a call.
+    Like `Session`, it has `outbox`, `is_open`, `is_dirty` and `write_now`, because both can be the endpoint of a call.
 
     Args:
         role: `gateway:<port>`.
         incarnation: which start of the role this is.
+
+    Attributes:
+        node: the gateway's node. It is empty for a gateway of this node.
+        was_slow: its first dropped publication has been reported.
+        held: the frames that the gateway's actor has refused. They go first when it is writable again.
     """
 
     __slots__ = ("held", "incarnation", "is_dirty", "is_open", "node", "outbox", "role", "was_slow", "write_now")
@@ -48,25 +54,31 @@ class Peer:
         self.role = role
         self.incarnation = incarnation
         self.node = ""
-        """The gateway's node; empty: this one."""
         self.outbox = Outbox(peer_limits(limits), now)
         self.is_open = True
         self.is_dirty = False
         self.was_slow = False
         self.write_now: Callable[[bytes], bool] | None = None
-        self.held: list[bytes] = []  # frames that the actor refused; they go first when it is writable
+        self.held: list[bytes] = []
 
 
 def peer_limits(limits: GatewayLimits) -> GatewayLimits:
-    """Limits of the queue for a gateway."""
+    """Return the limits of the queue for a gateway, given those for a client."""
     return msgspec.structs.replace(
         limits, queue_bytes=limits.queue_bytes * _PEER_QUEUE_FACTOR, queue_messages=limits.queue_messages * _PEER_QUEUE_FACTOR
     )
 
 
 class RemoteOutbox(Outbox):
-    """The queue for another node. While a lane to the next hop is congested, it takes only control frames for that lane. Its
-    overflow waits for the lane and for that lane's window.
+    """The queue for a gateway of another node, which applies the backpressure of the path.
+
+    While a lane to the next hop is congested, the queue takes only control frames for that lane. A frame in its overflow waits
+    until its lane is not congested, and that lane's window is open.
+
+    Attributes:
+        windows: the windows of the interactive lane and of the bulk lane, in this order.
+        unchecked_bytes: the bytes that were sent since the windows were last checked.
+        is_paused: a full link has returned a result, so the overflow waits for a moment.
     """
 
     __slots__ = ("_is_bulk_congested", "_is_congested", "_open_limit_bytes", "is_paused", "unchecked_bytes", "windows")
@@ -74,13 +86,12 @@ class RemoteOutbox(Outbox):
     def __init__(self, limits: GatewayLimits, now: float) -> None:
         super().__init__(limits, now)
         self.windows = (Window(), Window())
-        """The windows of the interactive and of the bulk lane."""
-        self.unchecked_bytes = BULK_BYTES  # the first frame is followed by a check
-        """Bytes sent since the windows were last checked."""
+        self.unchecked_bytes = BULK_BYTES  # So the first frame is followed by a check.
         self.is_paused = False
-        """A result has come back, so the overflow waits for a moment."""
         self._is_congested = False
         self._is_bulk_congested = False
+
+        # A result for the bulk lane always goes through the overflow, where it waits for that lane.
         self._open_limit_bytes = min(self.result_limit_bytes, BULK_BYTES)
         self.result_limit_bytes = self._open_limit_bytes
 
@@ -99,19 +110,30 @@ class RemoteOutbox(Outbox):
             self.result_limit_bytes = 0
 
     def fits(self, size: int) -> bool:
+        """Return whether a call of this size may be put into the queue now."""
         if size < LARGE_CALL_BYTES:
+            # A short call cannot wait in the overflow. It would be refused if it depended on the window, or on the calls there.
             return self._has_room(size)
-        return self._may_leave(size) and self.windows[size > BULK_BYTES].has_room(self.bytes) and super().fits(size)
+        if not self._may_leave(size):
+            return False
+
+        # The queued frames will be sent first, so they count against the window too.
+        is_bulk = size > BULK_BYTES
+        return self.windows[is_bulk].has_room(self.bytes) and super().fits(size)
 
     def take(self, limit_bytes: int, now: float) -> list[bytes]:
         taken = super().take(limit_bytes, now)
         if self._is_congested:
-            self.is_full = True
+            self.is_full = True  # `Outbox.take` reopens a queue that has drained, but the lane still takes nothing new.
         return taken
 
     def _may_leave(self, size: int) -> bool:
+        """Return whether the lane for a frame of this size takes another frame now."""
         is_bulk = size > BULK_BYTES
-        is_congested = self._is_bulk_congested if is_bulk else self._is_congested
+        if is_bulk:
+            is_congested = self._is_bulk_congested
+        else:
+            is_congested = self._is_congested
         return not is_congested and not self.is_paused and self.windows[is_bulk].has_room()
 
 
@@ -119,9 +141,14 @@ class RemoteGateway(Peer):
     """A gateway of another node, in one of its lives.
 
     Args:
-        node, gateway: its node and its role there; an empty role stands for the node's ingress gateway.
+        node, gateway: its node, and its role there. An empty role stands for the node's ingress gateway.
         life: the gateway's life, as its FORWARDs name it.
         rest: the constant part of the header of FORWARDs to it.
+
+    Attributes:
+        far_outbox: the same queue as `outbox`, with its exact type.
+        move: the number of the newest MOVED to this gateway.
+        last_resent: the number of the newest FORWARD that was retransmitted to it.
     """
 
     __slots__ = ("clock", "far_outbox", "gateway", "last_resent", "life", "move", "rest")
@@ -135,16 +162,14 @@ class RemoteGateway(Peer):
         self.life = life
         self.clock = RemoteClock()
         self.rest = rest
-        self.outbox = self.far_outbox = RemoteOutbox(peer_limits(limits), now)
-        """One queue; `far_outbox` has its exact type."""
+        self.far_outbox = RemoteOutbox(peer_limits(limits), now)
+        self.outbox = self.far_outbox
         self.move = 0
-        """The number of the newest MOVED to it."""
         self.last_resent = 0
-        """The number of the newest FORWARD that it was sent twice."""
 
 
 class LinkQueue:
-    """What waits for one link actor.
+    """The frames that wait for one link actor.
 
     Attributes:
         held: FORWARDs that are packed already, and go first.
@@ -170,8 +195,8 @@ class NeighbourQueue:
     Attributes:
         waiting: the frames in order, each with its route.
         large_bytes: the size of one very large frame, which does not count against the limit.
-        is_congested: the link's own queue for this neighbour is full enough.
-        has_copies: copies of earlier publications go first.
+        is_congested: the link applies backpressure to the publications for this neighbour.
+        has_copies: copies of earlier publications must be sent before those in `waiting`.
         was_slow: its first dropped publication has been reported.
     """
 
@@ -192,6 +217,7 @@ class NeighbourQueue:
         self.bytes += len(frame)
 
     def take_all(self) -> list[tuple[MeshRoute, bytes]]:
+        """Empty the queue, and return its frames."""
         waiting = self.waiting
         self.waiting = []
         self.bytes = 0
@@ -203,7 +229,7 @@ class MeshRoute:
     """A route through a neighbour's queue to some nodes.
 
     Args:
-        queue: None if the nodes cannot be reached. Their messages are only counted then.
+        queue: the neighbour's queue. It is None if the nodes cannot be reached, and their messages are only counted then.
         destinations: the nodes, sorted.
         rest: the constant part of the header of FORWARDs to them.
         knows_after: the nodes understand AFTER.
@@ -228,11 +254,14 @@ def among(destinations: tuple[str, ...], nodes: Collection[str]) -> list[str]:
     """Return those of a route's destinations that are among these nodes. The cost is that of the smaller of the two."""
     if len(destinations) <= len(nodes):
         return [node for node in destinations if node in nodes]
+    # The destinations are sorted, so a binary search finds each node.
     return [node for node in nodes if destinations[bisect_right(destinations, node) - 1] == node]
 
 
 class LinkQueues:
-    """The queues of all links and neighbours. Each is made at its first use, which also drops those that no path uses.
+    """The queues of all links and neighbours.
+
+    A queue is created at its first use. At that moment, the empty queues that no path uses any longer are removed.
 
     Args:
         hops: the forwarding table, which `MeshEgress` updates.
@@ -250,30 +279,42 @@ class LinkQueues:
         self._neighbours: dict[tuple[Role, str], NeighbourQueue] = {}
 
     def link(self, role: Role) -> LinkQueue:
+        """Return the queue of a link actor."""
         if role not in self.by_role:
-            used = {hop.link for hop in self._hops.values()} | {name for name, _ in self._neighbours}
-            self.by_role = {name: link for name, link in self.by_role.items() if link.has_waiting() or name in used}
+            self._remove_unused_links()
             self.by_role[role] = LinkQueue(role)
         return self.by_role[role]
+
+    def _remove_unused_links(self) -> None:
+        used = {hop.link for hop in self._hops.values()}
+        # A neighbour queue refers to its link queue. If that were replaced, the link would never be offered its publications.
+        used.update(role for role, _ in self._neighbours)
+        self.by_role = {role: link for role, link in self.by_role.items() if link.has_waiting() or role in used}
 
     def neighbour(self, hop: Hop) -> NeighbourQueue:
         """Return the queue for the first link of a path."""
         queue = self._neighbours.get((hop.link, hop.peer))
         if queue is None:
-            used = {(row.link, row.peer) for row in self._hops.values()}
-            self._neighbours = {key: other for key, other in self._neighbours.items() if other.waiting or key in used}
+            self._remove_unused_neighbours()
             queue = NeighbourQueue(self.link(hop.link), hop.peer)
+            # The link may have reported its congestion before this queue existed.
             queue.is_congested = TOPIC in self.congested_lanes(hop)
             self._neighbours[hop.link, hop.peer] = queue
         return queue
 
+    def _remove_unused_neighbours(self) -> None:
+        used = {(hop.link, hop.peer) for hop in self._hops.values()}
+        self._neighbours = {key: queue for key, queue in self._neighbours.items() if queue.waiting or key in used}
+
     def find_neighbour(self, link: Role, peer: str) -> NeighbourQueue | None:
+        """Return the queue for a neighbour if it exists, without creating it."""
         return self._neighbours.get((link, peer))
 
     def neighbours(self) -> Collection[NeighbourQueue]:
         return self._neighbours.values()
 
     def mark_dirty(self, link: LinkQueue) -> None:
+        """Note that a link has got frames in this loop turn."""
         if not link.is_dirty:
             link.is_dirty = True
             self.dirty.append(link)
@@ -285,9 +326,11 @@ class LinkQueues:
         self.mark_dirty(link)
 
     def congested_lanes(self, hop: Hop) -> Collection[int]:
+        """Return the lanes that are congested on the first link of a path."""
         return self.congested.get((hop.link, hop.peer), ())
 
     def set_congested(self, link: Role, peer: str, lane: int, *, is_congested: bool) -> None:
+        """Record whether a lane to a neighbour is congested. Only neighbours with a congested lane have an entry."""
         lanes = self.congested.setdefault((link, peer), set())
         if is_congested:
             lanes.add(lane)

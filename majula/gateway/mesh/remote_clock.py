@@ -1,9 +1,8 @@
 """What a gateway knows of the monotonic clock of another node's gateway, and so of the age of its calls.
 
-    estimated age   follows from the offset between the two clocks. It is wrong if either has stopped or drifted since.
-    proven age      follows from a later reading of the sender's own clock. It may be too low, but never too high.
-
-Neither includes the time that the fastest frame takes.
+The *estimated age* of a call follows from the offset between the two clocks. It is wrong if either clock has stopped or drifted
+since the offset was measured. The *proven age* follows from a later reading of the sender's own clock. It may be too low, but it
+is never too high. Neither age includes the time that the fastest frame takes.
 """
 
 from __future__ import annotations
@@ -21,17 +20,28 @@ TRUSTED_S: Final = 1_800.0
 
 
 class RemoteClock:
-    """The clock of one gateway. A `reading` or `stamped_at` is a time of that clock; all other times are of ours."""
+    """The clock of one gateway. A `reading` or `stamped_at` is a time of that clock. All other times are those of our clock.
+
+    Attributes:
+        has_waiting_calls: calls of this gateway wait until their age is known, and no other call may overtake them.
+    """
 
     def __init__(self) -> None:
         self.has_waiting_calls = False
-        """Calls of this gateway wait until their age is known, and no other may overtake them."""
-        self._timely_stamp = b""  # the last one that `strip_timely_stamp` has accepted
+
+        # The last stamp that `strip_timely_stamp` has accepted, and until when further calls with that stamp are timely.
+        self._timely_stamp = b""
         self._timely_until = -inf
-        self._offset_s = inf  # our clock minus the reading, for the fastest frame
+
+        # The offset is our clock minus the reading, for the fastest frame.
+        self._offset_s = inf
         self._trusted_until = -inf
-        self._newest = -inf  # the highest reading
+
+        # The highest reading, and when it first arrived.
+        self._newest = -inf
         self._newest_at = -inf
+
+        # When the last answer to a CLOCK arrived, and how long it took.
         self._answered_at = -inf
         self._round_trip_s: float | None = None
 
@@ -40,10 +50,13 @@ class RemoteClock:
         if reading > self._newest:
             self._newest = reading
             self._newest_at = now
+
         delay_s = now - reading - self._offset_s
         if delay_s < -TOLERANCE_S:
-            self._trusted_until = -inf  # Our clock has stopped, perhaps for longer than this frame shows.
+            # No frame is so much faster than the fastest one. Our clock has stopped, perhaps for longer than this frame shows.
+            self._trusted_until = -inf
         elif delay_s <= TOLERANCE_S and now < self._trusted_until:
+            # A timely frame confirms the offset. It cannot restore trust that has ended, because a drift may hide its delay.
             self._trusted_until = now + TRUSTED_S
         self._offset_s = min(self._offset_s, now - reading)
 
@@ -52,22 +65,29 @@ class RemoteClock:
         self.observe(reading, now)
         if asked_at < self._answered_at:
             return False  # It was under way together with the last answer, and may have shared its stall.
+
+        # The last round trip counts as usual too. Otherwise a path that is slower than its cost would be asked for ever.
         usual_s = max(path_rtt_s, self._round_trip_s or 0.0)
         self._round_trip_s = now - asked_at
         self._answered_at = now
         if self._round_trip_s > 2 * usual_s + TOLERANCE_S:
-            return True  # By a stalled answer, the calls that were stalled with it would look timely.
+            return True  # With the offset of a stalled answer, the calls that were stalled with it would look timely.
+
         self._offset_s = now - reading
         self._trusted_until = now + TRUSTED_S
         return False
 
     def round_trip_s(self, path_rtt_s: float) -> float:
-        """Return the lower of two figures that can be too high: the last answer may have stalled, and a path may be metered."""
-        return path_rtt_s if self._round_trip_s is None else min(path_rtt_s, self._round_trip_s)
+        """Return the best estimate of the round trip to this gateway."""
+        if self._round_trip_s is None:
+            return path_rtt_s
+        # Either figure can be too high. The last answer may have stalled, and the cost of a metered path exceeds its round trip.
+        return min(path_rtt_s, self._round_trip_s)
 
     def estimated_age_s(self, stamped_at: float, now: float) -> float:
         """Return the age of a call, provided that both clocks have run evenly."""
-        return now - self._offset_s - (stamped_at + TICK_S)
+        sent_before = stamped_at + TICK_S
+        return now - self._offset_s - sent_before
 
     def proven_age_s(self, stamped_at: float, now: float) -> float:
         """Return the age that a call has at least."""
@@ -82,12 +102,14 @@ class RemoteClock:
         return now < self._trusted_until and unproven_s <= TOLERANCE_S
 
     def strip_timely_stamp(self, tail: bytes, now: float) -> bytes:
-        """Return the end of a CALL header without its stamp if the call may begin as it is, and else unchanged."""
+        """Remove the stamp from the end of a CALL header if the call may begin at once. Otherwise return `tail` unchanged."""
         if self.has_waiting_calls:
-            return tail
+            return tail  # This call must not overtake them.
+
+        # All calls of one tick have the same stamp, so only the first of them is examined.
         stamp = tail[-STAMP_BYTES:]
         if stamp != self._timely_stamp or now > self._timely_until:
-            stamped_at = read_stamp(stamp[1:].decode("latin-1"))
+            stamped_at = read_stamp(stamp[1:].decode("latin-1"))  # The first byte is the msgpack prefix of a string.
             if stamped_at is None:
                 return tail
             self.observe(stamped_at, now)

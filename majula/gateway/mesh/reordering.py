@@ -19,9 +19,9 @@ from majula.wire.mesh import AFTER_TYPE, After, decode_after
 MOVED_S: Final = 1.0
 """How long frames behind a gap wait for a MOVED."""
 MISSING_S: Final = 20.0
-"""How long frames wait for the next copy: the new path may stall too."""
+"""How long frames wait for the next copy. It is so long because the new path may stall too."""
 NAMED_NODES: Final = 16
-"""The most nodes in an AFTER. Each destination gets all of it, so its cost would grow with the square of their number."""
+"""An AFTER names at most so many nodes. Each of them gets all of it, so its cost grows with the square of their number."""
 _ENTRY_BYTES: Final = 128  # the memory of a waiting frame beside its bytes
 
 
@@ -29,45 +29,51 @@ class Numbering:
     """Numbers a sender's FORWARDs with publications, so that few of them need an AFTER.
 
     Attributes:
-        count: the FORWARDs so far. No number is higher.
+        count: how many FORWARDs have been numbered. No number is higher than this.
     """
 
     def __init__(self) -> None:
         self.count = 0
-        self._last: dict[str, int] = {}  # by destination
+        self._last: dict[str, int] = {}  # the number of the last FORWARD to each node
 
     def take(self, destinations: tuple[str, ...]) -> tuple[int, After | None]:
         """Return the number of the next FORWARD to these nodes, and its AFTER if it needs one."""
         self.count += 1
         last = self._last
         predecessor = last.get(destinations[0], 0)
+        # The first clause saves the generator in the usual case.
         is_common = len(destinations) == 1 or all(last.get(node) == predecessor for node in destinations)
+
         if predecessor and is_common:
             sequence = predecessor + 1
             after = None
         else:
-            # No node has had so high a number.
+            # No node has got so high a number, not even a node whose last number is forgotten.
             sequence = self.count
             after = self._after(destinations)
+
         for node in destinations:
             last[node] = sequence
         return sequence, after
 
     def forget(self, node: str) -> None:
-        """Earlier FORWARDs are not sent to this node again, so the next one must not wait for them."""
+        """Let the next FORWARD to a node have no predecessor. Call it when the earlier ones will not be retransmitted."""
         self._last.pop(node, None)
 
     def _after(self, destinations: tuple[str, ...]) -> After:
-        numbers = {node: self._last.get(node, 0) for node in destinations}
-        others = min(numbers.values())
-        if len(numbers) > NAMED_NODES:
-            usual, nodes = Counter(numbers.values()).most_common(1)[0]
-            if len(numbers) - nodes <= NAMED_NODES:
+        """Return an AFTER with the predecessors of these nodes, which names at most `NAMED_NODES` of them."""
+        predecessors = {node: self._last.get(node, 0) for node in destinations}
+        others = min(predecessors.values())
+        if len(predecessors) > NAMED_NODES:
+            usual, nodes_with_usual = Counter(predecessors.values()).most_common(1)[0]
+            if len(predecessors) - nodes_with_usual <= NAMED_NODES:
                 others = usual
             else:
-                # Too low a predecessor only hides a gap, but too high a one would make a node wait.
-                numbers = dict(nlargest(NAMED_NODES, numbers.items(), key=itemgetter(1)))
-        return After(others, {node: number for node, number in numbers.items() if number != others})
+                # The nodes that are left out get the lowest predecessor. That can hide a gap, but it makes no node wait in vain.
+                predecessors = dict(nlargest(NAMED_NODES, predecessors.items(), key=itemgetter(1)))
+
+        named = {node: predecessor for node, predecessor in predecessors.items() if predecessor != others}
+        return After(others, named)
 
 
 def read_predecessor(node: str, sequence: int, body: bytes) -> int:
@@ -79,7 +85,8 @@ def read_predecessor(node: str, sequence: int, body: bytes) -> int:
     spans = find_frames(body, 0, len(body))
     if not spans or body[TYPE_AT] != AFTER_TYPE:
         return sequence - 1
-    after = decode_after(body[PREFIX_BYTES : spans[0][1]])
+    _, header_end, _ = spans[0]
+    after = decode_after(body[PREFIX_BYTES:header_end])
     return after.nodes.get(node, after.others)
 
 
@@ -90,7 +97,8 @@ class Reordering:
         delivered: the number of its last delivered FORWARD.
 
     Attributes:
-        until: when to give the missing ones up.
+        until: when to stop waiting for the missing FORWARDs.
+        bytes: the memory that the waiting FORWARDs take.
         extended_s: how long the wait has been extended since the last progress, while the path worked.
     """
 
@@ -104,19 +112,25 @@ class Reordering:
 
     @property
     def is_done(self) -> bool:
+        """Whether all announced copies have come, and no frame waits."""
         return self._delivered >= self._last and not self._waiting
 
     def moved(self, last: int, now: float) -> None:
-        """The sender's path has moved after this number."""
-        self._last = max(self._last, last)
+        """Wait for the copies up to the number `last`, after which the sender's path has moved."""
+        self._last = max(self._last, last)  # A MOVED can be overtaken by a later one.
         self.until = now + MISSING_S
 
     def receive(self, sequence: int, predecessor: int, body: bytes, now: float, *, is_copy: bool) -> list[tuple[int, bytes]]:
-        """Take a frame. Returns those to deliver now, in order; a number may occur twice."""
+        """Add a frame, and return the numbers and bodies of those to deliver now, in order.
+
+        A number occurs twice if both the original and its copy have waited.
+        """
         if sequence > self._last and not is_copy:
-            predecessor = max(predecessor, self._last)  # An AFTER names few nodes, and may have left this one out.
+            # A frame from after the move follows all copies. Its AFTER names few nodes, and may have left this one out.
+            predecessor = max(predecessor, self._last)
         heappush(self._waiting, (sequence, predecessor, body))
         self.bytes += len(body) + _ENTRY_BYTES
+
         ready = []
         if predecessor <= self._delivered:
             ready = self._take(sequence)
@@ -124,8 +138,9 @@ class Reordering:
         # Only progress extends the wait. New publications keep coming even if no copy ever does.
         if ready or is_copy:
             self.extended_s = 0.0
-            if max(sequence, self._delivered) < self._last:
-                self.until = now + MISSING_S  # More copies follow.
+            more_copies_follow = max(sequence, self._delivered) < self._last
+            if more_copies_follow:
+                self.until = now + MISSING_S
             else:
                 self.until = now + MOVED_S
         return ready
@@ -139,7 +154,8 @@ class Reordering:
         taken = []
         while self._waiting:
             sequence, predecessor, body = self._waiting[0]
-            if sequence > last and predecessor > self._delivered:
+            is_behind_gap = predecessor > self._delivered
+            if sequence > last and is_behind_gap:
                 break
             heappop(self._waiting)
             self.bytes -= len(body) + _ENTRY_BYTES

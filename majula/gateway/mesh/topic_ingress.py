@@ -1,10 +1,11 @@
 """Publications from other nodes. They go to the subscribers at all gateways of this node, and never on to another node.
 
-Each sender numbers its FORWARDs, anew after each start. One that has overtaken others waits for them (`reordering`), and one that
-comes after a newer one was delivered is dropped. The sender's MARKs say how many messages it has sent (`counts`). If fewer have
-come, all subscribers are told by SLOW, because the topics of the missing ones are not known.
+A sender numbers its FORWARDs anew after each start. A FORWARD that has overtaken others waits for them (`reordering`). A FORWARD
+that comes after a newer one was delivered is dropped. The sender's MARKs say how many messages it has sent (`counts`). If fewer
+have come, all subscribers get a SLOW, because the topics of the missing messages are not known.
 
-Any node on the path can forge publications, but no other frames. So they have numbers and lives apart from those.
+Any node on the path can forge publications, but it cannot forge unicasts. So the numbers and lives of publications are kept apart
+from those of unicasts.
 """
 
 from __future__ import annotations
@@ -30,14 +31,14 @@ if TYPE_CHECKING:
 
 # The limit for the publications of all senders that wait for older ones, or in the pacer.
 _MAX_REORDERED_BYTES = 16 << 20
-# After a wait in vain, gaps of that sender cause no wait until it has had none for this time.
+# After a wait in vain, that sender's gaps cause no further wait until it has had no gap for this time.
 _LOSSY_S = 5.0
-# A stalled link holds a FORWARD for up to 40 s. If numbers that no MOVED concerns stay behind for longer, another node has forged
-# a publication with a number far ahead, which must not silence the sender for ever.
+# A stalled link holds a FORWARD for up to 40 s. If a low number comes later than that, and no MOVED explains it, another node has
+# forged a publication with a number far ahead. That must not silence the sender for ever.
 _OVERTAKEN_S = 45.0
-# Seconds between two notices of missing messages. Each subscriber gets them, so a lying node could cause many.
+# The least time between two notices of missing messages. Each subscriber gets them, and a lying node could cause many.
 _REPORT_S = 0.25
-# After a restart, the first MARKs come within this time unless a line is cut. Subscribers expect a gap around their reconnection.
+# After a restart, the first MARKs come within this time unless a path is cut. Subscribers expect a gap around their reconnection.
 _RELINKING_S = 10.0
 # JavaScript cannot represent a larger count.
 _MAX_COUNT = 1 << 53
@@ -89,10 +90,11 @@ class Publisher:
         return now < self.delivered_at + _OVERTAKEN_S or forward.sequence <= self.moved_after or forward.flags == COPY
 
     def may_publish(self, topic: str, header_bytes: bytes = b"") -> bool:
-        """Return whether the policy allows a publication. With the bytes of its header, an allowance is cached."""
+        """Return whether the policy allows a publication. If it does and `header_bytes` are given, the answer is cached."""
         grants = self.rights.publish
         if grants is None or header_bytes in self.allowed_headers:
             return True
+
         if topic.startswith(SYSTEM_PREFIX):
             # Events of a node need no allowance, because no client can publish them.
             obstacle = grants.denial("publish", topic)
@@ -100,6 +102,8 @@ class Publisher:
             obstacle = grants.missing("publish", topic)
         if obstacle:
             return False
+
+        # The sender chooses the headers, so both their size and their number in the cache are bounded.
         if header_bytes and len(header_bytes) <= KEPT_HEADER_BYTES:
             if len(self.allowed_headers) >= KEPT_HEADERS:
                 self.allowed_headers.clear()
@@ -108,12 +112,12 @@ class Publisher:
 
 
 class TopicIngress:
-    """Takes the publications of other nodes for one gateway.
+    """Delivers the publications of other nodes for one gateway, in order, and reports those that are lost.
 
     Attributes:
-        invalid, late, denied: the frames that were ever dropped for these reasons.
-        missing: the messages that were ever found to be lost.
-        ingress_since: when this gateway has started, or last become the ingress gateway.
+        invalid, late, denied: how many frames were dropped for each of these reasons.
+        missing: how many messages were found to be lost.
+        ingress_since: when this gateway started, or last became the ingress gateway.
     """
 
     def __init__(self, switch: Switch, now: float) -> None:
@@ -133,7 +137,8 @@ class TopicIngress:
 
         self._reorderings: dict[Publisher, Reordering] = {}
         self._pacer: Pacer[Publisher] = Pacer()
-        # Messages that a sender's first MARK counts, but that have not come here. It is asked whether they should have.
+        # The messages that a sender's first MARK counts, but that have not come here. The sender is asked whether they were meant
+        # for this gateway.
         self._unexplained: dict[Publisher, int] = {}
 
         self._unreported: Slow | None = None
@@ -142,7 +147,7 @@ class TopicIngress:
     # --- frames
 
     def receive(self, publisher: Publisher, forward: Forward, chunk: bytes, span: Span, now: float) -> None:
-        """Take a FORWARD with publications from the life that `publisher` follows.
+        """Handle a FORWARD with publications from the life that `publisher` follows.
 
         Raises:
             MajulaError: its content is invalid.
@@ -153,14 +158,21 @@ class TopicIngress:
             if publisher.may_be_overtaken(forward, now):
                 self.late += 1
                 return
-            # The higher number was forged.
+            # The higher number was forged, so the numbering goes on from this one.
             self._stop_reordering(publisher, now)
             publisher.delivered = sequence - 1
 
-        is_next = sequence == publisher.delivered + 1
-        if publisher in self._reorderings or not (is_next or self._may_skip_to(publisher, sequence, chunk[body:end], now)):
+        if publisher in self._reorderings:
+            must_reorder = True  # Even the next FORWARD goes there, because it may release those that wait.
+        elif sequence == publisher.delivered + 1:
+            must_reorder = False
+        else:
+            must_reorder = not self._may_skip_to(publisher, sequence, chunk[body:end], now)
+
+        if must_reorder:
             self._reorder(publisher, forward, chunk[body:end], now)
         elif publisher in self._pacer.backlogs:
+            # It must not overtake the sender's backlog.
             self._pacer.credit(chunk[body:end])
             self._pace(publisher, [(sequence, chunk[body:end])], now)
         else:
@@ -169,7 +181,7 @@ class TopicIngress:
             self._deliver(publisher, chunk, body, end, now)
 
     def receive_for_group(self, publisher: Publisher, header: Publish, chunk: bytes, span: Span, now: float) -> None:
-        """Take a PUBLISH for a member of a queue group. It comes as a unicast."""
+        """Deliver a PUBLISH to a member of a queue group. It comes as a unicast."""
         if not publisher.may_publish(header.topic):
             self.denied += 1
             return
@@ -178,21 +190,26 @@ class TopicIngress:
         self._publishing.deliver(route, chunk, span, now)
 
     def _deliver(self, publisher: Publisher, chunk: bytes, begin: int, end: int, now: float) -> None:
+        """Deliver the publications in the body of a FORWARD, and check the counts of its MARKs."""
         routes = self._routes.by_node_header()
         for span in find_frames(chunk, begin, end):
-            start, body, after = span
+            start, body, frame_end = span
             kind = chunk[start + TYPE_AT]
             header_bytes = chunk[start + PREFIX_BYTES : body]
             if kind == PUBLISH_TYPE:
-                route = routes.get(header_bytes) or self._routes.find_for_node(header_bytes)
+                route = routes.get(header_bytes)
+                if route is None:
+                    route = self._routes.find_for_node(header_bytes)
+                # The first clause saves a call if the node may publish everything.
                 if publisher.rights.publish is None or publisher.may_publish(route.header.topic, header_bytes):
                     publisher.messages += self._publishing.deliver(route, chunk, span, now)
                 else:
                     self.denied += 1
-                    publisher.messages += count_run(chunk, body, after)  # A denied message is not a lost one.
+                    publisher.messages += count_run(chunk, body, frame_end)  # A denied message is not a lost one.
             elif kind == MARK_TYPE:
-                self._receive_mark(publisher, decode_mark(header_bytes).messages.get(self._node_id), now)
-            elif kind != AFTER_TYPE:
+                mark = decode_mark(header_bytes)
+                self._receive_mark(publisher, mark.messages.get(self._node_id), now)
+            elif kind != AFTER_TYPE:  # An AFTER matters only for the order, which is settled by now.
                 raise ProtocolError("this frame is not a publication")
 
     # --- changes
@@ -210,7 +227,10 @@ class TopicIngress:
         self._unexplained.pop(publisher, None)
 
     def interrupt(self, publisher: Publisher, now: float) -> None:
-        """Note that another gateway of this node gets the sender's publications, or has got them. That is no gap."""
+        """Note that another gateway of this node gets the sender's publications, or has got them.
+
+        The gap that this leaves in the sender's numbers and counts is not a loss, so it causes neither a wait nor a notice.
+        """
         self._give_up(publisher, now)
         self.forget(publisher, now)
         publisher.has_marked = False
@@ -219,10 +239,13 @@ class TopicIngress:
     def moved(self, publisher: Publisher, life: int, header: Moved, now: float) -> None:
         """Let newer publications wait for those that a MOVED names."""
         if publisher.life != life:
+            # No publication of this life has come yet. The numbers of a former life would hide that some are missing.
             self.begin_life(publisher, life, now)
+        # A MOVED that has been overtaken by a later one must not lower the number.
         publisher.moved_after = max(publisher.moved_after, header.publication)
         if header.publication > publisher.delivered:
-            self._reordering_of(publisher, now).moved(header.publication, now)
+            reordering = self._reordering_of(publisher, now)
+            reordering.moved(header.publication, now)
 
     def paths_lost(self, peers: Iterable[RemoteGateway], now: float) -> None:
         """Stop relying on the copies that these gateways have announced. A sender that still has them sends another MOVED."""
@@ -241,9 +264,11 @@ class TopicIngress:
         reordering = self._reordering_of(publisher, now)
         ready = reordering.receive(forward.sequence, predecessor, body, now, is_copy=forward.flags == COPY)
         self._pace(publisher, ready, now)
+
         if reordering.is_done:
             self._stop_reordering(publisher, now)
         elif self._reordered_bytes() > _MAX_REORDERED_BYTES:
+            # The frames behind the gap are delivered, not dropped. The next MARK reveals the loss.
             self._give_up(publisher, now)
 
     def _reordered_bytes(self) -> int:
@@ -254,20 +279,22 @@ class TopicIngress:
         if read_predecessor(self._node_id, sequence, body) <= publisher.delivered:
             return True  # The numbers between them went to other nodes.
         if now < publisher.lossy_until:
-            # A full link keeps dropping frames.
+            # A full link keeps dropping frames. A wait at each of those gaps would delay all publications.
             publisher.lossy_until = now + _LOSSY_S
             return True
         hop = self._mesh.hops.get(publisher.node)
         if hop is None:
             # The frames of a node that returns can arrive before its row.
             return not self._mesh.outages.may_send_copies(publisher.node, now)
-        return not hop.resends
+        return not hop.resends  # A node of an older version sends no copies.
 
     def _give_up(self, publisher: Publisher, now: float) -> None:
+        """Stop waiting for the sender's missing publications, and do not wait at its next gaps either."""
         publisher.lossy_until = now + _LOSSY_S
         self._stop_reordering(publisher, now)
 
     def _reordering_of(self, publisher: Publisher, now: float) -> Reordering:
+        """Return the sender's reordering, which is created if necessary. The caller may change its deadline."""
         self._chores.are_due = True
         if publisher not in self._reorderings:
             self._reorderings[publisher] = Reordering(publisher.delivered, now)
@@ -278,8 +305,10 @@ class TopicIngress:
         if reordering is not None:
             self._pace(publisher, reordering.take_all(), now)
 
+    # --- the pace
+
     def _pace(self, publisher: Publisher, bodies: Iterable[tuple[int, bytes]], now: float) -> None:
-        """Deliver FORWARDs that are in order, now or soon."""
+        """Give the pacer the bodies of FORWARDs that are in order, and deliver those that are due."""
         for sequence, body in bodies:
             if sequence <= publisher.delivered:
                 continue  # Both the original and a copy have waited.
@@ -289,15 +318,18 @@ class TopicIngress:
         self._deliver_due(now)
 
     def has_backlog(self) -> bool:
-        """Return whether publications wait only for their pace."""
+        """Return whether publications wait in the pacer."""
         return bool(self._pacer.backlogs)
 
     def _deliver_due(self, now: float) -> None:
         self._chores.are_due = True
-        for publisher, body in self._pacer.take_due(_MAX_REORDERED_BYTES - self._reordered_bytes(), now):
+        # The pacer and the reorderings share one limit.
+        limit_bytes = _MAX_REORDERED_BYTES - self._reordered_bytes()
+        for publisher, body in self._pacer.take_due(limit_bytes, now):
             self._deliver_late(publisher, body, now)
 
     def _deliver_late(self, publisher: Publisher, body: bytes, now: float) -> None:
+        """Deliver a body that has waited. An invalid one raises no error, because that would stop the bodies behind it."""
         try:
             self._deliver(publisher, body, 0, len(body), now)
         except MajulaError:
@@ -306,8 +338,10 @@ class TopicIngress:
     # --- losses
 
     def _receive_mark(self, publisher: Publisher, sent: int | None, now: float) -> None:
+        """Compare the number of messages that a MARK says were sent with the number that has come."""
         if sent is None or not 0 <= sent < 1 << 63:
             raise ProtocolError("this MARK has no count for this node")
+
         missing = sent - publisher.messages
         if publisher.has_marked:
             self._count_missing(publisher, missing, now)
@@ -315,6 +349,8 @@ class TopicIngress:
             # Either a predecessor of this gateway has got these messages, or they were lost together with the first MARK.
             self._unexplained[publisher] = missing
             self._mesh.request_received(publisher.role, now)
+
+        # The count goes on from the sender's, so that each loss is reported once.
         publisher.messages = sent
         publisher.has_marked = True
 
@@ -324,13 +360,23 @@ class TopicIngress:
             self._mesh.request_received(publisher.role, now)
 
     def explained(self, publisher: Publisher, life: int, earlier_messages: int | None, now: float) -> None:
-        """Take `Received.earlier_messages` from this life of the sender."""
+        """Decide how many of the messages before the sender's first MARK are lost.
+
+        Args:
+            life: the life of the sender that has answered.
+            earlier_messages: `Received.earlier_messages`, which counts those that were meant for predecessors of this gateway.
+        """
         unexplained = self._unexplained.pop(publisher, 0)
-        if not unexplained or life != publisher.life or earlier_messages is None:
-            return
+        if not unexplained:
+            return  # This RECEIVED answers an ordinary MOVED.
+        if life != publisher.life:
+            return  # Each life counts its own messages.
+        if earlier_messages is None:
+            return  # The sender does not take this gateway for the ingress gateway, or its version lacks the field.
+
         self._count_missing(publisher, unexplained - earlier_messages, now)
         if earlier_messages and now >= self.ingress_since + _RELINKING_S:
-            # This gateway has started during an outage. The sender went on publishing to its predecessor, for all we know.
+            # This gateway has started during an outage, so the sender may have gone on publishing to its predecessor.
             self.receive_slow(publisher, Slow(1, count_unknown=True), b"", now)
 
     def _count_missing(self, publisher: Publisher, messages: int, now: float) -> None:
@@ -340,15 +386,19 @@ class TopicIngress:
             self._report(Slow(messages), now)
 
     def receive_slow(self, publisher: Publisher, header: Slow, body: bytes, now: float) -> None:
-        """Tell subscribers of a loss that the sender has noticed itself. A body names a topic of events.
+        """Tell subscribers of a loss that the sender has noticed itself.
+
+        Without a body, all subscribers are told. A body names a topic of events, and only its subscribers are told.
 
         Raises:
-            ProtocolError: the body is another topic.
+            ProtocolError: the body is not a topic of events.
         """
         if not body:
+            # Subscribers do not miss what the policy would have kept from them.
             if not publisher.rights.grants.denies_all("publish"):
                 self._report(header, now)
             return
+
         topic = body.decode(errors="replace")
         if len(body) > TOPIC_BYTES or not topic.startswith(SYSTEM_PREFIX):
             raise ProtocolError("the body of this SLOW is not a topic of events")
@@ -356,12 +406,18 @@ class TopicIngress:
             self._event_gaps.notify(topic, max(header.dropped_messages, 1))
 
     def _report(self, loss: Slow, now: float) -> None:
-        """Add a loss to the next notice. Its numbers may come from another node, and be anything."""
+        """Add a loss to the next notice, and send that notice if it is due."""
+        # The numbers may come from another node, so they can be out of range.
+        lost_messages = max(loss.dropped_messages, 1)
+        lost_bytes = max(loss.dropped_bytes, 0)
+
         self._chores.are_due = True
-        earlier = self._unreported or Slow(0)
+        earlier = self._unreported
+        if earlier is None:
+            earlier = Slow(0)
         self._unreported = Slow(
-            dropped_messages=min(earlier.dropped_messages + max(loss.dropped_messages, 1), _MAX_COUNT),
-            dropped_bytes=min(earlier.dropped_bytes + max(loss.dropped_bytes, 0), _MAX_COUNT),
+            dropped_messages=min(earlier.dropped_messages + lost_messages, _MAX_COUNT),
+            dropped_bytes=min(earlier.dropped_bytes + lost_bytes, _MAX_COUNT),
             between_nodes=True,
             count_unknown=earlier.count_unknown or loss.count_unknown,
         )
@@ -388,15 +444,20 @@ class TopicIngress:
     def on_timer(self, now: float) -> None:
         """Give up the publications that have not come in time, and deliver the publications and the notice that are due."""
         for publisher, reordering in list(self._reorderings.items()):
-            if now < reordering.until:
-                continue
-            # A path that stalls every few seconds has one endless outage, so the time in which it works is limited.
-            if publisher.node in self._mesh.hops and not self._mesh.is_stalled(publisher.node):
-                reordering.extended_s += MOVED_S
-            if reordering.extended_s < MISSING_S and self._mesh.outages.may_send_copies(publisher.node, now):
-                reordering.until = now + MOVED_S
-            else:
-                self._give_up(publisher, now)
+            if now >= reordering.until:
+                self._extend_or_give_up(publisher, reordering, now)
         if now >= self._pacer.due_at:
             self._deliver_due(now)
         self._send_due_report(now)
+
+    def _extend_or_give_up(self, publisher: Publisher, reordering: Reordering, now: float) -> None:
+        """Go on waiting for missing publications only while an outage may hold up their copies."""
+        # A path that stalls every few seconds has one endless outage. So the wait is limited by the time in which the path works.
+        is_path_working = publisher.node in self._mesh.hops and not self._mesh.is_stalled(publisher.node)
+        if is_path_working:
+            reordering.extended_s += MOVED_S
+
+        if reordering.extended_s < MISSING_S and self._mesh.outages.may_send_copies(publisher.node, now):
+            reordering.until = now + MOVED_S
+        else:
+            self._give_up(publisher, now)
