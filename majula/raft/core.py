@@ -57,7 +57,7 @@ Role = Literal["leader", "follower", "candidate", "learner", "founding", "joinin
 
 # One `Ready` has at most so many committed entries, so that the actor can do other work in between.
 APPLY_MAX = 4_096
-# No group gets so many terms ahead of a member. Each term is stored, so one invalid number could stop a group for good.
+# No group gets so many terms ahead of a member.
 TERMS_AHEAD_MAX = 1 << 32
 
 
@@ -556,6 +556,7 @@ class RaftCore:
     def _is_admitted(self, node: str, message: AnyMessage) -> bool:
         """Whether a message concerns this group, and its sender may send it. These rules are Majula's own."""
         member = self._member
+        # Each term is stored, so one invalid number could stop the group for good.
         if message.term > member.term + TERMS_AHEAD_MAX:
             return False
         # A learner needs only these two messages: it says hello, and it answers the leader.
@@ -676,6 +677,7 @@ class RaftCore:
         # A leader never replaces its log (paper §5.3), and a silent member takes nothing from its group.
         if self._leader is not None or self.is_split:
             return False
+        # A learner must not be able to replace the state of a member.
         if not self.trusts(node):
             return False
         # The state of another group would replace committed entries of this one.

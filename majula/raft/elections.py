@@ -207,7 +207,7 @@ class Elections:
     # --- as a voter
 
     def answer(self, node: str, request: VoteRequest, now: float) -> None:
-        """Answer a RequestVote of this group. Unless it is a pre-vote, the core has entered its term if that is a later one.
+        """Answer a RequestVote of this group. If the candidate has begun a later term, the core has already entered it.
 
         Learners and newcomers answer too (thesis §4.1). The entry that lists them may not have arrived yet, and the candidate
         knows whose votes count.
@@ -229,7 +229,7 @@ class Elections:
             # The candidate is about to campaign. A campaign of this member at the same time would split the votes.
             self.deadline = max(self.deadline, now + 2 * SOON_S)
         elif needs_leader and not is_up_to_date and member.leader:
-            # A spare (see `spares`) misses the leader first, but cannot win. This member can, so it does not wait for its timer.
+            # A spare (see `spares`) misses the leader first, but cannot win. So this member does not wait for its own timer.
             self.soon(now)
         member.send(node, Vote(member.group, member.id, member.term, request.term, is_granted, is_pre_vote=True))
 
