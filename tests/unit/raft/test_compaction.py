@@ -181,6 +181,14 @@ def test_empty_member_takes_the_group_from_a_snapshot_also_without_a_leader():
     assert (member.turn(), member.core.founding) == ([], snapshot.members)
 
 
+def test_member_learns_the_predecessors_of_the_group_from_the_snapshot_of_a_restored_founder():
+    snapshot = founding(RESTORED).core.snapshot()
+    member = Scripted(EMPTY)
+    assert member.core.accepts("b", snapshot, member.now)
+    member.core.installed(snapshot, member.now)
+    assert member.core.lineage.predecessors == (OTHER_GROUP,)
+
+
 def test_only_the_last_accepted_snapshot_continues_the_log():
     follower = following()
     first = snapshot_at(9)

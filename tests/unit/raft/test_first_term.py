@@ -39,6 +39,9 @@ def test_founder_sends_the_founding_entry_with_its_first_message():
 def test_founding_entry_replaces_that_of_an_abandoned_founding():
     founder = founding(on_disk(terms=[1], applied=0))
     assert [(entry.index, entry.term) for entry in founder.writes[0].entries] == [(1, 2)]
+    for node in "bc":
+        founder.acknowledge(node, 1, group=0)
+    assert founder.core.propose(b"x", founder.now) == 3
 
 
 @pytest.mark.parametrize(("changes", "leader"), [({}, "a"), ({"member": NEW_DISK}, "")])

@@ -169,6 +169,14 @@ def test_each_entry_is_acknowledged_when_its_own_write_has_finished():
     assert matches(follower.finish_write()) == [4]
 
 
+def test_retransmission_of_written_entries_does_not_wait_for_the_write_of_later_ones():
+    follower = following()
+    follower.append(terms=[1])
+    follower.holds_writes = True
+    follower.append((3, 1), [1])
+    assert matches(follower.append(terms=[1])) == [3]
+
+
 def test_heartbeats_and_new_rounds_are_answered_at_once_with_what_is_on_disk():
     follower = following()
     follower.holds_writes = True
@@ -217,6 +225,12 @@ def test_answer_tells_the_leader_how_slow_the_disk_is():
     follower.finish_write()
     ((_, recovered),) = follower.append()
     assert [(answer.sync_ms, answer.is_stalled) for answer in (stalled, recovered)] == [(1_250, True), (1_250, False)]
+
+
+def test_event_without_consequences_gives_the_actor_nothing_to_do():
+    follower = following()
+    follower.core.path_changed("c", 1, follower.now)
+    assert follower.core.take() is None
 
 
 def test_messages_that_are_taken_early_are_not_sent_again():

@@ -82,7 +82,7 @@ def test_leader_refuses_changes_for_one_timeout_of_a_handover_and_does_not_name_
 def test_member_that_has_not_taken_over_is_asked_again_only_if_there_is_no_other():
     leader = leading()
     assert asked(leader, "c") == "c"
-    leader.run_answered(ELECTION_S + HEARTBEAT_S, "bc", 3)
+    leader.run_answered(2 * ELECTION_S, "bc", 3)
     leader.run(0.01)
     leader.acknowledge("c", 3)
     assert asked(leader) == "b"

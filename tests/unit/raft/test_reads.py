@@ -95,15 +95,13 @@ def test_round_does_not_begin_before_the_first_entry_of_a_leader_is_committed():
     assert leader.readable == []
 
 
-def test_read_that_has_waited_for_the_first_commit_asks_all_members_if_one_does_not_answer():
+def test_read_that_has_waited_for_the_first_commit_asks_all_members_until_enough_have_answered():
     leader = elected()
     leader.read("x")
     leader.run(2.5 * ROUND_S)
     assert receivers(Append, leader.acknowledge("b", 3)) == "b"
-    assert receivers(Append, leader.run(0.9 * ROUND_S)) == ""
-    assert leader.core.next_deadline() < leader.now + ROUND_S
-    leader.run(0.2 * ROUND_S)  # The members hear of the commit.
-    assert receivers(Append, leader.run(0.5 * ROUND_S)) == "bc"
+    leader.run(0.1)  # The members also hear of the commit in this time.
+    assert receivers(Append, leader.run(ROUND_S)) == "bc"
 
 
 def test_read_is_answered_only_when_all_that_was_committed_before_it_is_applied():
@@ -146,6 +144,15 @@ def test_late_round_asks_again_only_the_members_that_have_not_answered():
     leader.acknowledge("b", 3, round=1)
     assert leader.run(0.9 * ROUND_S) == []
     assert receivers(Append, leader.run(0.2 * ROUND_S)) == "cde"
+
+
+def test_late_round_cancels_no_message_that_is_due_to_a_member_that_has_answered():
+    leader = leading("abcde")
+    leader.run(0.1)
+    leader.read("x")
+    leader.acknowledge("b", 3, round=1)
+    leader.core.path_changed("b", 2, leader.now)
+    assert receivers(Append, leader.fire_at(leader.now + ROUND_S)) == "bcde"
 
 
 def test_round_is_not_late_at_the_deadline_of_the_one_before_it():

@@ -103,6 +103,13 @@ def test_member_reports_a_missing_majority_when_the_others_have_had_a_timeout_to
     assert member.problem() == "no_majority"
 
 
+def test_empty_member_takes_the_size_of_a_majority_from_its_configuration():
+    member = Scripted(EMPTY)
+    member.run(1.1 * ELECTION_S)
+    member.answer_hello("b", last_index=2, last_term=1)
+    assert member.problem() == "no_majority"
+
+
 @pytest.mark.parametrize("pause", ["leader", "silence"])
 def test_each_search_for_a_leader_begins_without_the_answers_and_the_time_of_the_last_one(pause):
     member = Scripted()
