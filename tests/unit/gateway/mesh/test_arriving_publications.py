@@ -83,6 +83,12 @@ class TestInvalidFrames:
 
 
 class TestOrder:
+    def test_gap_that_was_closed_in_time_does_not_shorten_the_wait_at_the_next_one(self, receiver, reader):
+        receiver.publish(2, 1)
+        receiver.advance(2.0)
+        receiver.publish(4, 3)
+        assert heard(reader) == [1, 2, 3, 4]
+
     def test_duplicate_of_a_publication_that_has_waited_is_dropped_also_after_a_long_silence(self, receiver, reader):
         receiver.publish(1)
         receiver.advance(60.0)
