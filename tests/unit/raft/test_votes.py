@@ -1,6 +1,7 @@
 """The votes that a member gives, and those that a candidate counts."""
 
 import pytest
+from msgspec.structs import replace
 
 from majula.raft.messages import Vote, VoteRequest
 from tests.unit.raft.scripted import (
@@ -61,6 +62,12 @@ def test_vote_waits_for_the_disk_also_when_the_candidate_asks_again():
     assert voter.receive("c", VoteRequest, 2, 1, term=2) == []
     assert [(write.term, write.vote) for write in voter.writes] == [(2, "c")]
     assert receivers(Vote, voter.finish_write()) == "cc"
+
+
+@pytest.mark.parametrize(("candidate", "expected"), [("b", True), ("c", False)])
+def test_member_keeps_to_its_vote_after_a_restart(candidate, expected):
+    voter = Scripted(replace(on_disk(), term=2, vote="b"))
+    assert is_granted(voter.receive(candidate, VoteRequest, 2, 1)) == expected
 
 
 def test_follower_refuses_pre_votes_until_its_leader_has_been_silent_for_the_timeout():
