@@ -142,5 +142,15 @@ def damaged(store, damage):
     return store.path.read_bytes()
 
 
+def fail_next_write(monkeypatch, error):
+    save = Tables.save
+
+    def failing(_):
+        monkeypatch.setattr(Tables, "save", save)
+        raise error
+
+    monkeypatch.setattr(Tables, "save", failing)
+
+
 def at(text):
     return int(datetime.fromisoformat(text).timestamp())

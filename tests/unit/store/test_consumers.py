@@ -105,6 +105,15 @@ def test_messages_of_silent_workers_keep_to_the_bytes_of_a_fetch(open_store):
     assert attempts(fetch(store, limit_bytes=1_500)[0]) == [(1, 2)]
 
 
+def test_purge_ends_only_the_leases_of_its_messages(open_store):
+    store = open_store()
+    store.append(b"purged", b"kept")
+    store.fetch()
+    store.ask(lambda tables: tables.purge(1))
+    store.now += 30
+    assert attempts(store.fetch()) == [(2, 2)]
+
+
 def test_suspect_is_not_joined_by_new_messages(open_store):
     store = open_store()
     store.append(b"suspect")
@@ -156,6 +165,16 @@ def test_dead_job_has_the_error_of_its_worker_and_comes_again_until_it_is_droppe
     assert (again.attempt, again.cause_of_death) == (1, cause)
     store.settle([again], "drop")
     assert store.contents().messages == 0
+
+
+def test_pause_of_a_dead_job_begins_anew_when_its_verdict_is_repeated(open_store):
+    store = open_store()
+    store.append(b"a")
+    held = store.fetch()
+    store.settle(held, "give_up")
+    store.now += 1
+    assert attempts(store.settle(held, "give_up")) == [(1, 1)]
+    assert fetch(store) == ([], BURY_AGAIN_S)
 
 
 def test_job_with_unlimited_attempts_survives_any_number_of_failures_and_silences(open_store):
@@ -280,3 +299,12 @@ def test_lease_that_a_downtime_has_extended_is_saved_with_the_next_write(open_st
     store.append(b"any write", delay_s=600)
     store.restart()
     assert fetch(store) == ([], 30)
+
+
+def test_short_lease_lasts_after_a_downtime_for_as_long_again_as_the_store_was_away(open_store):
+    store = open_store(ack_s=1)
+    store.append(b"a")
+    store.fetch()
+    store.restart(4)
+    store.ask(Tables.skip_downtime)
+    assert fetch(store) == ([], 1 + 4)

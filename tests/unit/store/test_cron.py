@@ -54,7 +54,8 @@ def test_steps_go_on_evenly_through_changes_of_summer_time(zone, day):
 @pytest.mark.parametrize("zone", ["Pacific/Chatham", "Australia/Lord_Howe"])
 @pytest.mark.parametrize("day", ["2027-04-03", "2027-09-25", "2027-10-02"])
 @pytest.mark.parametrize(
-    ("expression", "shown"), [("50 */3 * * *", "(0[0369]|1[258]|21):50"), ("*/20 1-3 * * *", "0[123]:[024]0")]
+    ("expression", "shown"),
+    [("50 */3 * * *", "(0[0369]|1[258]|21):50"), ("*/20 1-3 * * *", "0[123]:[024]0"), ("*/20 2 * * *", "02:[024]0")],
 )
 def test_times_follow_clocks_that_change_within_an_hour(zone, day, expression, shown):
     cron = Cron(expression, zone)

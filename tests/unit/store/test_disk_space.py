@@ -14,7 +14,7 @@ from majula.store.engine import Record
 from majula.store.operations import MOST_UNSETTLED
 from majula.store.tables import Tables
 from majula.system import files
-from tests.unit.store.rig import attempts, drain, rows_of
+from tests.unit.store.rig import attempts, drain, fail_next_write, rows_of
 
 MIB = 1 << 20
 RESERVE = 4 * MIB
@@ -34,16 +34,6 @@ def use_up(disk, store):
     disk.free_bytes = 0
     with pytest.raises(DiskFull):
         store.append(b"refused")
-
-
-def fail_next_write(monkeypatch, error):
-    save = Tables.save
-
-    def failing(_):
-        monkeypatch.setattr(Tables, "save", save)
-        raise error
-
-    monkeypatch.setattr(Tables, "save", failing)
 
 
 def sqlite_error(code):
@@ -205,6 +195,14 @@ def test_retries_from_before_and_since_the_disk_was_full_come_once_in_the_order_
     store.append(b"new")
     store.now += 4
     assert [one.sequence for one in store.fetch(4)] == [3, 2, 5, 4]
+
+
+def test_jobs_that_are_handed_back_on_a_full_disk_keep_their_place(open_store, disk):
+    store = open_store()
+    store.append(*[b"job"] * 4)
+    use_up(disk, store)
+    store.settle(store.fetch(2), "postpone")
+    assert attempts(store.fetch(2)) == [(1, 2), (2, 2)]
 
 
 def test_dead_job_that_has_a_row_keeps_only_that_row_when_its_verdict_is_repeated_on_a_full_disk(open_store, disk):

@@ -143,13 +143,14 @@ def test_busy_file_is_no_damage_and_is_used_once_it_is_free(open_store):
     assert drain(other) == [b"a"]
 
 
-def test_append_to_a_file_that_was_replaced_meanwhile_is_not_confirmed(open_store, tmp_path):
+@pytest.mark.parametrize(("ask", "may_defer"), [(append(b"lost"), False), (Tables.contents, True)], ids=["append", "read"])
+def test_request_to_a_file_that_was_replaced_meanwhile_fails(open_store, tmp_path, ask, may_defer):
     store = open_store()
     store.append(b"saved")
     (tmp_path / "backup").write_bytes(backup(store))
     (tmp_path / "backup").replace(store.path)
-    with pytest.raises(Unavailable, match="it was replaced while it was open"):
-        store.append(b"lost")
+    (error,) = store.database.commit([ask], *store.clocks, may_defer=may_defer)
+    assert "it was replaced while it was open" in error.message
     assert drain(store) == [b"saved"]
 
 
@@ -178,6 +179,28 @@ def test_finished_store_leaves_no_write_ahead_log_and_an_unused_one_no_file(open
     store.append(b"a")
     store.database.finish(*store.clocks)
     assert names_beside(store) == ["jobs.reserve", "jobs.sqlite3"]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_closed_store_keeps_no_descriptor_of_its_file(open_store, monkeypatch, is_damaged):
+    store = open_store()
+    store.append(b"a")
+    store.restart()
+    if is_damaged:
+        sql_edit("DELETE FROM messages")(store.path)
+    descriptors = []
+    open_to_read = files.open_to_read
+
+    def recording(path):
+        descriptors.append(open_to_read(path))
+        return descriptors[-1]
+
+    monkeypatch.setattr(files, "open_to_read", recording)
+    store.database.commit([], *store.clocks)
+    if not is_damaged:
+        store.database.close()
+    with pytest.raises(OSError):
+        os.fstat(*descriptors)
 
 
 def test_commit_after_a_failure_is_not_deferred(open_store):
@@ -220,6 +243,15 @@ def test_backup_goes_on_for_as_long_as_it_is_read_each_minute(open_store):
         store.now += 60
         store.tidy()
         assert read_part(store, copy)
+
+
+def test_backup_ends_when_another_begins(open_store):
+    store = open_store()
+    store.append(bytes(1 << 19))
+    first, second = (store.database.backup(0, 0, *store.clocks).copy for _ in range(2))
+    with pytest.raises(NotFound, match="has ended"):
+        read_part(store, first)
+    assert read_part(store, second)
 
 
 def test_backup_ends_with_its_last_part(open_store):

@@ -71,6 +71,25 @@ def test_times_follow_the_wall_clock_when_that_is_set(busy):
     assert shown(busy) == before
 
 
+def test_delay_ends_on_time_and_a_job_that_was_handed_back_gets_no_due_time_when_the_wall_clock_is_set(open_store):
+    store = open_store()
+    store.append(b"handed back")
+    store.settle(store.fetch(), "postpone")
+    store.append(b"delayed", delay_s=20)
+    store.wall_error_s = 3_600
+    store.now += 20
+    assert shown(store) == [("waiting", 0, 0)] * 2
+
+
+def test_job_that_runs_alone_has_failed_only_once_its_worker_has_fallen_silent(open_store):
+    store = open_store()
+    store.append(b"job")
+    store.settle(store.fetch(), "alone")
+    assert shown(store) == [("running", 0, 0)]
+    store.now += 30
+    assert shown(store) == [("waiting", 1, 0)]
+
+
 def test_job_that_was_handed_back_has_no_due_time(open_store):
     store = open_store()
     store.append(b"job")

@@ -183,7 +183,8 @@ def test_worker_that_was_overtaken_has_no_say(table, overtake):
 
 def test_delivery_that_no_worker_got_overtakes_nobody(table):
     deliver(table, 1)
-    table.arrived(delivery(2), size_bytes=1)
+    for number in (2, 3):
+        table.arrived(delivery(number), size_bytes=1)
     assert table.can_be_returned(delivery(1))
 
 

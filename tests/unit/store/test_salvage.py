@@ -291,3 +291,24 @@ def test_lease_of_a_lost_message_leaves_with_it(opened):
     store.database.salvage(*store.clocks)
     store.now += 30
     assert drain(store) == [b"kept"]
+
+
+def test_consumer_whose_row_is_no_text_costs_no_other(opened):
+    log = opened(kind="log")
+    log.fetch(consumer="first")
+    log.fetch(consumer="second")
+    damaged(log, sql_edit("UPDATE about SET data = CAST(x'ff' AS TEXT) WHERE name = 'first'"))
+    log.database.salvage(*log.clocks)
+    assert [one.name for one in log.contents().consumers] == ["second"]
+
+
+def test_time_goes_on_across_a_salvage_while_the_wall_clock_is_behind(opened):
+    store = opened()
+    store.append(b"lost")
+    store.restart()
+    store.wall_error_s = -86_400
+    store.append(b"kept")
+    damaged(store, sql_edit("DELETE FROM messages WHERE sequence = 1"))
+    store.database.salvage(*store.clocks)
+    store.restart(10)
+    assert store.contents().oldest_s == 10

@@ -275,6 +275,14 @@ def test_the_index_is_built_in_steps_and_spares_the_scan(log, small_steps):
     assert verify_store(log.path) == 1_000
 
 
+def test_a_step_of_the_index_outlasts_a_restart_and_hides_nothing_from_a_reader_of_all_topics(log):
+    log.post(*["a", "b"] * 150)
+    log.ask(Tables.index_topics)
+    log.restart()
+    assert not log.ask(Tables.needs_indexing)
+    assert pages(log, "backward", "") == [list(range(1, 301))]
+
+
 def test_the_index_loses_the_blocks_of_deleted_messages(log, small_steps):
     log.post(*["a"] * 1_000)
     index(log)

@@ -236,6 +236,19 @@ def test_clock_that_was_once_ahead_takes_nothing_from_a_later_downtime(opened, i
     assert data(store.fetch()) == [b"delayed", b"first"]
 
 
+def test_wall_clock_that_is_behind_at_the_start_is_believed_after_an_hour_with_a_single_write(opened):
+    store = opened()
+    store.append(b"a")
+    store.restart()
+    store.wall_error_s = -DAY_S
+    writes = []
+    for step_s in (0, 3_600, 1, 1):
+        store.now += step_s
+        store.ask(Tables.expire)
+        writes.append(store.database.writes)
+    assert writes == [1, 1, 2, 2]
+
+
 def test_file_that_is_opened_again_after_a_failure_keeps_its_clock(opened):
     store = opened(max_age_s=100)
     store.append(b"a")

@@ -12,6 +12,7 @@ from majula.store.database import Database
 from majula.store.engine import Record
 from majula.store.settings import StoreSettings
 from majula.wire.headers import RAW
+from tests.unit.store.rig import fail_next_write
 
 
 @pytest.fixture
@@ -94,3 +95,22 @@ def test_file_of_a_killed_store_that_comes_back_gets_its_log_again(start, path, 
     shutil.copy(killed / path.name, path)
     with start() as database:
         assert database.backup(0, 0, 0.0, time.time()).messages == 1
+
+
+def test_loss_is_not_accepted_by_a_salvage_that_cannot_check_the_file(start, saved, monkeypatch):
+    with start() as database:
+        fail_next_write(monkeypatch, OSError("I/O error"))
+        with pytest.raises(Unavailable, match="cannot be used"):
+            database.salvage(0.0, time.time())
+        assert database.loss
+
+
+def test_damaged_file_that_is_moved_away_has_lost_an_unknown_number_of_messages(start, path):
+    with start() as database:
+        database.commit([lambda tables: tables.append([Record("job", RAW, b"1")])], 0.0, time.time())
+        database.close()
+        path.write_bytes(b"")
+        database.commit([], 0.0, time.time())
+        path.unlink()
+        database.commit([], 0.0, time.time())
+        assert "has vanished" in database.loss
