@@ -204,14 +204,10 @@ class Database:
             self._entry.add()  # also for a damaged file
         was_full = self._file.is_full
         connection = self._file.open()
-        try:
-            if was_full:  # until `tidy` finds room
-                self._file.spend_reserve()
-            tables = Tables(self._file, connection, self._settings)
-            tables.check()
-        except BaseException:
-            self._file.close()
-            raise
+        if was_full:  # until `tidy` finds room
+            self._file.spend_reserve()
+        tables = Tables(self._file, connection, self._settings)
+        tables.check()
         if self._saved_at != (tables.totals.file_id, tables.totals.clock):  # else it is opened again after a failure
             self._ahead_s = tables.totals.time_at_start(wall) - now
         self._open = connection, tables
