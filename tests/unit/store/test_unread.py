@@ -124,6 +124,11 @@ def test_consumer_that_is_made_anew_is_not_compared_with_its_predecessor():
     assert totals(count_of(), *looks) == [0, 0]
 
 
+def test_queue_whose_consumer_is_forgotten_is_not_compared_with_the_time_before_that_consumer():
+    looks = [(stream(1, 10),), (stream(11, 10), consumer(10)), (stream(11, 10),)]
+    assert totals(count_of("queue", max_age_s=60), *looks) == [0, 0, 0]
+
+
 def test_new_consumer_of_a_log_loses_messages_from_its_creation_on():
     count = count_of()
     count.created(consumer(0))
