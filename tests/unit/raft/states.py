@@ -13,6 +13,7 @@ from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, Entry
 from majula.raft.state import CHANGES_KEPT, Outcome, State
 from majula.raft.store import Store, read_state
+from majula.system import files
 
 LIMIT = 1 << 20
 KEYS = st.sampled_from([f"k{number}" for number in range(30)])
@@ -86,3 +87,10 @@ def killed(directory: Path, to: Path) -> Path:
     """The files as they are now: what a member leaves that is killed."""
     shutil.rmtree(to, ignore_errors=True)
     return shutil.copytree(directory, to)
+
+
+def synced_folders(monkeypatch) -> dict[Path, set[str]]:
+    """From now on, the names that each folder had at its last sync. A power cut may undo any later change of them."""
+    synced: dict[Path, set[str]] = {}
+    monkeypatch.setattr(files, "sync_folder", lambda folder: synced.update({folder: {path.name for path in folder.iterdir()}}))
+    return synced

@@ -49,3 +49,12 @@ def test_verdict_stays_until_the_leader_or_a_majority_agrees(others, stays):
     for node, hash in others.items():
         comparison.compare(node, ((7, hash),), (7, 1))
     assert comparison.is_outvoted("a", "b", "abcde", was_outvoted=True) == stays
+
+
+@pytest.mark.parametrize(("later", "differing"), [(63, ["b"]), (64, [])])
+def test_member_remembers_its_last_64_checkpoints(later, differing):
+    comparison = Comparison()
+    for number in range(1, later + 2):
+        comparison.checkpoint(number * CHECKPOINT, 1)
+    comparison.compare("b", ((CHECKPOINT, 2),), (99 * CHECKPOINT, 1))
+    assert comparison.differing("abc") == differing

@@ -5,10 +5,13 @@ from contextlib import closing
 import pytest
 
 from majula import roles
-from majula.raft.copies import find_copy, folders_aside, put_aside
+from majula.raft.copies import Copy, find_copy, folders_aside, put_aside
+from majula.raft.effects import Write
 from majula.raft.groups import GroupMerge, Member, member_entry
+from majula.raft.messages import MEMBERS, NOOP, Entry, Members, encode_members
 from majula.raft.store import FILE, Store
 from majula.raft.view import Groups
+from tests.unit.raft.states import synced_folders
 
 ROLE = roles.RAFT_GROUPS + "g"
 
@@ -99,3 +102,30 @@ def test_only_the_closed_files_of_the_group_are_put_aside(tmp_path):
     (tmp_path / FILE).write_text("damaged" * 100)
     second = put_aside(find_copy(tmp_path, "g").directory, "noon")
     assert {*tmp_path.iterdir()} == {tmp_path / "notes", first, second} == {tmp_path / "notes", *folders_aside(tmp_path)}
+
+
+def test_directory_without_a_file_has_no_copy_and_gets_none(tmp_path):
+    assert (find_copy(tmp_path, "g"), list(tmp_path.iterdir())) == (None, [])
+
+
+@pytest.mark.parametrize(
+    ("kind", "data", "voters"),
+    [
+        (MEMBERS, encode_members(Members(7, {"c": 3, "a": 1})), "ac"),
+        (MEMBERS, b"?", "ab"),
+        (NOOP, encode_members(Members(7, {"c": 3, "a": 1})), "ab"),
+    ],
+    ids=["list", "malformed list", "other entry"],
+)
+def test_copy_has_the_voters_of_the_last_list_in_its_log(tmp_path, kind, data, voters):
+    entries = Entry(1, 1, MEMBERS, encode_members(Members(7, {"a": 1, "b": 2}))), Entry(2, 1, kind, data)
+    with closing(Store(tmp_path, group="g")) as store:
+        store.commit(Write(1, 1, "", entries))
+    assert find_copy(tmp_path, "g") == Copy(tmp_path, 7, tuple(voters))
+
+
+def test_files_stay_aside_after_a_power_cut(tmp_path, monkeypatch):
+    Store(tmp_path, group="g").close()
+    synced = synced_folders(monkeypatch)
+    aside = put_aside(tmp_path, "noon")
+    assert synced == {tmp_path: {aside.name}, aside: {FILE}}

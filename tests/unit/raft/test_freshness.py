@@ -22,3 +22,11 @@ def test_heartbeats_do_not_make_a_copy_younger_that_is_behind() -> None:
     freshness.committed(900, now=60.0)
     freshness.applied(8)
     assert freshness.age_s(now=61.0) == 60.0
+
+
+def test_copy_gets_younger_with_each_commit_that_it_reaches() -> None:
+    freshness = Freshness(has_copy=True)
+    for index, now in ((7, 1.0), (9, 60.0)):
+        freshness.committed(index, now)
+        freshness.applied(index)
+    assert freshness.age_s(now=61.0) == 1.0

@@ -39,3 +39,9 @@ def test_a_new_term_or_a_rejection_ends_the_bulk():
     lanes = with_bulk()
     lanes.answered("b", answer(0, rejected=10))
     assert not lanes.is_bulk("b", append(12), 100)
+
+
+def test_leader_that_goes_back_before_the_bulk_ends_it():
+    lanes = with_bulk()
+    assert not lanes.is_bulk("b", append(8, 1), 100)
+    assert not lanes.is_bulk("b", append(12), 100)

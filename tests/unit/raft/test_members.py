@@ -7,6 +7,7 @@ import pytest
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.raft.core import Stored
 from majula.raft.member import Member
+from majula.raft.members import Roster
 from majula.raft.messages import MEMBERS, Entry, Members, encode_members
 from majula.raft.settings import may_have_copy
 from majula.raft.syncs import Syncs
@@ -126,3 +127,12 @@ def test_only_voters_and_nodes_with_the_right_to_this_group_may_have_a_copy() ->
     policy = RemotePolicy([RemoteRule(("learner",), ("raft:orders",)), RemoteRule(("other",), ("raft:wages",))])
     nodes = ("voter", "learner", "other", "stranger")
     assert [node for node in nodes if may_have_copy(node, "orders", ["voter"], policy)] == ["voter", "learner"]
+
+
+def test_newcomer_counts_by_neither_id_until_its_readmission_is_committed() -> None:
+    roster = Roster(Members(7, {"a": 1, "b": 2}), 1)
+    roster.add(5, Members(7, {"a": 1, "b": 9}))
+    roster.committed(4)
+    assert roster.counted == {"a": 1}
+    roster.committed(5)
+    assert roster.counted == {"a": 1, "b": 9}

@@ -13,10 +13,11 @@ from majula.errors import ConfigError
 from majula.raft.commands import Check, Command, Put, encode_command
 from majula.raft.messages import COMMAND, PREDECESSORS_MAX, Entry, Members
 from majula.raft.operations import BackupAnswer
-from majula.raft.restore import first_revision, lineage, restore, verify_parts
-from majula.raft.state import APPLIED, CONFLICT, OFF_DUTY, PART_BYTES, State, encode_part
-from majula.raft.store import Store, read_state
+from majula.raft.restore import first_revision, lineage, read_member, restore, verify_parts
+from majula.raft.state import APPLIED, CONFLICT, OFF_DUTY, PART_BYTES, State, Summary, encode_part
+from majula.raft.store import FILE, Store, read_state
 from majula.wire.headers import MSGPACK
+from tests.unit.raft.states import synced_folders
 
 NOW = 1.8e9
 
@@ -114,3 +115,27 @@ def test_command_replaces_its_file_only_by_a_copy_that_can_be_restored(parts, tm
     result = CliRunner().invoke(main, ["raft", "backup", "g", str(file)])
     assert (result.exit_code == 0, file.read_bytes() != b"older", list(tmp_path.iterdir())) == (is_whole, is_whole, [file])
     assert ("another checksum" in result.output) != is_whole
+
+
+@pytest.mark.parametrize(
+    ("old", "unverified"),
+    [(Members(7), 7), (Members(8, predecessors=(7,)), 8), (Members(8, predecessors=(7,), unverified=7), 7), (Members(), 0)],
+    ids=["original", "restored", "restored and never confirmed", "never founded"],
+)
+def test_restore_of_a_machine_records_the_oldest_group_that_may_live_on(tmp_path, old, unverified):
+    part = State(Summary(revision=5, members=old)).copy().part_at(0)
+    new = restore([encode_part(part)], tmp_path, group="g", wall_clock_s=NOW, may_live_on=True)
+    assert (new.members.unverified, new.members.restored_at) == (unverified, new.revision if unverified else 0)
+
+
+def test_restore_ignores_what_an_interrupted_one_has_left_and_outlasts_a_power_cut(parts, tmp_path, monkeypatch):
+    Store(tmp_path / ".restore", group="other").close()
+    synced = synced_folders(monkeypatch)
+    assert restore(parts, tmp_path, group="g", wall_clock_s=NOW).rows == 3
+    assert FILE in synced[tmp_path]
+
+
+def test_file_without_entries_is_no_source_for_a_restore(tmp_path):
+    Store(tmp_path, group="g").close()
+    with pytest.raises(ConfigError, match="is empty: use another member"):
+        read_member(tmp_path)

@@ -8,13 +8,26 @@ import pytest
 from hypothesis import given, settings
 
 from majula.errors import Compacted, InvalidRequest, TooLarge
-from majula.raft.commands import CHANGES_MOST, KEY_BYTES, Command, Delete, Put, check_command
+from majula.raft.commands import (
+    CHANGES_MOST,
+    KEY_BYTES,
+    Check,
+    Command,
+    Delete,
+    DeletePrefix,
+    Put,
+    PutLeased,
+    Renew,
+    Step,
+    check_command,
+)
 from majula.raft.messages import COMMAND, MEMBERS, NOOP, Entry, Members, encode_members
 from majula.raft.rows import Removed, Row, row_crc
 from majula.raft.state import (
     APPLIED,
     CHANGES_BYTES,
     CHANGES_KEPT,
+    CLEARED,
     CONFLICT,
     FULL,
     IDS_KEPT,
@@ -102,6 +115,8 @@ def test_an_entry_out_of_order_or_without_sense_stops_the_member() -> None:
         (Command(b"x", (Put("a", b""), Delete("a")), LIMIT), InvalidRequest, "'a' occurs twice"),
         (Command(b"x", (Delete("a", -1),), LIMIT), InvalidRequest, "0 or more"),
         (Command(b"x", (Put("a", bytes(101)),), LIMIT), TooLarge, "101 bytes, the limit is 100"),
+        (Command(b"x", (Put("a", b"", 9),), LIMIT), InvalidRequest, "no encoding 9"),
+        (Command(b"x", (DeletePrefix("a"), Put("b", b"")), LIMIT), InvalidRequest, "no other changes"),
     ],
 )
 def test_an_invalid_write_is_refused_before_it_gets_into_the_log(command: Command, error: type[Exception], text: str) -> None:
@@ -211,3 +226,33 @@ def test_the_state_is_that_of_a_plain_dict_and_what_is_saved_makes_the_same_one(
             state = reopened(saved)
             assert state.scan() == sorted(model.values(), key=lambda row: row.key)
             assert state.summary.ids == state.revision
+
+
+@pytest.mark.parametrize("condition", [Check("a", 1), Renew("a")])
+def test_key_that_a_write_only_checks_or_renews_frees_no_space(condition: Step) -> None:
+    state = State()
+    write(state, PutLeased("a", bytes(9), ttl_ms=500), limit_bytes=10)
+    assert write(state, condition, Put("b", b""), limit_bytes=10).result == FULL
+    assert (write(state, condition).result, state.size_bytes) == (APPLIED, 10)
+
+
+@pytest.mark.parametrize(
+    ("key_bytes", "value_bytes", "deleted"), [(KEY_BYTES, 0, 256), (4, 16 << 20, 2)], ids=["long keys", "large values"]
+)
+def test_one_write_deletes_a_bounded_size_of_a_prefix(key_bytes: int, value_bytes: int, deleted: int) -> None:
+    keys = [f"k{number:03}".ljust(key_bytes) for number in range(deleted + 1)]
+    state = State()
+    state.load([Row(key, bytes(value_bytes), 0, 0) for key in keys])
+    assert write(state, DeletePrefix("k")) == Outcome(1, CLEARED, keys[-1], deleted)
+
+
+def test_renewal_is_saved_although_the_sweep_does_not_reach_its_key() -> None:
+    state = State()
+    write(state, Put("a", bytes(9_000)), Put("b", bytes(9_000)), PutLeased("c", b"", ttl_ms=500))
+    state.take_changed()
+    write(state, Renew("c"))
+    assert state.get("c") in state.take_changed().rows
+
+
+def test_prefix_may_be_deleted_under_conditions_and_a_key_may_be_checked_and_changed() -> None:
+    check_command(Command(b"x", (Check("a", 0), Check("b", 7), DeletePrefix("b")), LIMIT), value_bytes=100)
