@@ -7,7 +7,7 @@ import pytest
 from majula import roles
 from majula.raft.copies import Copy, find_copy, folders_aside, put_aside
 from majula.raft.effects import Write
-from majula.raft.groups import GroupMerge, Member, member_entry
+from majula.raft.groups import TOMBSTONE, GroupMerge, Member, member_entry
 from majula.raft.messages import MEMBERS, NOOP, Entry, Members, encode_members
 from majula.raft.store import FILE, Store
 from majula.raft.view import Groups
@@ -129,3 +129,13 @@ def test_files_stay_aside_after_a_power_cut(tmp_path, monkeypatch):
     synced = synced_folders(monkeypatch)
     aside = put_aside(tmp_path, "noon")
     assert synced == {tmp_path: {aside.name}, aside: {FILE}}
+
+
+def test_tombstone_counts_only_while_its_node_announces_it(nodes):
+    nodes.destroy("a", 1)
+    nodes.leader()
+    nodes.gateway.apply({}, ["a\ng" + TOMBSTONE])
+    nodes.destroy("b", 1)
+    nodes.stop("c")
+    nodes.found("x", 2)
+    assert nodes.leader() == ""

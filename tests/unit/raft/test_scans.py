@@ -111,3 +111,10 @@ def test_scans_that_overlap_for_ever_keep_only_the_rows_that_they_need(monkeypat
         assert all(state.scan_at(at, "", "", 9) == rows for at, rows in held.values())
         replaced = {row.key for _, rows in held.values() for row in rows if state.get(row.key) != row}
         assert list(state.scans.keys) == sorted(replaced)
+
+
+def test_page_of_an_earlier_revision_ends_at_its_limit_or_with_its_prefix() -> None:
+    state = filled("a1", "a2", "b")
+    state.scans.hold(3, 0)
+    write(state, Delete("a1"))
+    assert [[row.key for row in state.scan_at(3, "a", "", limit)] for limit in (1, 9)] == [["a1"], ["a1", "a2"]]

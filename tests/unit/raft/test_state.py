@@ -22,7 +22,7 @@ from majula.raft.commands import (
     check_command,
 )
 from majula.raft.messages import COMMAND, MEMBERS, NOOP, Entry, Members, encode_members
-from majula.raft.rows import Removed, Row, row_crc
+from majula.raft.rows import ROW_BYTES, Removed, Row, row_crc
 from majula.raft.state import (
     APPLIED,
     CHANGES_BYTES,
@@ -256,3 +256,14 @@ def test_renewal_is_saved_although_the_sweep_does_not_reach_its_key() -> None:
 
 def test_prefix_may_be_deleted_under_conditions_and_a_key_may_be_checked_and_changed() -> None:
     check_command(Command(b"x", (Check("a", 0), Check("b", 7), DeletePrefix("b")), LIMIT), value_bytes=100)
+
+
+def test_a_scan_that_continues_before_its_prefix_has_the_key_that_equals_it() -> None:
+    assert [row.key for row in filled("a", "b", "b/1").scan("b", after="a")] == ["b", "b/1"]
+
+
+@pytest.mark.parametrize(("limit_bytes", "count"), [(1, 1), (299, 2), (300, 3)])
+def test_a_part_of_a_snapshot_has_the_rows_that_fit_but_at_least_one(limit_bytes: int, count: int) -> None:
+    state = State()
+    write(state, *(Put(key * 40, bytes(60 - ROW_BYTES)) for key in "abcd"))
+    assert len(state.copy().rows(0, limit_bytes=limit_bytes)) == count

@@ -17,10 +17,11 @@ from majula.raft.commands import Command, Delete, Put, encode_command
 from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, MEMBERS, NOOP, Entry, Members, encode_members
 from majula.raft.restore import read_member, restore
+from majula.raft.splits import SPLIT, VoterClaim
 from majula.raft.state import IDS_KEPT, Outcome, Row, State, encode_part
 from majula.raft.store import FILE, Damaged, Store, read_state
 from tests.small_disk import fill, mounted
-from tests.unit.raft.states import Member, assert_equal, content, killed
+from tests.unit.raft.states import Member, assert_equal, content, filled, killed, synced_folders
 
 pytestmark = pytest.mark.slow
 
@@ -491,3 +492,31 @@ def test_small_writes_soon_stop_making_the_log_of_sqlite_longer(tmp_path: Path) 
         for _ in range(800):
             member.log(Put("k", b"v"))
         assert (tmp_path / f"{FILE}-wal").stat().st_size < 400 * 4_096
+
+
+def test_new_file_and_its_directory_outlast_a_power_cut(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    directory.mkdir(0o700)
+    synced = synced_folders(monkeypatch)
+    Store(directory, group="orders").close()
+    assert FILE in synced[directory] and directory.name in synced[directory.parent]
+
+
+def test_stop_for_another_group_and_its_end_outlast_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    claim = VoterClaim(own=2, other=1, voters=("a", "b"))
+    synced = synced_folders(monkeypatch)
+    found = []
+    for new in (claim, None, None):
+        with closing(Store(tmp_path, group="g")) as store:
+            found.append(store.claim)
+            store.set_claim(new)
+        assert (SPLIT in synced[tmp_path]) == (new is not None)
+    assert found == [None, claim, None]
+
+
+def test_snapshot_keeps_a_vote_of_this_run_and_leaves_no_unfinished_one(directory: Path) -> None:
+    state = filled("a")
+    with closing(Store(directory, group="orders")) as store:
+        store.commit(Write(1, 3, "n2", ()))
+        for _, data in parts(state):
+            store.add_part(data)
+        assert (store.stored.term, store.stored.vote, store.position_in(state.summary)) == (3, "n2", 0)

@@ -8,16 +8,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from majula.errors import Compacted, MajulaError
+from majula.errors import Compacted, MajulaError, Unavailable
 from majula.raft import forgotten
 from majula.raft.commands import Command, Delete, DeletePrefix, Put, Step, encode_command
 from majula.raft.forgotten import ForgottenChanges
 from majula.raft.messages import COMMAND, Entry
 from majula.raft.operations import ChangesAnswer, ChangesRequest
-from majula.raft.state import State
+from majula.raft.state import Outcome, State, Summary
 from majula.raft.watching import Watch, Watchers, Watches
 
-from .states import burst, write
+from .states import burst, filled, write
 
 
 def test_change_wakes_those_that_wait_for_a_prefix_of_its_key_and_each_once() -> None:
@@ -116,3 +116,67 @@ def test_leader_that_steps_down_says_how_far_a_watch_has_come() -> None:
     watches.on_applied(state, 0)
     watches.on_step_down()
     assert [error.detail for error in answers] == [{"unchanged_until": 1}]
+
+
+def test_writes_without_effect_are_no_changes_after_a_restart() -> None:
+    state = reopened(Put("a", b""), Put("a", b"", expected=9), DeletePrefix("b"), Put("c", b""), remembered=4)
+    assert [change.revision for change in state.changes(0)] == [1, 4]
+
+
+def test_scan_continues_after_a_restart_if_the_log_shows_that_its_prefix_has_not_changed() -> None:
+    state = reopened(Put("a", b""), Put("b", b""), remembered=2)
+    assert state.scan_at(1, "a", "", 9) == state.scan("a")
+    with pytest.raises(Compacted):
+        state.scan_at(1, "b", "", 9)
+
+
+@pytest.mark.parametrize(("effective", "after"), [(1, 0), (2, 1)], ids=["repeated", "applied again after it was forgotten"])
+def test_write_that_is_twice_in_the_log_counts_only_where_its_outcome_is_known(effective: int, after: int) -> None:
+    data = encode_command(Command(b"x", (Put("a", b""),), 99))
+    state = State(Summary(revision=2), [(b"x", Outcome(effective))])
+    state.load_changes([Entry(index, 1, COMMAND, data) for index in (1, 2)])
+    assert [change.revision for change in state.changes(after)] == [effective]
+    if after:
+        with pytest.raises(Compacted):
+            state.changes(0)
+
+
+@pytest.mark.parametrize(("prefix", "wait_s", "keys"), [("a", 30, ["a"]), ("b", 0, [])], ids=["has changes", "does not wait"])
+def test_request_that_need_not_wait_is_answered_at_once(prefix: str, wait_s: float, keys: list[str]) -> None:
+    answers: list[ChangesAnswer] = []
+    assert not Watches().begin(filled("a"), Watch(ChangesRequest("g", 0, prefix, wait_s=wait_s), answers.append))
+    assert [[line.key for line in answer.changes] for answer in answers] == [keys]
+
+
+@pytest.mark.parametrize(("after", "at"), [(0, 2), (9, 9)], ids=["member is ahead", "member is behind"])
+def test_request_that_has_waited_in_vain_is_told_where_to_continue_and_waits_no_more(after: int, at: int) -> None:
+    state, watches, answers = filled("a", "b"), Watches(), []
+    watch = Watch(ChangesRequest("g", after, "quiet", wait_s=30), answers.append)
+    assert watches.begin(state, watch)
+    watches.expire(state, watch)
+    assert (answers, len(watches)) == ([ChangesAnswer((), at)], 0)
+
+
+def test_local_request_goes_on_waiting_when_the_leader_steps_down() -> None:
+    state, watches, answers = State(), Watches(), []
+    watches.begin(state, Watch(ChangesRequest("g", 0, wait_s=30, local=True), answers.append))
+    watches.on_step_down()
+    write(state, Put("a", b""))
+    watches.on_applied(state, 0)
+    assert [[line.key for line in answer.changes] for answer in answers] == [["a"]]
+
+
+def test_member_without_a_valid_copy_ends_all_requests() -> None:
+    state, watches, error = State(), Watches(), Unavailable("no copy")
+    answers = [waiting(watches, state, prefix) for prefix in "ab"]
+    watches.end_all(error)
+    assert (answers, len(watches)) == ([[error], [error]], 0)
+
+
+def test_nobody_waits_when_the_last_watcher_is_removed() -> None:
+    watchers: Watchers[int] = Watchers()
+    watchers.add("a", 1)
+    watchers.remove("a", 2)
+    assert watchers
+    watchers.remove("a", 1)
+    assert not watchers
