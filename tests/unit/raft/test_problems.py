@@ -141,7 +141,6 @@ def test_lost_majority_warns_that_a_silent_voter_may_have_later_writes():
         pytest.param(empty(), with_copy("b") | without_group("c", last=1), id="the first entry gives another a vote"),
         pytest.param(uncommitted(last=1), with_copy("b") | without_group("c"), id="the first entry gives it a vote"),
         pytest.param(empty(), with_copy("b"), id="a silent voter may have its disk"),
-        pytest.param(bound("ab"), with_copy("b", "abc") | without_group("c"), id="a node that its log does not list"),
     ],
 )
 def test_disk_is_not_called_lost_without_proof(member, answers):

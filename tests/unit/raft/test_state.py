@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import msgspec
 import pytest
 from hypothesis import given, settings
 
@@ -267,3 +268,9 @@ def test_a_part_of_a_snapshot_has_the_rows_that_fit_but_at_least_one(limit_bytes
     state = State()
     write(state, *(Put(key * 40, bytes(60 - ROW_BYTES)) for key in "abcd"))
     assert len(state.copy().rows(0, limit_bytes=limit_bytes)) == count
+
+
+def test_check_of_a_revision_needs_no_duty_and_no_key() -> None:
+    state = State()
+    write(state, Put("elect/g", msgspec.msgpack.encode({"counter": 7})))
+    assert write(state, Check("elect/g", 1), Check("missing", 0), Put("a", b"")).result == APPLIED

@@ -18,7 +18,7 @@ from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, MEMBERS, NOOP, Entry, Members, encode_members
 from majula.raft.restore import read_member, restore
 from majula.raft.splits import SPLIT, VoterClaim
-from majula.raft.state import IDS_KEPT, Outcome, Row, State, encode_part
+from majula.raft.state import IDS_KEPT, Outcome, Row, State, Summary, encode_part
 from majula.raft.store import FILE, Damaged, Store, read_state
 from tests.small_disk import fill, mounted
 from tests.unit.raft.states import Member, assert_equal, content, filled, killed, synced_folders
@@ -520,3 +520,17 @@ def test_snapshot_keeps_a_vote_of_this_run_and_leaves_no_unfinished_one(director
         for _, data in parts(state):
             store.add_part(data)
         assert (store.stored.term, store.stored.vote, store.position_in(state.summary)) == (3, "n2", 0)
+
+
+@pytest.mark.parametrize("is_snapshot", [False, True], ids=["entries", "parts of a snapshot"])
+def test_few_large_writes_do_not_make_the_log_of_sqlite_long(tmp_path: Path, is_snapshot: bool) -> None:
+    rows = [Row(f"k{number:02}", bytes(1 << 20), 0, 1) for number in range(14)]
+    state = State(Summary(revision=1))
+    state.load(rows)
+    with closing(Store(tmp_path, group="orders")) as store:
+        for position, row in enumerate(rows):
+            if is_snapshot:
+                store.add_part(encode_part(state.copy().part_at(position)))
+            else:
+                store.commit(Write(1, 1, "", (Entry(position + 1, 1, NOOP, row.value),)))
+        assert (tmp_path / f"{FILE}-wal").stat().st_size < 11 << 20
