@@ -217,7 +217,8 @@ def test_requests_that_only_read_leave_the_file_and_its_log_as_they_are(open_sto
     store = open_store()
     store.append(b"a")
     store.fetch()
-    store.restart(10)
+    store.database.close()
+    store.now += 10
     store.ask(Tables.skip_downtime)
     log = Path(f"{store.path}-wal")
     assert log.stat().st_size == 0

@@ -187,6 +187,17 @@ def test_start_without_a_clock_battery_costs_nothing_when_the_clock_is_set_after
     assert data(store.fetch()) == [b"before", b"in 1970"]
 
 
+def test_clock_that_was_a_day_behind_and_is_corrected_during_the_stop_adds_only_the_real_downtime(opened):
+    store = opened()
+    store.append(b"before")
+    store.restart()
+    store.wall_error_s = -DAY_S
+    store.append(b"behind")
+    store.restart(10)
+    store.wall_error_s = 0
+    assert store.contents().oldest_s == 10
+
+
 def test_store_that_has_run_in_1970_for_long_loses_nothing_when_it_starts_with_the_right_time(opened):
     store = opened(max_age_s=DAY_S)
     store.wall_error_s = -store.now
