@@ -330,7 +330,7 @@ class GatewayActor(MajulaActor):
             case link.Congested(peer=peer, is_congested=is_congested, lane=lane):
                 role = self._links.get(sender)
                 if role is not None:
-                    self.switch.mesh.congested(role, peer, is_congested, lane)
+                    self.switch.mesh.set_congested(role, peer, is_congested, lane)
             case _:
                 _log.warning("gateway.unknown_message", extra={"kind": type(message).__name__, "sender": sender})
 

@@ -51,7 +51,7 @@ class Calls:
         self.mesh.is_blocked = self.random.random() < chance
         for client in (self.caller, self.provider):
             client.reads = self.random.random() >= chance
-        self.provider.switch.mesh.congested(LINK, "a", self.random.random() < chance, INTERACTIVE)
+        self.provider.switch.mesh.set_congested(LINK, "a", self.random.random() < chance, INTERACTIVE)
 
     def write(self) -> None:
         """A socket has room again."""

@@ -95,9 +95,9 @@ class EarlyPublications:
 
     def add_missed(self, topic: str) -> None:
         """Note a topic whose publications are not kept. They are not counted either, so that a flood takes the fast path."""
-        if not self.misses_any_topic():
+        if not self.may_miss_any_topic():
             self.missed_topics.add(topic)
 
-    def misses_any_topic(self) -> bool:
+    def may_miss_any_topic(self) -> bool:
         """Return whether any topic may have been missed, because there were too many to remember."""
         return len(self.missed_topics) >= MAX_EARLY_TOPICS

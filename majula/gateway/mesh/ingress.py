@@ -314,7 +314,7 @@ class MeshIngress:
 
     # --- unicasts that come before their sender's row
 
-    def retry(self, now: float) -> None:
+    def gateways_added(self, now: float) -> None:
         """Resume the work that waits for a sender's row. Call it when the forwarding table has got a new gateway."""
         waiting = self._early
         self._early = deque()
@@ -449,7 +449,7 @@ class MeshIngress:
             case Ping():
                 self._egress.answer(peer, encode_frame(Pong(header.number)), now)
             case Pong():
-                self._mesh.confirmed(peer, header.number)
+                self._mesh.receive_pong(peer, header.number)
             case Send():
                 self._messages.send_from_node(peer.node, publisher.rights, header, chunk[start:end], now)
             case Receipt():
@@ -460,7 +460,7 @@ class MeshIngress:
             case Slow():
                 self.topics.receive_slow(publisher, header, chunk[body:end], now)
             case Reply() | Ack() | Error():
-                self._outgoing_requests.answered(peer.node, header, chunk[body:end], now)
+                self._outgoing_requests.receive_answer(peer.node, header, chunk[body:end], now)
             case _:
                 raise ProtocolError(f"{type(header).__name__} does not travel between nodes")
 

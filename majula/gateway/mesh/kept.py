@@ -13,7 +13,7 @@ from math import ceil, inf
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from majula.gateway.mesh.peers import RemoteGateway, among
+from majula.gateway.mesh.peers import RemoteGateway, common_nodes
 from majula.system.memory import budget
 
 MAX_KEPT_BYTES: Final = max(budget(32 << 20), 16 << 20)
@@ -110,7 +110,7 @@ class KeptFrames:
         """Return the number of the newest publication to each of these nodes, or 0 if none is kept."""
         newest = dict.fromkeys(nodes, 0)
         for destinations, history in self._publications():
-            for node in among(destinations, nodes):
+            for node in common_nodes(destinations, nodes):
                 last_sequence = next(reversed(history.frames))
                 newest[node] = max(newest[node], last_sequence)
         return newest
@@ -119,7 +119,7 @@ class KeptFrames:
         """Return the publications that nodes lack, in order. `received` has the last number that each node has got."""
         by_target = []
         for destinations, history in self._publications():
-            received_here = {node: received[node] for node in among(destinations, received)}
+            received_here = {node: received[node] for node in common_nodes(destinations, received)}
             if received_here:
                 by_target.append(_frames_after(history, received_here))
         return merge(*by_target, key=attrgetter("sequence"))
@@ -183,7 +183,7 @@ class KeptFrames:
         """Divide the memory for outages among the histories."""
         # Lagging nodes have a claim to half of it, because the older frames of all other nodes have most likely arrived.
         lagging = self.lagging_nodes()
-        lacked = [history for destinations, history in self._publications() if among(destinations, lagging)]
+        lacked = [history for destinations, history in self._publications() if common_nodes(destinations, lagging)]
         claims = _fair_shares({history: wanted.get(history, 0) for history in lacked}, spare_bytes // 2)
 
         unmet = {history: size - claims.get(history, 0) for history, size in wanted.items()}

@@ -95,7 +95,7 @@ class RemoteOutbox(Outbox):
         self._open_limit_bytes = min(self.result_limit_bytes, BULK_BYTES)
         self.result_limit_bytes = self._open_limit_bytes
 
-    def congest(self, lanes: Collection[int]) -> None:
+    def set_congested_lanes(self, lanes: Collection[int]) -> None:
         """Record which lanes to the next hop are congested now."""
         self._is_congested = INTERACTIVE in lanes
         self._is_bulk_congested = BULK in lanes
@@ -119,7 +119,7 @@ class RemoteOutbox(Outbox):
 
         # The queued frames will be sent first, so they count against the window too.
         is_bulk = size > BULK_BYTES
-        return self.windows[is_bulk].has_room(self.bytes) and super().fits(size)
+        return self.windows[is_bulk].accepts(self.bytes) and super().fits(size)
 
     def take(self, limit_bytes: int, now: float) -> list[bytes]:
         taken = super().take(limit_bytes, now)
@@ -134,7 +134,7 @@ class RemoteOutbox(Outbox):
             is_congested = self._is_bulk_congested
         else:
             is_congested = self._is_congested
-        return not is_congested and not self.is_paused and self.windows[is_bulk].has_room()
+        return not is_congested and not self.is_paused and self.windows[is_bulk].accepts()
 
 
 class RemoteGateway(Peer):
@@ -146,12 +146,12 @@ class RemoteGateway(Peer):
         rest: the constant part of the header of FORWARDs to it.
 
     Attributes:
-        far_outbox: the same queue as `outbox`, with its exact type.
+        remote_outbox: the same queue as `outbox`, with its exact type.
         move: the number of the newest MOVED to this gateway.
         last_resent: the number of the newest FORWARD that was retransmitted to it.
     """
 
-    __slots__ = ("clock", "far_outbox", "gateway", "last_resent", "life", "move", "rest")
+    __slots__ = ("clock", "gateway", "last_resent", "life", "move", "remote_outbox", "rest")
 
     def __init__(
         self, node: str, gateway: Role, incarnation: int, *, life: int, rest: bytes, limits: GatewayLimits, now: float
@@ -162,8 +162,8 @@ class RemoteGateway(Peer):
         self.life = life
         self.clock = RemoteClock()
         self.rest = rest
-        self.far_outbox = RemoteOutbox(peer_limits(limits), now)
-        self.outbox = self.far_outbox
+        self.remote_outbox = RemoteOutbox(peer_limits(limits), now)
+        self.outbox = self.remote_outbox
         self.move = 0
         self.last_resent = 0
 
@@ -250,7 +250,7 @@ class MeshRoute:
         self.needs_mark = True
 
 
-def among(destinations: tuple[str, ...], nodes: Collection[str]) -> list[str]:
+def common_nodes(destinations: tuple[str, ...], nodes: Collection[str]) -> list[str]:
     """Return those of a route's destinations that are among these nodes. The cost is that of the smaller of the two."""
     if len(destinations) <= len(nodes):
         return [node for node in destinations if node in nodes]

@@ -16,11 +16,11 @@ from typing import Final
 from majula.wire.frames import PREFIX_BYTES, TYPE_AT, find_frames
 from majula.wire.mesh import AFTER_TYPE, After, decode_after
 
-MOVED_S: Final = 1.0
+MOVED_TIMEOUT_S: Final = 1.0
 """How long frames behind a gap wait for a MOVED."""
-MISSING_S: Final = 20.0
+COPY_TIMEOUT_S: Final = 20.0
 """How long frames wait for the next copy. It is so long because the new path may stall too."""
-NAMED_NODES: Final = 16
+MAX_NAMED_NODES: Final = 16
 """An AFTER names at most so many nodes. Each of them gets all of it, so its cost grows with the square of their number."""
 _ENTRY_BYTES: Final = 128  # the memory of a waiting frame beside its bytes
 
@@ -61,16 +61,16 @@ class Numbering:
         self._last.pop(node, None)
 
     def _after(self, destinations: tuple[str, ...]) -> After:
-        """Return an AFTER with the predecessors of these nodes, which names at most `NAMED_NODES` of them."""
+        """Return an AFTER with the predecessors of these nodes, which names at most `MAX_NAMED_NODES` of them."""
         predecessors = {node: self._last.get(node, 0) for node in destinations}
         others = min(predecessors.values())
-        if len(predecessors) > NAMED_NODES:
+        if len(predecessors) > MAX_NAMED_NODES:
             usual, nodes_with_usual = Counter(predecessors.values()).most_common(1)[0]
-            if len(predecessors) - nodes_with_usual <= NAMED_NODES:
+            if len(predecessors) - nodes_with_usual <= MAX_NAMED_NODES:
                 others = usual
             else:
                 # The nodes that are left out get the lowest predecessor. That can hide a gap, but it makes no node wait in vain.
-                predecessors = dict(nlargest(NAMED_NODES, predecessors.items(), key=itemgetter(1)))
+                predecessors = dict(nlargest(MAX_NAMED_NODES, predecessors.items(), key=itemgetter(1)))
 
         named = {node: predecessor for node, predecessor in predecessors.items() if predecessor != others}
         return After(others, named)
@@ -103,7 +103,7 @@ class Reordering:
     """
 
     def __init__(self, delivered: int, now: float) -> None:
-        self.until = now + MOVED_S
+        self.until = now + MOVED_TIMEOUT_S
         self.extended_s = 0.0
         self.bytes = 0
         self._delivered = delivered
@@ -118,7 +118,7 @@ class Reordering:
     def moved(self, last: int, now: float) -> None:
         """Wait for the copies up to the number `last`, after which the sender's path has moved."""
         self._last = max(self._last, last)  # A MOVED can be overtaken by a later one.
-        self.until = now + MISSING_S
+        self.until = now + COPY_TIMEOUT_S
 
     def receive(self, sequence: int, predecessor: int, body: bytes, now: float, *, is_copy: bool) -> list[tuple[int, bytes]]:
         """Add a frame, and return the numbers and bodies of those to deliver now, in order.
@@ -140,9 +140,9 @@ class Reordering:
             self.extended_s = 0.0
             more_copies_follow = max(sequence, self._delivered) < self._last
             if more_copies_follow:
-                self.until = now + MISSING_S
+                self.until = now + COPY_TIMEOUT_S
             else:
-                self.until = now + MOVED_S
+                self.until = now + MOVED_TIMEOUT_S
         return ready
 
     def take_all(self) -> list[tuple[int, bytes]]:

@@ -97,7 +97,7 @@ class OutgoingRequests:
             self._pending.take(number)
             raise Overloaded(f"the queue to node {node!r} is full", retry_after_s=0.25)
 
-    def answered(self, node: str, header: Reply | Ack | Error, body: bytes, now: float) -> None:
+    def receive_answer(self, node: str, header: Reply | Ack | Error, body: bytes, now: float) -> None:
         """Pass on the answer that a gateway of `node` has sent."""
         if header.request >= NUMBERS:
             # Requests to Raft groups have the numbers above those of `PendingCalls`.
@@ -170,7 +170,7 @@ class IncomingRequests:
     """The requests that the clients of other nodes send to this node.
 
     Args:
-        end: called with each session that has ended.
+        on_session_ended: called with each session that has ended.
 
     Attributes:
         now: the time for the steps whose caller passes no time, such as a flush. The switch sets it in each loop turn.
@@ -183,7 +183,7 @@ class IncomingRequests:
         chores: Chores,
         local_requests: LocalRequests,
         groups: GroupRequests,
-        end: Callable[[Session], None],
+        on_session_ended: Callable[[Session], None],
         limits: GatewayLimits,
     ) -> None:
         self.now = 0.0
@@ -191,7 +191,7 @@ class IncomingRequests:
         self._chores = chores
         self._local_requests = local_requests
         self._groups = groups
-        self._on_session_ended = end
+        self._on_session_ended = on_session_ended
         self._limits = limits
 
         # The sessions of the open requests, by the gateway that has sent them.
@@ -266,7 +266,7 @@ class IncomingRequests:
         self._refused = {}
         return refused
 
-    def gone(self, peer: RemoteGateway) -> None:
+    def end_requests_of(self, peer: RemoteGateway) -> None:
         """End the requests of a gateway that has restarted or can no longer be reached. They get no answer."""
         for session in list(self._sessions.get(peer, ())):
             self._end_session(peer, session)

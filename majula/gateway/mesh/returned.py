@@ -68,7 +68,7 @@ class ReturnedForwards:
                 # `read_header` knows only the frames of clients.
                 number = decode_ask(chunk[start + PREFIX_BYTES : body]).number
                 refusal = Error(number, Overloaded.code, reason, {"retry_after_s": _RETRY_AFTER_S})
-                self._requests.answered(node, refusal, b"", now)
+                self._requests.receive_answer(node, refusal, b"", now)
                 continue
 
             match read_header(chunk, (start, body, end)):

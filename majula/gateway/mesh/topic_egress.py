@@ -18,7 +18,7 @@ from majula.auth.remote_policy import RemotePolicy, Rights
 from majula.gateway.mesh.counts import PublicationCounts
 from majula.gateway.mesh.kept import KeptFrames, LackedFrame
 from majula.gateway.mesh.outages import Outages
-from majula.gateway.mesh.peers import RUN_BYTES, LinkQueue, LinkQueues, MeshRoute, NeighbourQueue, RemoteGateway, among
+from majula.gateway.mesh.peers import RUN_BYTES, LinkQueue, LinkQueues, MeshRoute, NeighbourQueue, RemoteGateway, common_nodes
 from majula.gateway.mesh.reordering import Numbering
 from majula.gateway.mesh.resending import Resending
 from majula.gateway.settings import GatewayLimits
@@ -307,7 +307,7 @@ class TopicEgress:
             if queue.bytes <= RUN_BYTES:
                 continue  # The receiver can easily hold so few publications until the copies arrive.
             routes = {route for route, _ in queue.waiting}
-            if any(among(route.destinations, moved) for route in routes):
+            if any(common_nodes(route.destinations, moved) for route in routes):
                 self._paused_until.pop(queue, None)  # A shorter pause concerned the former path.
                 self._pause(queue, now + _BACKLOG_WAIT_S)
 
@@ -342,7 +342,7 @@ class TopicEgress:
 
     # --- batches for links
 
-    def congested(self, link: Role, peer: str, *, is_congested: bool) -> None:
+    def set_congested(self, link: Role, peer: str, *, is_congested: bool) -> None:
         """Let the publications for a neighbour wait here, or go on."""
         queue = self._links.find_neighbour(link, peer)
         if queue is None:

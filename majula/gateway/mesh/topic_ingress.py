@@ -18,7 +18,7 @@ from majula.auth.remote_policy import Rights
 from majula.errors import MajulaError, ProtocolError
 from majula.gateway.mesh.pacing import Pacer
 from majula.gateway.mesh.peers import RemoteGateway
-from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering, read_predecessor
+from majula.gateway.mesh.reordering import COPY_TIMEOUT_S, MOVED_TIMEOUT_S, Reordering, read_predecessor
 from majula.gateway.permissions import KEPT_HEADER_BYTES, KEPT_HEADERS
 from majula.messages.base import Role
 from majula.topics.names import SYSTEM_PREFIX, TOPIC_BYTES
@@ -455,9 +455,9 @@ class TopicIngress:
         # A path that stalls every few seconds has one endless outage. So the wait is limited by the time in which the path works.
         is_path_working = publisher.node in self._mesh.hops and not self._mesh.is_stalled(publisher.node)
         if is_path_working:
-            reordering.extended_s += MOVED_S
+            reordering.extended_s += MOVED_TIMEOUT_S
 
-        if reordering.extended_s < MISSING_S and self._mesh.outages.may_send_copies(publisher.node, now):
-            reordering.until = now + MOVED_S
+        if reordering.extended_s < COPY_TIMEOUT_S and self._mesh.outages.may_send_copies(publisher.node, now):
+            reordering.until = now + MOVED_TIMEOUT_S
         else:
             self._give_up(publisher, now)

@@ -60,15 +60,15 @@ class MeshUpdates:
                 self._interests.forget_remembered(node)
         self._replay_to_synced(entries, now)
 
-        if changes.is_news:
-            self._switch.mesh_ingress.retry(now)
+        if changes.has_new_gateway:
+            self._switch.mesh_ingress.gateways_added(now)
 
     def _update_calls(self, changes: ForwardingChanges, now: float) -> None:
         """Fail or move the calls and requests whose path has changed, so that they do not wait until their deadlines."""
         switch = self._switch
         for gateway in changes.gone:
             switch.calls.end(gateway, now)
-            switch.incoming_requests.gone(gateway)
+            switch.incoming_requests.end_requests_of(gateway)
             switch.group_requests.end(gateway)
         for node in changes.nodes_gone:
             switch.outgoing_requests.node_gone(node, now)
@@ -253,6 +253,6 @@ class MeshUpdates:
 
     def _readers_of_missed(self, nodes: set[str]) -> set[str]:
         """Return those of these nodes that may subscribe to early publications which were not kept."""
-        if self._early.misses_any_topic():
+        if self._early.may_miss_any_topic():
             return nodes
         return {node for topic in self._early.missed_topics for node in self._routes.readers(topic, nodes)}

@@ -38,7 +38,7 @@ class Window:
         self._has_answered = False
         self._is_enforced = True
 
-    def has_room(self, waiting_bytes: int = 0) -> bool:
+    def accepts(self, waiting_bytes: int = 0) -> bool:
         """Return whether another frame, of any size, may follow the sent bytes and these waiting ones."""
         return self.sent + waiting_bytes - self._acknowledged < WINDOW_BYTES or not self._is_enforced
 
@@ -48,7 +48,7 @@ class Window:
         is_due = self._pinged_at == inf or self.sent - self._pinged >= interval_bytes
         if not is_due:
             # Only a full window repeats its PING. It sends no more bytes, so a lost PING or PONG would block it for ever.
-            if self.has_room() or now < self._pinged_at + _PONG_TIMEOUT_S:
+            if self.accepts() or now < self._pinged_at + _PONG_TIMEOUT_S:
                 return False
             if not self._has_answered:
                 self._is_enforced = False
@@ -58,7 +58,7 @@ class Window:
         self._pinged_at = now
         return True
 
-    def confirm(self, count: int) -> None:
+    def acknowledge(self, count: int) -> None:
         """Take a PONG that acknowledges this many bytes."""
         self._has_answered = True
         self._is_enforced = True

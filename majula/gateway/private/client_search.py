@@ -169,7 +169,7 @@ class ClientSearch:
 
     def _is_early(self, search: _Search) -> bool:
         """Whether the search began before the clients of a returning node had time to connect."""
-        return search.began_at < self._mesh.news_at + _RETURN_S
+        return search.began_at < self._mesh.new_gateway_at + _RETURN_S
 
     def _begin(self, client: str, last: _Search | None, now: float) -> _Search | None:
         nodes = [node for node in self._mesh.hops if not self._policy.rights(node).grants.denial("send", client)]

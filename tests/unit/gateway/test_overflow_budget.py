@@ -109,12 +109,12 @@ def test_results_wait_for_a_congested_lane_and_small_ones_pass() -> None:
     mesh = Mesh(2)
     serves, caller, other = provider(mesh["b"], "p"), mesh["a"].client("c"), mesh["a"].client("other")
     serves.send(Hold())
-    serves.switch.mesh.congested(LINK, "a", True, BULK)
+    serves.switch.mesh.set_congested(LINK, "a", True, BULK)
     ask(caller, serves, 30, LARGE)
     assert holds(serves) == [("c", "a", HOLD_MS, True)]
     ask(other, serves, 1)
     assert (outcomes(caller), outcomes(other)) == ([], ["result"])
-    serves.switch.mesh.congested(LINK, "a", False, BULK)
+    serves.switch.mesh.set_congested(LINK, "a", False, BULK)
     mesh.settle()
     assert (outcomes(caller), holds(serves)) == (["result"] * 30, [("c", "a", 0, True)])
 

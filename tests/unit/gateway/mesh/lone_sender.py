@@ -92,7 +92,7 @@ class LoneSender:
         remote = self.gateway() if to is None else to
         for number in numbers:
             assert remote.outbox.put(encode_frame(Call(number, "f"), bytes(size)), self.now)
-        self.mesh.ready(remote)
+        self.mesh.schedule(remote)
 
     def overflow(self, *numbers, size=0):
         """Put results into the overflow for the gateway of `b`."""
@@ -100,7 +100,7 @@ class LoneSender:
             self.switch.egress.overflows.put_result(
                 self.gateway(), encode_frame(Result(number, 1), bytes(size)), number, self.now
             )
-        self.mesh.ready(self.gateway())
+        self.mesh.schedule(self.gateway())
 
     def publish(self, nodes="b", topic="t", *, size=0):
         frame = encode_frame(Publish(topic), encode_run([bytes(size)]))

@@ -4,7 +4,7 @@ import pytest
 
 from majula.gateway.mesh import topic_ingress
 from majula.gateway.mesh.pacing import BURST_BYTES
-from majula.gateway.mesh.reordering import MISSING_S
+from majula.gateway.mesh.reordering import COPY_TIMEOUT_S
 from majula.gateway.permissions import KEPT_HEADER_BYTES
 from majula.wire.headers import Call
 from majula.wire.mesh import After, Mark, Moved, Received
@@ -104,13 +104,13 @@ class TestOrder:
     def test_wait_in_an_endless_outage_begins_anew_with_progress_or_a_lost_link(self, receiver, reader, renewal):
         receiver.put_row("a", losses=1, is_syncing=True)
         receiver.publish(3)
-        receiver.advance(MISSING_S - 5)
+        receiver.advance(COPY_TIMEOUT_S - 5)
         if renewal == "progress":
             receiver.publish(1)
             assert heard(reader) == [1]
         else:
             receiver.put_row("a", losses=2)
-        receiver.advance(MISSING_S - 5)
+        receiver.advance(COPY_TIMEOUT_S - 5)
         assert heard(reader) == []
         receiver.advance(6)
         assert heard(reader) == [3]
@@ -118,7 +118,7 @@ class TestOrder:
     def test_time_of_a_stall_does_not_count_against_the_wait_for_missing_publications(self, receiver, reader):
         receiver.put_row("a", is_stalled=True)
         receiver.publish(2)
-        receiver.advance(2 * MISSING_S)
+        receiver.advance(2 * COPY_TIMEOUT_S)
         receiver.publish(1)
         assert heard(reader) == [1, 2]
 

@@ -4,7 +4,7 @@ import pytest
 
 from majula.gateway.mesh import early, kept
 from majula.gateway.mesh.early import LINKING_S
-from majula.gateway.mesh.reordering import MISSING_S
+from majula.gateway.mesh.reordering import COPY_TIMEOUT_S
 from majula.link.send_queue import SendQueue
 from majula.wire.mesh import COPY, TOPIC
 from tests.clocks import Progress
@@ -45,7 +45,7 @@ def test_repeated_stalls_do_not_hold_the_frames_behind_a_gap_for_ever():
     lines.publish(1)
     lines.down.clear()
     lines.publish(2)
-    for _ in range(int(MISSING_S / 4.0) + 2):
+    for _ in range(int(COPY_TIMEOUT_S / 4.0) + 2):
         lines.connect("b", "a", is_stalled=True)
         lines.advance(1.0)
         lines.connect("b", "a", is_stalled=False)
@@ -91,10 +91,10 @@ def test_event_that_waits_for_the_link_during_the_replay_causes_no_notice():
     lines.publish(1, 2, 3)
     lines.link("b")
     lines.tell_subscriptions("b")
-    lines.switch.mesh.congested(LINK, "hub", True, TOPIC)
+    lines.switch.mesh.set_congested(LINK, "hub", True, TOPIC)
     lines.switch.publish_own("$SYS.link.up", b"0", lines["a"].now)
     lines.sync("b")
-    lines.switch.mesh.congested(LINK, "hub", False, TOPIC)
+    lines.switch.mesh.set_congested(LINK, "hub", False, TOPIC)
     lines.settle()
     lines.advance(10.0)
     assert heard(reader) == [0, 1, 2, 3]

@@ -37,7 +37,7 @@ def test_copies_do_not_wait_long_for_a_node_that_does_not_answer():
 def test_copies_wait_for_a_congested_link_and_then_leave_first_and_in_portions(has_newer):
     fleet, messages = Fleet(), [b"%1000d" % number for number in range(10)]
     fleet.stall(messages)
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", True, TOPIC)
     fleet.move()
     fleet.answer(7)
     if has_newer:
@@ -45,7 +45,7 @@ def test_copies_wait_for_a_congested_link_and_then_leave_first_and_in_portions(h
         fleet.near.publish("t", b"newer")
         fleet.connect("a", "h", gateways={"gateway:1": 1, "gateway:2": 1})  # all routes are planned anew
     assert fleet.copies() == []
-    fleet.egress.congested(LINK, "hub", False, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", False, TOPIC)
     portion = fleet.egress.take_batch(LINK, 2_000, fleet["a"].now)
     assert len(portion) == 2
     assert fleet.egress.take_batch(LINK, 2_000, fleet["a"].now) == []  # the link may be congested again
@@ -115,11 +115,11 @@ def test_copies_do_not_wait_for_a_node_that_has_gone():
 def test_copies_that_have_not_left_wait_for_the_answer_to_the_next_move():
     fleet = Fleet()
     fleet.stall([b"1"])
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", True, TOPIC)
     fleet.move()
     fleet.answer(7)
     fleet.move()
-    fleet.egress.congested(LINK, "hub", False, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", False, TOPIC)
     fleet.settle()
     assert fleet.copies() == []
     fleet.answer(7)
@@ -129,7 +129,7 @@ def test_copies_that_have_not_left_wait_for_the_answer_to_the_next_move():
 def test_small_backlog_does_not_wait_for_answers():
     fleet = Fleet()
     fleet.stall([b"1"], heard_by="b")
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", True, TOPIC)
     fleet.stall([b"2"])
     fleet.move(peer="other")
     assert fleet.members["b"].messages() == [b"1", b"2"]
@@ -142,10 +142,10 @@ def test_all_that_a_stalled_link_and_its_gateway_hold_reaches_a_subscriber_that_
     egress = paths["a"].switches[0].mesh
     for number in range(26):
         if number == 12:
-            egress.congested(LINK, "b", True, TOPIC)
+            egress.set_congested(LINK, "b", True, TOPIC)
         paths.near.publish("t", b"%1000000d" % number)
     paths.move(1, peer=next_hop)
-    egress.congested(LINK, "b", False, TOPIC)
+    egress.set_congested(LINK, "b", False, TOPIC)
     paths.settle()
     received = []
     while paths.under_way[1]:
@@ -160,7 +160,7 @@ def test_all_that_a_stalled_link_and_its_gateway_hold_reaches_a_subscriber_that_
 def test_backlog_waits_only_for_a_while_and_not_for_a_stalled_node(is_stalled, waits_s):
     fleet, backlog = Fleet(), [bytes(100_000)]
     fleet.stall([b"1"])
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", True, TOPIC)
     fleet.stall(backlog)
     fleet.connect("a", "h", is_stalled=is_stalled)
     fleet.move(peer="other")
@@ -174,10 +174,10 @@ def test_backlog_for_a_node_whose_path_has_stayed_waits_for_no_answer():
     fleet, backlog = Fleet(), bytes(100_000)
     fleet.members["b"].send(Subscribe(0, "video"))
     fleet.stall([b"1"], heard_by="b")
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", True, TOPIC)
     fleet.near.publish("video", backlog)
     fleet.connect("a", "h", moves=1, gateways={"gateway:1": 1, "gateway:2": 1})
-    fleet.egress.congested(LINK, "hub", False, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", False, TOPIC)
     fleet.settle()
     assert fleet.members["b"].messages() == [b"1", backlog]
 
@@ -186,7 +186,7 @@ def test_backlog_for_a_node_whose_path_has_stayed_waits_for_no_answer():
 def test_stopping_gateway_waits_for_its_copies(answers):
     fleet = Fleet()
     fleet.stall([b"1"])
-    fleet.egress.congested(LINK, "hub", True, TOPIC)
+    fleet.egress.set_congested(LINK, "hub", True, TOPIC)
     fleet.move()
     fleet.answer(answers)
     assert fleet.egress.under_way()
@@ -197,7 +197,7 @@ def test_stopping_gateway_waits_for_a_congested_link_unless_it_is_stalled(is_sta
     paths = Paths()
     switch = paths["a"].switches[0]
     paths.connect("a", "b", is_stalled=is_stalled)
-    switch.mesh.congested(LINK, "b", True, TOPIC)
+    switch.mesh.set_congested(LINK, "b", True, TOPIC)
     paths.publish(1)
     assert switch.is_idle() == is_stalled
 

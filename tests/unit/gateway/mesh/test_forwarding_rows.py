@@ -47,7 +47,7 @@ class TestGateways:
         changes = sender.put_row(**after)
         happened = {
             "rerouted": sender.mesh.version > version,
-            "news": sender.mesh.news_at == sender.now,
+            "news": sender.mesh.new_gateway_at == sender.now,
             "gone": changes.gone,
             "lost": changes.lost,
             "stalled": changes.stalled,

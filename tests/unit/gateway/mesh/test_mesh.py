@@ -227,12 +227,12 @@ class TestGaps:
         mesh = Mesh(2)
         reads, writes = subscriber(mesh["b"], "t"), mesh["a"].client("x")
         writes.publish("t", b"1")
-        mesh["a"].switches[0].mesh.congested("link:test", "b", True, TOPIC)
+        mesh["a"].switches[0].mesh.set_congested("link:test", "b", True, TOPIC)
         writes.publish("t", b"2")
         mesh.settle()
         assert reads.messages() == [b"1"]
         assert not mesh["a"].switches[0].is_idle()
-        mesh["a"].switches[0].mesh.congested("link:test", "b", False, TOPIC)
+        mesh["a"].switches[0].mesh.set_congested("link:test", "b", False, TOPIC)
         writes.publish("t", b"3")
         mesh.advance(1.1)
         assert reads.messages() == [b"2", b"3"]
@@ -240,10 +240,10 @@ class TestGaps:
     def test_beyond_the_room_for_a_neighbour_publications_are_dropped_and_told(self) -> None:
         mesh = Mesh(2, limits=GatewayLimits(queue_bytes=1_000))
         reads, writes = subscriber(mesh["b"], "t"), mesh["a"].client("x")
-        mesh["a"].switches[0].mesh.congested("link:test", "b", True, TOPIC)
+        mesh["a"].switches[0].mesh.set_congested("link:test", "b", True, TOPIC)
         for _ in range(10):
             writes.publish("t", bytes(1_000))
-        mesh["a"].switches[0].mesh.congested("link:test", "b", False, TOPIC)
+        mesh["a"].switches[0].mesh.set_congested("link:test", "b", False, TOPIC)
         mesh.advance(1.1)
         headers = reads.headers()
         told = sum(header.dropped_messages for header in headers if isinstance(header, Slow))
@@ -380,7 +380,7 @@ class TestCalls:
         mesh = Mesh(2)
         provider(mesh["b"])
         caller = mesh["a"].client("c")
-        mesh["a"].switches[0].mesh.congested("link:test", "b", True, INTERACTIVE)
+        mesh["a"].switches[0].mesh.set_congested("link:test", "b", True, INTERACTIVE)
         caller.send(Call(5, "f"))
         (header,) = caller.headers()
         assert isinstance(header, Result)
@@ -391,12 +391,12 @@ class TestCalls:
     def test_small_call_passes_congested_publications_and_large_calls(self, lane) -> None:
         mesh = Mesh(2)
         serves, caller = provider(mesh["b"]), mesh["a"].client("c")
-        mesh["a"].switches[0].mesh.congested("link:test", "b", True, lane)
+        mesh["a"].switches[0].mesh.set_congested("link:test", "b", True, lane)
         caller.send(Call(5, "f"))
         caller.send(Call(6, "f"), bytes(200_000))
         mesh.settle()
         assert len(serves.headers()) == (1 if lane == BULK else 2)
-        mesh["a"].switches[0].mesh.congested("link:test", "b", False, lane)
+        mesh["a"].switches[0].mesh.set_congested("link:test", "b", False, lane)
         mesh.settle()
         assert (len(serves.headers()), caller.headers()) == (1 if lane == BULK else 0, [])
 
@@ -469,7 +469,7 @@ class TestPrivateMessages:
     def test_a_full_way_lets_the_flow_try_again(self) -> None:
         mesh = Mesh(2)
         ann = mesh["a"].client("ann")
-        mesh["a"].switches[0].mesh.congested("link:test", "b", True, INTERACTIVE)
+        mesh["a"].switches[0].mesh.set_congested("link:test", "b", True, INTERACTIVE)
         ann.send(Send("bob", "b", 7, 1, 1, 1_000), message(b"x"))
         (receipt,) = ann.headers()
         assert isinstance(receipt, Receipt)

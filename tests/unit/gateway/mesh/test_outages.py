@@ -122,7 +122,7 @@ class TestCatchingUp:
     def test_backlog_of_a_congested_link_is_kept_when_the_link_ends(self):
         lines = Lines()
         reader = lines.reader("b")
-        lines.switch.mesh.congested(LINK, "hub", True, TOPIC)
+        lines.switch.mesh.set_congested(LINK, "hub", True, TOPIC)
         lines.publish(1, 2)
         lines.leave("b")
         lines.publish(3)
@@ -300,10 +300,10 @@ class TestRights:
     def test_denial_also_stops_what_waits_for_a_stalled_link(self):
         lines = Lines()
         restricted, free = lines.reader("b"), lines.reader("c")
-        lines.switch.mesh.congested(LINK, "hub", True, TOPIC)
+        lines.switch.mesh.set_congested(LINK, "hub", True, TOPIC)
         lines.publish(1)
         lines.configure(remote_policy=denying("b", "subscribe:t"))
-        lines.switch.mesh.congested(LINK, "hub", False, TOPIC)
+        lines.switch.mesh.set_congested(LINK, "hub", False, TOPIC)
         lines.settle()
         assert (heard(restricted), heard(free)) == ([loss(1)], [1])
 
@@ -311,12 +311,12 @@ class TestRights:
     def test_another_machine_with_the_name_of_a_removed_one_gets_nothing(self, was_absent):
         lines = Lines()
         reader = lines.reader("b")
-        lines.switch.mesh.congested(LINK, "hub", True, TOPIC)
+        lines.switch.mesh.set_congested(LINK, "hub", True, TOPIC)
         if was_absent:
             lines.leave("b")
         lines.publish(1)
         lines.come_back("b", key=b"another key")
-        lines.switch.mesh.congested(LINK, "hub", False, TOPIC)
+        lines.switch.mesh.set_congested(LINK, "hub", False, TOPIC)
         lines.publish(2)
         lines.advance(10.0)
         assert heard(reader) == [2]

@@ -99,14 +99,14 @@ class TestCongestion:
     def test_publications_that_were_offered_already_wait_when_the_link_reports_congestion(self):
         sender = LoneSender()
         sender.publish()
-        sender.mesh.congested(LINK, "hub", True, TOPIC)
+        sender.mesh.set_congested(LINK, "hub", True, TOPIC)
         assert sender.take() == []
-        sender.mesh.congested(LINK, "hub", False, TOPIC)
+        sender.mesh.set_congested(LINK, "hub", False, TOPIC)
         assert sender.sent(Publish) == [Publish("t")]
 
     def test_outbox_is_full_while_the_present_next_hop_is_congested(self):
         sender = LoneSender()
-        sender.mesh.congested(LINK, "hub", True, INTERACTIVE)
+        sender.mesh.set_congested(LINK, "hub", True, INTERACTIVE)
         assert sender.gateway().outbox.is_full
         sender.put_row(gateways={"gateway:1": 2})
         assert sender.gateway().outbox.is_full
@@ -116,12 +116,12 @@ class TestCongestion:
     @pytest.mark.parametrize(("link", "peer"), [(LINK, "other"), (OTHER_LINK, "hub")])
     def test_overflow_is_offered_again_only_by_news_of_its_own_next_hop(self, link, peer):
         sender = LoneSender()
-        sender.mesh.congested(LINK, "hub", True, INTERACTIVE)
+        sender.mesh.set_congested(LINK, "hub", True, INTERACTIVE)
         sender.overflow(1)
         assert sender.sent(Result) == []
-        sender.mesh.congested(link, peer, False, INTERACTIVE)
+        sender.mesh.set_congested(link, peer, False, INTERACTIVE)
         assert sender.mesh.take_links() == []
-        sender.mesh.congested(LINK, "hub", False, INTERACTIVE)
+        sender.mesh.set_congested(LINK, "hub", False, INTERACTIVE)
         assert sender.sent(Result) == [Result(1, 1)]
 
     def test_pause_stops_results_for_a_moment_and_ends_by_itself(self):

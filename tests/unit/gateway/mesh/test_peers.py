@@ -2,7 +2,7 @@
 
 import pytest
 
-from majula.gateway.mesh.peers import LinkQueues, MeshRoute, RemoteOutbox, among
+from majula.gateway.mesh.peers import LinkQueues, MeshRoute, RemoteOutbox, common_nodes
 from majula.gateway.mesh.window import WINDOW_BYTES
 from majula.gateway.overflow import BULK_BYTES, LARGE_CALL_BYTES
 from majula.gateway.settings import GatewayLimits
@@ -28,10 +28,10 @@ class TestRemoteOutbox:
         [((), [SHORT, LARGE, HUGE], True), ((BULK,), [SHORT, LARGE], True), ((INTERACTIVE,), [], False)],
     )
     def test_congested_lane_stops_its_calls_and_results_until_it_is_free(self, outbox, lanes, fitting, takes_results):
-        outbox.congest(lanes)
+        outbox.set_congested_lanes(lanes)
         outbox.take(1 << 20, 0.0)
         assert (self.fitting(outbox), outbox.result_limit_bytes > 0) == (fitting, takes_results)
-        outbox.congest(())
+        outbox.set_congested_lanes(())
         assert (self.fitting(outbox), outbox.result_limit_bytes) == ([SHORT, LARGE, HUGE], BULK_BYTES)
 
     @pytest.mark.parametrize(("lane", "fitting", "takes_results"), [(0, [SHORT, HUGE], False), (1, [SHORT, LARGE], True)])
@@ -123,4 +123,4 @@ class TestLinkQueues:
 
 @pytest.mark.parametrize("nodes", [{"d"}, {"a", "d", "z"}, set("acdeg")])
 def test_among_finds_the_common_nodes_whichever_side_is_smaller(nodes):
-    assert among(("b", "d", "f", "h"), nodes) == ["d"]
+    assert common_nodes(("b", "d", "f", "h"), nodes) == ["d"]

@@ -49,7 +49,7 @@ class TestOutgoing:
 
     def test_request_for_a_congested_link_is_refused_at_once_and_gets_no_later_error(self, receiver):
         client = receiver.node.client()
-        receiver.switch.mesh.congested(LINK, "a", True, INTERACTIVE)
+        receiver.switch.mesh.set_congested(LINK, "a", True, INTERACTIVE)
         client.send(Request(1, "node.info", JSON, "a"))
         assert [error.code for error in client.headers()] == ["overloaded"]
         receiver.advance(60.0)

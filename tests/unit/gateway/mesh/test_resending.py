@@ -256,7 +256,7 @@ class TestAbsences:
 
     def test_backlog_counts_as_kept_as_soon_as_its_node_is_absent(self):
         sender = LoneSender()
-        sender.mesh.congested(LINK, "hub", True, TOPIC)
+        sender.mesh.set_congested(LINK, "hub", True, TOPIC)
         sender.publish(size=1_000)
         sender.remove_row()
         assert sender.figure("mesh_kept_bytes") > 1_000

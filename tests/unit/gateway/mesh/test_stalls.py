@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from majula.gateway.mesh import kept, reordering, topic_ingress
 from majula.gateway.mesh.outages import RECOVERY_S
-from majula.gateway.mesh.reordering import MISSING_S, MOVED_S, Reordering
+from majula.gateway.mesh.reordering import COPY_TIMEOUT_S, MOVED_TIMEOUT_S, Reordering
 from majula.gateway.settings import CATCH_UP_S, GatewayLimits
 from majula.wire.frames import TYPE_AT, frame_body, pack_frame, split_run
 from majula.wire.headers import JSON, NOT_BEGUN, Call, Cancel, Fault, Publish, Register, Request, Result, Send, Slow, Subscribe
@@ -109,7 +109,7 @@ def test_publication_waits_only_briefly_for_a_move_that_nobody_announces(paths):
     paths.publish(1)
     paths.path = 1
     paths.publish(2)
-    paths.advance(MOVED_S)
+    paths.advance(MOVED_TIMEOUT_S)
     assert kinds(paths.far) == [Publish, Slow]
 
 
@@ -144,7 +144,7 @@ def test_gap_before_the_last_copy_is_given_up_soon(paths):
     paths.pass_one(1)
     paths.under_way[1].popleft()
     paths.resume(1)
-    paths.advance(MOVED_S)
+    paths.advance(MOVED_TIMEOUT_S)
     assert kinds(paths.far) == [Publish, Slow]
 
 
@@ -155,7 +155,7 @@ def test_copies_wait_a_moment_for_originals_that_are_no_longer_kept(paths, monke
     paths.move(1)
     if does_resume:
         paths.resume(0)
-    paths.advance(MOVED_S)
+    paths.advance(MOVED_TIMEOUT_S)
     received = [int(split_run(body)[0]) for header, body in paths.far.frames() if isinstance(header, Publish)]
     assert received == list(range(received[0], 30))
     assert (received[0] == 1) == does_resume
@@ -199,11 +199,11 @@ def test_predecessors_of_many_nodes_are_bounded_and_never_too_high():
     numbering = reordering.Numbering()
     numbers = {node: numbering.take((node,))[0] for node in map(str, range(100))}
     _, after = numbering.take(tuple(numbers))
-    assert after == After(1, dict(list(numbers.items())[-reordering.NAMED_NODES :]))
+    assert after == After(1, dict(list(numbers.items())[-reordering.MAX_NAMED_NODES :]))
 
 
 def test_node_that_is_not_named_still_waits_after_a_move(paths, monkeypatch):
-    monkeypatch.setattr(reordering, "NAMED_NODES", 0)
+    monkeypatch.setattr(reordering, "MAX_NAMED_NODES", 0)
     paths.share("both")
     paths.publish(1)
     paths.stalled.add(1)
@@ -249,7 +249,7 @@ def test_wait_for_copies_that_never_come_is_bounded_and_the_loss_is_told(paths, 
         monkeypatch.setattr(topic_ingress, "_MAX_REORDERED_BYTES", 1)
     elif bound == "link":
         paths.connect("b", "a", losses=1)
-    paths.advance({"time": MISSING_S, "bytes": 1.0, "link": RECOVERY_S}[bound])
+    paths.advance({"time": COPY_TIMEOUT_S, "bytes": 1.0, "link": RECOVERY_S}[bound])
     assert kinds(paths.far) == [Publish, Slow]
 
 
@@ -434,13 +434,13 @@ def test_nothing_is_lost_or_doubled_however_paths_move_and_overtake_each_other(s
             paths.path = path  # a link knows it before the gateway
         elif paths.under_way[path]:
             paths.pass_one(path)
-        paths.advance(MOVED_S / 400)
+        paths.advance(MOVED_TIMEOUT_S / 400)
     paths.move(paths.path)
     paths.resume(paths.path)
     assert paths.received() == list(range(count))
     for path in range(3):
         paths.resume(path)
-    paths.advance(MISSING_S)
+    paths.advance(COPY_TIMEOUT_S)
     assert paths.received() == []
 
 
@@ -523,7 +523,7 @@ def test_publication_that_has_come_as_a_copy_does_not_come_again_by_the_next_ing
     paths.connect("a", "b", gateways={"gateway:2": 1})
     paths.advance(1.0)
     paths.resume(0)
-    paths.advance(MOVED_S)
+    paths.advance(MOVED_TIMEOUT_S)
     assert paths.received() == []
 
 
@@ -583,7 +583,7 @@ def test_ingress_that_returns_does_not_wait_for_what_another_one_has_delivered()
     paths = two_gateways()
     enter_at(paths, "gateway:2")
     paths.publish(1)
-    paths.advance(MOVED_S)
+    paths.advance(MOVED_TIMEOUT_S)
     enter_at(paths, "gateway:1")
     paths["b"].switches[0].mesh_ingress.ingress_changed(paths["b"].now)
     paths.far.frames()
@@ -639,7 +639,7 @@ def test_late_moved_lowers_nothing_and_originals_renew_the_wait():
     waiting.moved(3, 0.0)
     waiting.moved(2, 0.0)
     waiting.receive(2, 1, b"", 5.0, is_copy=False)
-    assert waiting.until == 5.0 + MISSING_S
+    assert waiting.until == 5.0 + COPY_TIMEOUT_S
 
 
 # --- every path stalls

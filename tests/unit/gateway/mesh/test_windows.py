@@ -32,38 +32,38 @@ class TestWindow:
 
     def test_window_is_filled_by_the_unacknowledged_and_the_waiting_bytes(self):
         lane = pinged(WINDOW_BYTES)
-        assert not lane.has_room()
-        lane.confirm(10)
-        assert (lane.has_room(9), lane.has_room(10)) == (True, False)
+        assert not lane.accepts()
+        lane.acknowledge(10)
+        assert (lane.accepts(9), lane.accepts(10)) == (True, False)
 
     def test_late_pong_does_not_narrow_the_window(self):
         lane = pinged(WINDOW_BYTES + 10)
-        lane.confirm(20)
-        lane.confirm(10)
-        assert lane.has_room()
+        lane.acknowledge(20)
+        lane.acknowledge(10)
+        assert lane.accepts()
 
     def test_pong_acknowledges_no_bytes_that_were_not_sent(self):
         lane = pinged(10)
-        lane.confirm(100 * WINDOW_BYTES)
+        lane.acknowledge(100 * WINDOW_BYTES)
         lane.sent += WINDOW_BYTES
-        assert not lane.has_room()
+        assert not lane.accepts()
 
     def test_full_window_repeats_its_ping_each_second(self):
         lane = pinged(WINDOW_BYTES)
-        lane.confirm(0)
+        lane.acknowledge(0)
         assert [now for now in (0.5, 1.0, 1.5, 2.0) if lane.take_ping(now)] == [1.0, 2.0]
-        assert not lane.has_room()
+        assert not lane.accepts()
 
     def test_gateway_that_has_never_answered_has_no_window_until_it_answers_a_rare_ping(self):
         lane = pinged(WINDOW_BYTES)
         assert not lane.take_ping(1.0)
-        assert lane.has_room()
+        assert lane.accepts()
         lane.sent += 15 * MIB
         assert not lane.take_ping(2.0)
         lane.sent += MIB
         assert lane.take_ping(2.0)
-        lane.confirm(WINDOW_BYTES)
-        assert not lane.has_room()
+        lane.acknowledge(WINDOW_BYTES)
+        assert not lane.accepts()
 
 
 class TestLanes:
@@ -75,7 +75,7 @@ class TestLanes:
         sender = LoneSender()
         sender.call(1)
         for ping in sender.sent(Ping):
-            sender.mesh.confirmed(sender.gateway(), ping.number)
+            sender.mesh.receive_pong(sender.gateway(), ping.number)
         return sender
 
     def test_first_frame_is_followed_by_a_ping_in_each_lane_that_counts_the_bytes_of_that_lane(self):
@@ -90,7 +90,7 @@ class TestLanes:
         sender.overflow(*range(in_flight + 1), size=size)
         forwards = sender.take()
         assert len(headers_of(Result, forwards)) == in_flight
-        sender.mesh.confirmed(sender.gateway(), headers_of(Ping, forwards)[-1].number)
+        sender.mesh.receive_pong(sender.gateway(), headers_of(Ping, forwards)[-1].number)
         assert sender.sent(Result) == [Result(in_flight, 1)]
 
     def test_new_results_are_admitted_to_the_outbox_only_while_the_window_is_open(self, sender):
@@ -98,7 +98,7 @@ class TestLanes:
         sender.call(2, 3, 4, 5, size=RUN_BYTES)
         pings = sender.sent(Ping)
         assert (len(pings), outbox.result_limit_bytes) == (2, 0)
-        sender.mesh.confirmed(sender.gateway(), pings[-1].number)
+        sender.mesh.receive_pong(sender.gateway(), pings[-1].number)
         assert outbox.result_limit_bytes > 0
 
     def test_lost_pong_is_asked_for_again(self, sender):
@@ -106,7 +106,7 @@ class TestLanes:
         sender.take()
         sender.advance(1.0)
         (ping,) = sender.sent(Ping)
-        sender.mesh.confirmed(sender.gateway(), ping.number)
+        sender.mesh.receive_pong(sender.gateway(), ping.number)
         assert sender.sent(Result) == [Result(4, 1)]
 
     def test_ingress_gets_no_pings_and_has_no_window(self, sender):

@@ -83,10 +83,10 @@ def test_a_result_overtakes_nothing_in_the_outbox_of_its_caller(mesh, ends):
 def test_a_result_waits_while_the_link_is_congested(mesh, ends):
     caller, serves = ends
     caller.send(Call(2, "f", 1))
-    serves.switch.mesh.congested(LINK, "a", True, INTERACTIVE)
+    serves.switch.mesh.set_congested(LINK, "a", True, INTERACTIVE)
     serves.send(Result(serves.only()[0].call, 1))
     assert caller.headers() == []
-    serves.switch.mesh.congested(LINK, "a", False, INTERACTIVE)
+    serves.switch.mesh.set_congested(LINK, "a", False, INTERACTIVE)
     mesh.settle()
     assert caller.headers() == [Result(2, 1)]
 
@@ -98,7 +98,7 @@ def test_frames_that_leave_at_once_count_for_the_window_and_in_the_figures(mesh,
     for number in range(2, 202):
         caller.send(Call(number, "f", 1), bytes(1_000))
         serves.send(Result(serves.only()[0].call, 1))
-    outbox = caller.switch.peers[caller.switch.mesh.gateway_of("b")].far_outbox
+    outbox = caller.switch.peers[caller.switch.mesh.gateway_of("b")].remote_outbox
     assert outbox.windows[0].sent > 200_000 > RUN_BYTES > outbox.unchecked_bytes > 0
     assert caller.session.statistics().sent_messages == sent_messages + 200
 
@@ -125,6 +125,6 @@ def test_a_short_result_overtakes_none_that_waits_in_the_overflow(mesh, ends):
 def test_a_call_waits_while_gateways_have_turns_at_the_link(mesh, ends):
     caller, _ = ends
     egress = caller.switch.mesh
-    egress.ready(caller.switch.peers[egress.gateway_of("b")])
+    egress.schedule(caller.switch.peers[egress.gateway_of("b")])
     read(caller, Call(2, "f", 1))
     assert not mesh.at_once
