@@ -20,7 +20,7 @@ QUICK = (
     "page of changes ends within a write",
     "dropped changes leave no trace",
 )
-SEEDS_A_BUG = 200
+SEEDS_A_BUG = 400  # The search ends at the first seed that shows the bug. The rarest one needs about 200.
 LOSSES = (0.02, 0.15)
 # Some mistakes, such as the campaign of a newcomer, show in only one run of six. So CI needs a few dozen seeds.
 CI_RUNS = [(loss, seed) for loss in LOSSES for seed in range(4)] + [(LOSSES[seed % 2], seed) for seed in range(4, 34)]
