@@ -52,6 +52,7 @@ class Host:
 
     Attributes:
         sent: the messages that the actor has sent.
+        outboxes: the queued bytes for each address.
         ends: for each end of the actor, its exception or None.
     """
 
@@ -63,6 +64,7 @@ class Host:
         self.mailboxes = {}
         self.local = SimpleNamespace(batches_lost=0)
         self.sent = []
+        self.outboxes = {}
         self.ends = []
         self.mailbox = actor._mailbox = ActorMailbox(actor, self, 1, self)
 
@@ -70,10 +72,17 @@ class Host:
         self.sent.append(message)
         return True
 
+    def queues(self):
+        return self.outboxes
+
     def ended(self, mailbox, error):
         self.ends.append(error)
 
     async def start(self):
         """Send Start, and let `on_start` run until it returns or waits."""
-        self.mailbox.receive(Start("probe", "n1", 1, msgspec.msgpack.encode({})), "supervisor")
+        await self.deliver(Start("probe", "n1", 1, msgspec.msgpack.encode({})))
+
+    async def deliver(self, message):
+        """Deliver a message of the supervisor, and let a task that it starts take its first step."""
+        self.mailbox.receive(message, "supervisor")
         await asyncio.sleep(0)
