@@ -27,7 +27,10 @@ class CopyParameters(msgspec.Struct, frozen=True):
     remote_node: The other node.
     local_path, remote_path: A file or folder within `files` of its node.
     overwrite: Replace files that exist.
-    perms, outward_links, exclude, dry_run: The option of this name in `/majula/v1/transfers`.
+    perms: Copy modes exactly, also to files that the target has already.
+    outward_links: Let a download make symbolic links that point out of the copy.
+    exclude: The patterns of files and folders to leave out, such as `*.log` or `/build/`.
+    dry_run: Change nothing, and report `changes`.
     transfer_id: The `id` of the transfer, as in `/majula/v1/transfers`.
     """
 

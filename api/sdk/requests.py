@@ -144,7 +144,7 @@ class Requests(Session):
 
         Args:
             name: A name such as `client.connected`, or a pattern such as `client.*`. By default, all events are listed.
-            after: List only events with a higher number.
+            after: List the first events that have a higher number. By default, the newest events are listed.
             limit: The maximum number of events.
             node: The node of the mesh that answers. By default, this client's node.
             timeout_s: The seconds to wait for the answer.

@@ -193,7 +193,7 @@ class Topics(Session):
                 await self.flush()
 
     async def stop_messages(self, subscription: Subscription) -> None:
-        """Return when no further message comes for the subscription; those that are under way still come."""
+        """Return when no further message comes for the subscription. Those in flight still come."""
         wanted = (subscription.topic, subscription.pattern, subscription.queue)
         same = self._interests.same(*wanted)
         if subscription in same and all(one.is_draining for one in same):

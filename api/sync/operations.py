@@ -623,7 +623,7 @@ class Operations(Requests):
 
         Args:
             to: The node whose clients get the scopes. `*` matches any text.
-            scopes: The scopes, written like those of tokens. The node keeps its other scopes.
+            scopes: The scopes, written like those of tokens. Other scopes are not affected.
             remove: Withdraw these scopes.
             dry_run: Show the result, and change nothing.
             node: The node of the mesh that answers. By default, this client's node.
@@ -652,7 +652,7 @@ class Operations(Requests):
 
         Args:
             to: The node that is denied the scopes. `*` matches any text.
-            scopes: The scopes, written like those of tokens. The node keeps its other scopes.
+            scopes: The scopes, written like those of tokens. Other scopes are not affected.
             remove: Lift these denials.
             dry_run: Show the result, and change nothing.
             node: The node of the mesh that answers. By default, this client's node.

@@ -425,7 +425,7 @@ majula_servers:
 ##     Whether files may be copied into it. Type: `true`, `false`.
 #    write: true
 ##     Maximum total size of the files in the folder. With 0, only the disk limits it. Type: size, 0 to
-##     1.07374e+09 GiB.
+##     1073741824 GiB.
 #    limit_bytes: 0
 ##     Node ids that may use the folder. A `*` matches any text. Type: list of node id with `*`. Default: all.
 #    nodes: ["*"]
@@ -525,7 +525,7 @@ majula_servers:
 ##     them in a JetStream stream, at the servers of the section `nats`. Type: `nats`, `sqlite`.
 #    engine: "sqlite"
 ##     Maximum total size of the messages. A full queue refuses new messages. A full log drops its oldest ones.
-##     Type: size, 1 KiB to 1.04858e+06 GiB.
+##     Type: size, 1 KiB to 1048576 GiB.
 #    max_bytes: 1 GiB
 ##     Maximum age of a message. Older messages are deleted, even if they are not done. With 0, there is no
 ##     limit. Type: duration, 0 to 1000000000.

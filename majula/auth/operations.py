@@ -147,7 +147,7 @@ class AuditEntry(msgspec.Struct, frozen=True):
     """One change.
 
     who: The author of the change. It is the id of a token, a text such as `uid:1000` for the node's own user, `signal`, or
-        `file`.
+        `file`. It is empty for a client of a gateway with `auth: none`.
     what: The name of the operation.
     detail: The details of the change, without secrets.
     """

@@ -146,7 +146,8 @@ class ChannelLine(msgspec.Struct, frozen=True):
     weight: The factor for the cost of paths over the channel.
     connections: The number of connections to one peer.
     heartbeat_s: The seconds between two heartbeats.
-    dead_after_s: The seconds of silence after which a peer counts as lost.
+    dead_after_s: The seconds of silence after which a link stalls. If the file sets `dead_after_s` or `inactive_seconds`, the
+        link ends then instead.
     tls: The kind of certificate. It is `made` for one that the node has generated, `own` for one that the file names, and `off`
         without TLS.
     is_started: This field is always true.
@@ -244,7 +245,7 @@ class AllowRequest(msgspec.Struct, frozen=True):
     """A request for the operation `config.allow`.
 
     to: The node whose clients get the scopes. `*` matches any text.
-    scopes: The scopes, written like those of tokens. The node keeps its other scopes.
+    scopes: The scopes, written like those of tokens. Other scopes are not affected.
     remove: Withdraw these scopes.
     dry_run: Show the result, and change nothing.
     """
@@ -259,7 +260,7 @@ class DenyRequest(msgspec.Struct, frozen=True):
     """A request for the operation `config.deny`.
 
     to: The node that is denied the scopes. `*` matches any text.
-    scopes: The scopes, written like those of tokens. The node keeps its other scopes.
+    scopes: The scopes, written like those of tokens. Other scopes are not affected.
     remove: Lift these denials.
     dry_run: Show the result, and change nothing.
     """

@@ -317,5 +317,5 @@ def shown_bytes(value: float | None) -> str:
     """Format a size in the largest unit that divides it."""
     for unit, name in ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
         if value and value % unit == 0:
-            return f"{value // unit:g} {name}"
+            return f"{value // unit} {name}"
     return shown_number(value)

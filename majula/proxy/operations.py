@@ -241,7 +241,7 @@ class ServeRequest(SiteRequest, frozen=True):
 
     host: The host name of the site, in lower case.
     url: The URL of the service at the caller's node, in the form `http://host:port`.
-    user: The name that visitors give with the password. By default, the present name stays. The first one is `guest`.
+    user: The name that visitors give with the password. By default, the present name stays, and a new site has `guest`.
     password: The password for visitors. By default, the present password stays.
     has_exposed: Declare that the caller has exposed the service for this site. A later answer then names the service as `unused`
         when no proxy needs it.

@@ -42,7 +42,9 @@ class ConfigureRequest(msgspec.Struct, frozen=True):
     group: The name of the group.
     peers: The voting members. By default, those that the log at this node lists.
     remove: Delete the entry instead. The copy stays on disk.
-    limit_bytes, heartbeat_s, election_s: The group's setting of this name, as in the file. By default, it stays unchanged.
+    limit_bytes: The maximum total size of the group's keys and values. By default, it stays unchanged.
+    heartbeat_s: The time between heartbeats. By default, it stays unchanged.
+    election_s: The election timeout. By default, it stays unchanged.
     dry_run: Show the result, and change nothing.
     """
 

@@ -85,8 +85,8 @@ class ScanRequest(msgspec.Struct, frozen=True):
     after: List only keys that sort after this one. Use it to get the next page.
     limit: The maximum number of keys.
     local: Answer from the nearest member, which may be behind.
-    at: The revision at which to read. For a further page, pass the `at` of the first page, so that all pages are of one revision.
-        By default, the present revision is read.
+    at: The `at` of the first page, when asking for a further one. All pages are then of one revision. Other past revisions
+        cannot be read. By default, the present revision is read.
     """
 
     group: GroupName
@@ -332,7 +332,8 @@ class StatusAnswer(msgspec.Struct, frozen=True):
     identity: The identity that the group got when it was founded.
     voters: The voting members, as the member's log lists them.
     configured: The `peers` in the member's file.
-    heartbeat_s, election_s: The setting of this name in the member's file.
+    heartbeat_s: The time between heartbeats, as the member's file sets it.
+    election_s: The election timeout, as the member's file sets it.
     file_bytes: The size of the member's database.
     sync_ms: The duration of the slowest of its recent writes to disk.
     """

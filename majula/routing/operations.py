@@ -171,7 +171,7 @@ class LinkLine(msgspec.Struct, frozen=True):
 
     channel: The name of the configured channel.
     peer: The node at the other end. It is empty if no node is connected.
-    state: The state. A link is `up`, or `stalled` while nothing arrives. A channel is `listening`, `dialing`, `waiting`,
+    state: A link is `up`, or `stalled` while nothing arrives. A channel is `listening`, `dialing`, `waiting`,
         `refused`, or `covered` if another channel has a link to that node.
     address: The address of the other end, or the address at which the channel listens.
     is_dialed: Whether this side has dialed.

@@ -29,7 +29,9 @@ class RegisteredLine(msgspec.Struct, frozen=True):
     address: The address of its WebSocket.
     rtt_ms: The round trip of that WebSocket.
     relayed_bytes: The bytes that the node has sent over this connection.
-    public, nat, loss: The value of this name from the node's `netcheck`.
+    public: The node's public address, as its `netcheck` reports it.
+    nat: The kind of its NAT, as its `netcheck` reports it.
+    loss: The packet loss that its `netcheck` reports.
     version: The version of Majula that the node states.
     offers: The capabilities that the node states, such as `forward.1`.
     """

@@ -145,8 +145,8 @@ class StoreSettleRequest(StoreRequest, frozen=True):
     node: The node that must serve the request. By default, any node may.
     consumer: The consumer that fetched the messages.
     receipts: The receipts of the messages.
-    how: The report. `done` ends a job, `retry` counts a failure, `postpone` hands the job back without a failure, and `give_up`
-        makes it a dead letter. The other values renew the lease for `ack_s`.
+    how: What has become of the jobs. `done` ends a job, `retry` counts a failure, `postpone` hands the job back without a
+        failure, and `give_up` makes it a dead letter. The other values renew the lease for `ack_s`.
     delay_s: The seconds until the next delivery, after `retry` or `postpone`.
     error: The reason why the jobs failed. A dead letter keeps it.
     worker: The name of a worker. If a fetch with this name waits, it returns now.
@@ -332,7 +332,7 @@ class RetryRequest(msgspec.Struct, frozen=True):
     until that `start` is 0.
 
     name: The name of the store, or of its dead letters.
-    sequences: The sequences of the dead letters to retry. By default, all are retried.
+    sequences: The sequences of the dead letters to retry. If the list is empty or missing, all are retried.
     start: The lowest sequence to retry.
     last: The highest sequence to retry. By default, the newest at the time of the request.
     """

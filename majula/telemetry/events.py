@@ -279,7 +279,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "nats.connected": EventType("info", "The bridge is connected to NATS.", {"server": "its address"}),
     "nats.disconnected": EventType(
         "warning",
-        "The bridge has no connection to NATS, and goes on trying. Messages that were under way may be lost.",
+        "The bridge has no connection to NATS, and goes on trying. Messages that were in flight may be lost.",
         {"reason": "the reason, as text"},
     ),
     "nats.lost": EventType(

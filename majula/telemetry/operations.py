@@ -131,7 +131,7 @@ class EventsRequest(msgspec.Struct, frozen=True):
     """A request for the last events, the newest last.
 
     name: The name of an event, such as `client.connected`, or a pattern such as `client.*`. By default, all events are listed.
-    after: List only events with a higher number.
+    after: List the first events that have a higher number. By default, the newest events are listed.
     limit: The maximum number of events, up to 1,024.
     """
 

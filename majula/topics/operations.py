@@ -90,7 +90,7 @@ class TopicLine(msgspec.Struct, frozen=True):
 
     subscribers: The gateways of this node that have subscribers.
     queues: Its queue groups.
-    retained_bytes: The size of its retained value. It is 0 if the topic has no retained value.
+    retained_bytes: The bytes that its retained value takes, with overhead. It is 0 if the topic has no retained value.
     nodes: The other nodes that have subscribers.
     """
 

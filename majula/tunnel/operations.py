@@ -220,7 +220,7 @@ class Origin(msgspec.Struct, frozen=True, order=True):
     """The origin of a connection to a service.
 
     node: The node whose tunnel has a connection to the service.
-    target: The target that this node asked for.
+    target: The target that `node` asked for.
     address: The IP address that was dialled.
     """
 
@@ -233,7 +233,7 @@ class OriginsAnswer(msgspec.Struct, frozen=True):
     """The origins of the open connections to a port.
 
     origins: The origins. Each is listed once, however many connections it has.
-    node: The node that has dialled these connections. It is empty if that node has no tunnels.
+    node: The answering node, which has dialled these connections. It is empty if it has no tunnels.
     """
 
     origins: tuple[Origin, ...]

@@ -61,7 +61,7 @@ _SERVER_HEAD = """\
 _CHANGES = """\
 ## Changes while it runs
 
-The table shows whether a changed key is applied while the node runs, or needs a restart. A key that is not listed behaves like
+The table shows whether a changed key is applied without a restart, or needs one. A key that is not listed behaves like
 the nearest listed key that encloses it. See [Configure a node](../guides/configuration.md).
 """
 

@@ -161,7 +161,7 @@ def _type(document: dict[str, Any], schema: dict[str, Any]) -> str:
     else:
         kind = schema.get("type", "any JSON")
     if "minimum" in schema and "maximum" in schema and schema["maximum"] < 1 << 40:
-        kind += f", {schema['minimum']:,} to {schema['maximum']:,}"
+        kind += f", {schema['minimum']:,.16g} to {schema['maximum']:,.16g}"
     default = schema.get("default")
     return kind + (f" (`{json.dumps(default)}`)" if default not in (None, "", [], {}) else "")
 

@@ -67,7 +67,7 @@ export class InternalError extends OwnError {}
 export class NotBuilt extends OwnError {}
 /** The same request may succeed later. */
 export class NotNow extends MajulaError {
-  /** When a later attempt may succeed; 0: unknown. */
+  /** The time after which another attempt may succeed. It is 0 if that is unknown. */
   readonly retryAfterMs: number;
 }
 /** A queue on the path of the request is full; send it again later. */

@@ -35,7 +35,7 @@ export function encodeUser(user: string): string;
  */
 export function decodeUser(level: string): string;
 
-/** The user in a client id of the form `ISSUER.USER.*`, such as a `source`. Null: the id is not that of a user of this issuer. */
+/** The user in a client id of the form `ISSUER.USER.*`, such as a `source`. It is null if the id is not of this issuer's users. */
 export function userOf(clientId: string, issuer: string): string | null;
 
 export interface ConnectOptions {
@@ -85,7 +85,7 @@ export interface State {
   readonly retryInMs: number;
   /** For `slow`: dropped messages. For `disconnected` and `closed`: own publications that the gateway may not have read. */
   readonly dropped: number;
-  /** For `slow`: the subscription whose queue was full. Empty: the gateway dropped the messages. */
+  /** For `slow`: the subscription whose queue was full. It is empty if the gateway dropped the messages. */
   readonly topic: string;
   /**
    * For `slow`: the messages were lost on the way from another node, and this program was not too slow. Their topics are not
@@ -116,7 +116,7 @@ export interface Client extends AsyncDisposable {
 
   /**
    * Publishes a message to all subscribers of a topic, at most once each, in order. Without a connection it is buffered.
-   * The promise waits while much is under way, so a loop that awaits it goes at the speed of the gateway.
+   * The promise waits under backpressure, so a loop that awaits it goes at the speed of the gateway.
    * Without `ack`, a refusal by the gateway, such as a missing scope, goes to `onError`: one a second at most.
    *
    * @throws Overloaded: `bufferBytes` are used; the message was not sent.

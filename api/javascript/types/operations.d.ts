@@ -502,7 +502,7 @@ interface Operations {
     readonly request: {
       /** The node whose clients get the scopes. `*` matches any text. */
       readonly to: string;
-      /** The scopes, written like those of tokens. The node keeps its other scopes. */
+      /** The scopes, written like those of tokens. Other scopes are not affected. */
       readonly scopes: readonly string[];
       /** Withdraw these scopes. */
       readonly remove?: boolean;
@@ -519,7 +519,7 @@ interface Operations {
     readonly request: {
       /** The node that is denied the scopes. `*` matches any text. */
       readonly to: string;
-      /** The scopes, written like those of tokens. The node keeps its other scopes. */
+      /** The scopes, written like those of tokens. Other scopes are not affected. */
       readonly scopes: readonly string[];
       /** Lift these denials. */
       readonly remove?: boolean;
@@ -841,7 +841,7 @@ interface Operations {
     readonly request: {
       /** The URL of the service at the caller's node, in the form `http://host:port`. */
       readonly url: string;
-      /** The name that visitors give with the password. By default, the present name stays. The first one is `guest`. */
+      /** The name that visitors give with the password. By default, the present name stays, and a new site has `guest`. */
       readonly user?: string;
       /** The password for visitors. By default, the present password stays. */
       readonly password?: string;
@@ -962,8 +962,8 @@ interface Operations {
       /** Answer from the nearest member, which may be behind. */
       readonly local?: boolean;
       /**
-       * The revision at which to read. For a further page, pass the `at` of the first page, so that all pages are of one
-       * revision. By default, the present revision is read.
+       * The `at` of the first page, when asking for a further one. All pages are then of one revision. Other past
+       * revisions cannot be read. By default, the present revision is read.
        */
       readonly at?: number;
     };
@@ -1088,11 +1088,11 @@ interface Operations {
       readonly peers?: readonly string[];
       /** Delete the entry instead. The copy stays on disk. */
       readonly remove?: boolean;
-      /** The group's setting of this name, as in the file. By default, it stays unchanged. */
+      /** The maximum total size of the group's keys and values. By default, it stays unchanged. */
       readonly limit_bytes?: number | null;
-      /** The group's setting of this name, as in the file. By default, it stays unchanged. */
+      /** The time between heartbeats. By default, it stays unchanged. */
       readonly heartbeat_s?: number | null;
-      /** The group's setting of this name, as in the file. By default, it stays unchanged. */
+      /** The election timeout. By default, it stays unchanged. */
       readonly election_s?: number | null;
       /** Show the result, and change nothing. */
       readonly dry_run?: boolean;
@@ -1296,7 +1296,7 @@ interface Operations {
     readonly request: {
       /** The name of the store, or of its dead letters. */
       readonly name: string;
-      /** The sequences of the dead letters to retry. By default, all are retried. */
+      /** The sequences of the dead letters to retry. If the list is empty or missing, all are retried. */
       readonly sequences?: readonly number[];
       /** The lowest sequence to retry. Default: 1. */
       readonly start?: number;
@@ -1382,7 +1382,7 @@ interface Operations {
        * listed.
        */
       readonly name?: string;
-      /** List only events with a higher number. */
+      /** List the first events that have a higher number. By default, the newest events are listed. */
       readonly after?: number;
       /** The maximum number of events, up to 1,024. Default: 256. */
       readonly limit?: number;
@@ -1479,7 +1479,7 @@ interface AuditEntry {
   readonly at: string;
   /**
    * The author of the change. It is the id of a token, a text such as `uid:1000` for the node's own user, `signal`,
-   * or `file`.
+   * or `file`. It is empty for a client of a gateway with `auth: none`.
    */
   readonly who: string;
   /** The name of the operation. */
@@ -1612,7 +1612,10 @@ interface ChannelLine {
   readonly connections: number;
   /** The seconds between two heartbeats. */
   readonly heartbeat_s: number;
-  /** The seconds of silence after which a peer counts as lost. */
+  /**
+   * The seconds of silence after which a link stalls. If the file sets `dead_after_s` or `inactive_seconds`, the
+   * link ends then instead.
+   */
   readonly dead_after_s: number;
   /**
    * The kind of certificate. It is `made` for one that the node has generated, `own` for one that the file names,
@@ -1958,8 +1961,8 @@ interface LinkLine {
   /** The node at the other end. It is empty if no node is connected. */
   readonly peer: string;
   /**
-   * The state. A link is `up`, or `stalled` while nothing arrives. A channel is `listening`, `dialing`, `waiting`,
-   * `refused`, or `covered` if another channel has a link to that node.
+   * A link is `up`, or `stalled` while nothing arrives. A channel is `listening`, `dialing`, `waiting`, `refused`,
+   * or `covered` if another channel has a link to that node.
    */
   readonly state: string;
   /** The address of the other end, or the address at which the channel listens. */
@@ -2244,7 +2247,7 @@ interface OmissionLine {
 interface Origin {
   /** The node whose tunnel has a connection to the service. */
   readonly node: string;
-  /** The target that this node asked for. */
+  /** The target that `node` asked for. */
   readonly target: string;
   /** The IP address that was dialled. */
   readonly address: string;
@@ -2253,7 +2256,7 @@ interface Origin {
 interface OriginsAnswer {
   /** The origins. Each is listed once, however many connections it has. */
   readonly origins: readonly Origin[];
-  /** The node that has dialled these connections. It is empty if that node has no tunnels. */
+  /** The answering node, which has dialled these connections. It is empty if it has no tunnels. */
   readonly node: string;
 }
 /**
@@ -2450,9 +2453,9 @@ interface RaftStatusAnswer {
   readonly voters: readonly string[];
   /** The `peers` in the member's file. */
   readonly configured: readonly string[];
-  /** The setting of this name in the member's file. */
+  /** The time between heartbeats, as the member's file sets it. */
   readonly heartbeat_s: number;
-  /** The setting of this name in the member's file. */
+  /** The election timeout, as the member's file sets it. */
   readonly election_s: number;
   /** The size of the member's database. */
   readonly file_bytes: number;
@@ -2481,13 +2484,13 @@ interface RegisteredLine {
   readonly since: string;
   /** The address of its WebSocket. */
   readonly address: string;
-  /** The value of this name from the node's `netcheck`. */
+  /** The node's public address, as its `netcheck` reports it. */
   readonly public: string;
-  /** The value of this name from the node's `netcheck`. */
+  /** The kind of its NAT, as its `netcheck` reports it. */
   readonly nat: string;
   /** The round trip of that WebSocket. */
   readonly rtt_ms: number;
-  /** The value of this name from the node's `netcheck`. */
+  /** The packet loss that its `netcheck` reports. */
   readonly loss: number;
   /** The bytes that the node has sent over this connection. */
   readonly relayed_bytes: number;
@@ -2891,7 +2894,7 @@ interface TopicLine {
   readonly subscribers: readonly string[];
   /** Its queue groups. */
   readonly queues: readonly string[];
-  /** The size of its retained value. It is 0 if the topic has no retained value. */
+  /** The bytes that its retained value takes, with overhead. It is 0 if the topic has no retained value. */
   readonly retained_bytes: number;
   /** The other nodes that have subscribers. */
   readonly nodes: readonly string[];

@@ -49,17 +49,17 @@ export interface ReadOptions extends WaitOptions {
 }
 
 export interface WriteOptions extends WaitOptions {
-  /** Write only if the key has this revision; 0: only if it does not exist. */
+  /** Write only if the key has this revision. With 0, write only if the key does not exist. */
   expected?: number | undefined;
 }
 
 export interface PutOptions extends WriteOptions {
-  /** Delete the key so long after this write, 100 at least. Default: never. */
+  /** Delete the key this many milliseconds after this write, 100 at least. By default, it never expires. */
   ttlMs?: number | undefined;
 }
 
 export interface WatchOptions {
-  /** False: begin with the next change. */
+  /** With false, begin with the next change. */
   present?: boolean | undefined;
   /** Begin with the first change after this revision, in place of the present values, and leave none out. */
   after?: number | undefined;
@@ -70,13 +70,13 @@ export interface WatchOptions {
 export interface FoundValue<T = any> {
   /** Null if the key does not exist. */
   readonly value: T | null;
-  /** Of the write that set it; 0: the key does not exist. */
+  /** The revision of the write that set the value. It is 0 if the key does not exist. */
   readonly revision: number;
   /** The last write that the answering member has applied. */
   readonly at: number;
   /** With `local`: how long ago the member's copy was last current. */
   readonly ageMs: number;
-  /** The TTL that the key was put with; null: it does not expire. */
+  /** The TTL that the key was put with. It is null if the key does not expire. */
   readonly ttlMs: number | null;
   /** What is left of it, as the member estimates. */
   readonly leftMs: number | null;
@@ -91,7 +91,7 @@ export interface Written {
 export interface KeyValue<T = any> {
   readonly key: string;
   readonly value: T;
-  /** Of the write that set it. */
+  /** The revision of the write that set the value. */
   readonly revision: number;
 }
 

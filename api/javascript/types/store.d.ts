@@ -173,7 +173,7 @@ export interface CreateStoreOptions extends WaitOptions {
   maxAgeMs?: number | undefined;
   /** A message is delivered again if its worker is silent for so long. Default: 30,000. */
   ackMs?: number | undefined;
-  /** Failures before a message is a dead letter; 0: no limit. Default: 5. */
+  /** The number of failures that make a message a dead letter. With 0, there is no limit. Default: 5. */
   attempts?: number | undefined;
   /** Copies in JetStream. Default: 3. */
   replicas?: number | undefined;
