@@ -219,7 +219,8 @@ class RaftGroupActor(MajulaActor):
     def on_timer(self, now: float) -> None:
         if self._member is not None:
             self._member.on_timer(now)
-        self._transport.on_timer(now)
+        # The member has sent its messages at later times, and the time of the transport must not go back.
+        self._transport.on_timer(max(now, self.loop.time()))
 
     def on_wake(self, slept_s: float) -> None:
         if self._member is not None:
