@@ -101,7 +101,7 @@ class MajulaActor(Actor):
         """Handle the deadline that was given to `arm`. `now` is the time of the loop, and never earlier than that deadline."""
 
     def on_deadline(self, deadline: float) -> None:
-        """Call `on_timer`. Override this only to get the deadline itself, for example to compare it with another clock."""
+        """Call `on_timer`. An override replaces that call, and gets the deadline itself, for example for another clock."""
         # The loop may fire a clock tick early. A core that saw a time before its deadline would do nothing, and ask again.
         self.on_timer(max(deadline, self.loop.time()))
 
@@ -300,7 +300,10 @@ class MajulaActor(Actor):
         return self._mailbox.spawn(coroutine, name)
 
     def arm(self, deadline: float | None) -> None:
-        """Call `on_timer` once at this loop time. This replaces the former deadline; `inf` or None only cancels it."""
+        """Call `on_timer` once when `self.loop.time()` reaches the deadline, even if `on_start` has not returned yet.
+
+        This replaces the former deadline. `inf` or None only cancels it.
+        """
         if deadline is None:
             deadline = inf
         self._mailbox.arm(deadline)

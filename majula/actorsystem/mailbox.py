@@ -131,7 +131,8 @@ class ActorMailbox:
         self.replies = Replies(self)
         self.operations = OperationServer(self)
 
-        # The mailbox handles these messages itself, also before the actor runs. `Replies` adds the types of replies.
+        # The mailbox handles these messages itself, and `Replies` adds the types of replies. Only Settings, OperationRequest and
+        # Withdraw wait until the actor runs.
         self.immediate: dict[type[Message], Callable[[Any, Address], None]] = {
             Start: self._start,
             Roles: self._apply_registry,

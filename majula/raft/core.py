@@ -388,7 +388,7 @@ class RaftCore:
         if not self._member.is_founded:
             # A founding with the former peers must not go on, whether this member leads it already or still waits for its disk.
             self._end_leadership(now)
-            self._elections.heard(now)
+            self._elections.cancel(now)
         self._member.configured = peers
 
     def set_split(self, is_split: bool, now: float) -> None:
@@ -400,7 +400,7 @@ class RaftCore:
         self.is_split = is_split
         if is_split:
             self._end_leadership(now)
-            self._elections.heard(now)  # A vote that arrives after the silence must not make this member the leader.
+            self._elections.cancel(now)  # A vote that arrives after the silence must not make this member the leader.
             # The search for a leader begins anew after the silence, because the answers will be outdated by then.
             self._founding.end()
             self._seeks_since = None
@@ -429,7 +429,7 @@ class RaftCore:
         elif node == member.leader and (not life or life != former_life):
             # Majula's own rule: a leader that is gone or has restarted leads no more, so nobody waits for the election timeout.
             member.leader = ""
-            self._elections.soon(now)
+            self._elections.start_soon(now)
 
         # The founding needs the answer of every member, and this may be the last one.
         if life and not member.is_founded:
@@ -482,7 +482,7 @@ class RaftCore:
             if self._may_lead:
                 self._elections.begin(now)
             else:
-                self._elections.wait(now)
+                self._elections.restart_timer(now)
 
         # Majula's own rule: a member without a leader says hello. That founds a group, finds a leader, or explains why not.
         if not member.leader and now >= self._hello_at:
@@ -525,7 +525,7 @@ class RaftCore:
             self._superseded = range(self._member.applied + 1, self._member.log.last_index + 1)
             self._leader = None
             # The election timer did not run during the leadership, so its deadline may have passed.
-            self._elections.wait(now)
+            self._elections.restart_timer(now)
         self._member.leader = ""
 
     # --- messages
@@ -574,7 +574,7 @@ class RaftCore:
         if isinstance(message, Append) and message.group and not member.is_bound:
             # If this member is ahead, it was restored from a backup beside that group. Only the operator can choose between them.
             return message.commit >= member.commit
-        # A member with an empty disk knows no group yet, and answers all the same.
+        # A member with an empty disk knows no group yet, so its answers name none. It counts for no majority.
         return message.group == 0 and isinstance(message, AppendAnswer | Vote)
 
     def _meet_later_term(self, node: str, message: AnyMessage, now: float) -> bool:
@@ -618,7 +618,7 @@ class RaftCore:
 
     def _vote(self, node: str, message: Vote, now: float) -> None:
         # A candidate with the votes of a majority leads (paper §5.2).
-        if self._leader is None and self._elections.counts(node, message, now):
+        if self._leader is None and self._elections.count_vote(node, message, now):
             self._follow(self._member.me)
             self._leader = Leader(self._member, self._timing, now)
 
@@ -687,7 +687,7 @@ class RaftCore:
             return False
 
         # An election in progress must end, because its request describes a log that is about to be replaced.
-        self._elections.heard(now)
+        self._elections.cancel(now)
         return True
 
     def installed(self, snapshot: SnapshotHeader, now: float) -> None:
@@ -753,7 +753,8 @@ class RaftCore:
         self._lost = []
         self._superseded = range(0)
 
-        # An entry leaves the log only when it is applied and written, and no member will need it after a snapshot (paper §7).
+        # An entry leaves the log only when it is applied and written (paper §7). Unless the log is very long, it also stays
+        # while a member will need it after a snapshot.
         oldest_snapshot = inf
         if leader is not None:
             oldest_snapshot = leader.oldest_snapshot

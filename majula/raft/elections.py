@@ -49,11 +49,11 @@ class Elections:
 
         # The only voter of a group has no leader to wait for.
         if member.quorum > 1:
-            self.wait(now)
+            self.restart_timer(now)
 
     # --- the election timer
 
-    def wait(self, now: float) -> None:
+    def restart_timer(self, now: float) -> None:
         """Restart the election timer. The timeout is random, so that members rarely campaign together (paper §5.2)."""
         self._was_late = False
         self.deadline = now + self._timing.election_s * (1 + self._random.random())
@@ -63,7 +63,7 @@ class Elections:
 
         Without that time, members with slow disks would interrupt every election.
         """
-        self.wait(now + 2 * self._member.syncs.shortest_s)
+        self.restart_timer(now + 2 * self._member.syncs.shortest_s)
 
     def is_due(self, now: float) -> bool:
         """Whether it is time to look for another leader."""
@@ -75,7 +75,7 @@ class Elections:
             self.deadline = now + self._timing.heartbeat_s
         return now >= self.deadline
 
-    def soon(self, now: float) -> None:
+    def start_soon(self, now: float) -> None:
         """Bring the deadline forward, because there is no leader. This is Majula's own rule: Raft waits for the timeout."""
         backoff_s = SOON_S * 2 ** min(self._attempts, _MAX_DOUBLINGS)
         max_delay_s = min(backoff_s, self._timing.election_s)
@@ -86,7 +86,11 @@ class Elections:
         self._heard_at = now
         self._attempts = 0
         self._asked = None
-        self.wait(now)
+        self.restart_timer(now)
+
+    def cancel(self, now: float) -> None:
+        """End an election in progress, and wait for a whole timeout, as if a leader had been heard."""
+        self.heard(now)
 
     def hears_leader(self, now: float) -> bool:
         """Whether this member leads, or has heard its leader within the shortest election timeout (thesis §4.2.3)."""
@@ -98,14 +102,14 @@ class Elections:
     # --- as a candidate
 
     def begin(self, now: float) -> None:
-        """Begin a pre-vote (thesis §9.6). If a majority grants it, `counts` begins the election."""
+        """Begin a pre-vote (thesis §9.6). If a majority grants it, `count_vote` begins the election."""
         member = self._member
         if member.quorum == 1:
             # The only voter would get no answer, and only an answer ends a pre-vote.
             self.campaign(now)
             return
 
-        self.wait(now)
+        self.restart_timer(now)
         self._attempts += 1
         if self._attempts <= _QUICK_ATTEMPTS:
             self.deadline = now + self._timing.heartbeat_s * (1 + self._random.random()) / 2
@@ -133,7 +137,7 @@ class Elections:
     def found(self, members: Members, term: int, now: float) -> None:
         """Begin the first term of a group, whose first entry lists its members. This is Majula's own; see `founding`."""
         member = self._member
-        self.wait(now)
+        self.restart_timer(now)
         member.enter(term)
 
         # The log may still have the entry of an abandoned founding.
@@ -146,7 +150,7 @@ class Elections:
         self._granted.update(member.others)
         self._vote_for_itself()
 
-    def counts(self, node: str, message: Vote, now: float) -> bool:
+    def count_vote(self, node: str, message: Vote, now: float) -> bool:
         """Count the answer to a request. Returns whether this member has won the election."""
         member = self._member
         asked = self._asked
@@ -165,7 +169,7 @@ class Elections:
         elif self._is_lost():
             # Majula's own rule: Raft would wait for the timeout before it tries again.
             self._asked = None
-            self.soon(now)
+            self.start_soon(now)
         return False
 
     def _is_current(self, request: VoteRequest) -> bool:
@@ -209,8 +213,8 @@ class Elections:
     def answer(self, node: str, request: VoteRequest, now: float) -> None:
         """Answer a RequestVote of this group. If the candidate has begun a later term, the core has already entered it.
 
-        Learners and newcomers answer too (thesis §4.1). The entry that lists them may not have arrived yet, and the candidate
-        knows whose votes count.
+        Learners and newcomers answer too, once they know the group (thesis §4.1). The entry that lists them may not have arrived
+        yet, and the candidate knows whose votes count.
         """
         log = self._member.log
         # The election restriction (paper §5.4.1): a candidate whose log is behind might lack a committed entry.
@@ -230,7 +234,7 @@ class Elections:
             self.deadline = max(self.deadline, now + 2 * SOON_S)
         elif needs_leader and not is_up_to_date and member.leader:
             # A spare (see `spares`) misses the leader first, but cannot win. So this member does not wait for its own timer.
-            self.soon(now)
+            self.start_soon(now)
         member.send(node, Vote(member.group, member.id, member.term, request.term, is_granted, is_pre_vote=True))
 
     def _answer_vote(self, node: str, request: VoteRequest, now: float, *, is_up_to_date: bool) -> None:

@@ -26,7 +26,7 @@ class Child:
         self.state: RoleState = "waiting"
         self.timer_at = inf  # The deadline of the present state.
         self.is_due = True  # The child is waiting or quarantined, and its delay is over.
-        self.is_settled = False  # The child was ready once, or was given up. It no longer delays the first start of others.
+        self.is_settled = False  # The child has been ready, quarantined or stopped, and delays no first start of others.
         self.is_changing = False  # The child stops or starts because a setting has changed.
         self.is_leaving = False  # The child is removed when it has ended.
 

@@ -248,7 +248,7 @@ class SupervisorCore:
         if self._settings.strategy == "one_for_one":
             # The children are independent after their first start, so the restart of one must not delay that of another.
             return not child.is_settled
-        # A stopped child does not return, so the later ones would wait for it forever.
+        # No restart is planned for a stopped child, so the later ones would wait for it forever.
         return child.state not in ("running", "stopped")
 
     def _create(self, child: Child, now: float) -> None:
@@ -360,7 +360,7 @@ class SupervisorCore:
         for child in self._children.values():
             child.heard_at = now
             if child.timer_at == inf:
-                continue  # A child that is killed already must not get a new timeout, which would kill it again.
+                continue  # A child whose timeout has fired must not get a new one, which would kill it again.
             if child.state == "starting":
                 child.timer_at = now + child.spec.start_s
             elif child.state == "stopping":

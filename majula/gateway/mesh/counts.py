@@ -21,7 +21,7 @@ class PublicationCounts:
     """The counts of one gateway.
 
     Args:
-        is_metered: this node pays for each packet. So a MARK goes with the next message, or alone after a minute.
+        is_metered: this node pays for each byte. So a MARK goes with the next message, or alone after a minute.
 
     Attributes:
         mark_at: when to call `take_due`.

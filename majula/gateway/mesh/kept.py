@@ -163,7 +163,7 @@ class KeptFrames:
         """Drop the oldest frames of the targets that have the most, so that a flood to one node costs the others nothing.
 
         Reachable nodes need their recent frames for the next move, so these get up to 14/16 of the limit. The frames for outages
-        share the rest of 15/16. The last sixteenth stays free, so that the next frame does not cause another eviction.
+        share what is left, up to 15/16 of the limit. The rest stays free, so that the next frame causes no further eviction.
         """
         needed = {history: self._needed_bytes(target, history) for target, history in self._histories.items()}
         first_shares = _fair_shares(needed, MAX_KEPT_BYTES * 14 // 16)

@@ -472,7 +472,7 @@ class TopicEgress:
         longest_absent = next(iter(self._absent))
         return self._outages.kept_until(longest_absent)
 
-    def under_way(self) -> bool:
+    def has_pending_frames(self) -> bool:
         """Return whether publications wait for a node whose path works."""
         nodes = self._returning | self._resending.awaited_nodes()
         for queue in self._links.neighbours():

@@ -18,5 +18,5 @@ def test_channels_that_go_while_publications_wait_for_them_leave_no_queues() -> 
     writes.publish("t", b"last")
     assert reads.messages() == [b"waits"] * 20 + [b"last"]
     (switch,) = mesh["a"].switches
-    assert not switch.mesh.under_way()
+    assert not switch.mesh.has_pending_frames()
     assert sizes_of(switch)["peers.LinkQueues.by_role"] == 1

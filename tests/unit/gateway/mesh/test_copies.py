@@ -63,14 +63,14 @@ def test_copies_do_not_stay_behind_at_a_link_that_their_nodes_have_left(change):
     fleet.is_blocked = True
     fleet.answer(7)
     fleet.egress.link_gone(LINK)
-    assert fleet.egress.under_way()
+    assert fleet.egress.has_pending_frames()
     for name in fleet.members:
         if change == "path":
             fleet.connect("a", name, link="link:other")
         else:
             fleet.cut("a", name)
     fleet.egress.take_batch("link:other", 1 << 20, fleet["a"].now)
-    assert not fleet.egress.under_way()
+    assert not fleet.egress.has_pending_frames()
 
 
 def test_further_answers_do_not_prolong_the_wait_of_copies():
@@ -189,7 +189,7 @@ def test_stopping_gateway_waits_for_its_copies(answers):
     fleet.egress.set_congested(LINK, "hub", True, TOPIC)
     fleet.move()
     fleet.answer(answers)
-    assert fleet.egress.under_way()
+    assert fleet.egress.has_pending_frames()
 
 
 @pytest.mark.parametrize("is_stalled", [False, True])

@@ -66,20 +66,20 @@ class TestCatchingUp:
         returning, present = lines.reader("b"), lines.reader("c")
         lines.leave("b")
         lines.publish(1)
-        assert not lines.switch.mesh.under_way()
+        assert not lines.switch.mesh.has_pending_frames()
         lines.connect("a", "b")
         lines.forwards()
         lines.publish(2)
         assert heard(present) == [1, 2]
         assert [header.destinations for _, forward, header, _ in lines.forwards() if forward.flags & TOPIC] == [("c",)]
-        assert lines.switch.mesh.under_way()
+        assert lines.switch.mesh.has_pending_frames()
 
         lines.advance(60.0)
         lines.down.clear()
         lines.connect("b", "a")
         lines.advance(6.0)
         assert heard(returning) == [1, 2]
-        assert not lines.switch.mesh.under_way()
+        assert not lines.switch.mesh.has_pending_frames()
 
     def test_node_that_answers_after_all_has_expired_is_told_and_served_again(self):
         lines = Lines()

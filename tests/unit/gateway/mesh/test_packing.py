@@ -57,9 +57,9 @@ class TestBatches:
         sender = LoneSender()
         for number in (1, 2):
             sender.call(number)
-            assert sender.mesh.under_way()
+            assert sender.mesh.has_pending_frames()
             assert sender.sent(Call) == [Call(number, "f")]
-            assert not sender.mesh.under_way()
+            assert not sender.mesh.has_pending_frames()
 
     @pytest.mark.parametrize(("has_ended", "expected"), [(False, [1, 2]), (True, [2])])
     def test_refused_batch_goes_first_unless_its_link_has_ended(self, has_ended, expected):

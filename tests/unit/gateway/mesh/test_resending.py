@@ -211,16 +211,16 @@ class TestAbsences:
         sender.publish()
         sender.put_row()
         sender.take()
-        assert sender.mesh.under_way()
+        assert sender.mesh.has_pending_frames()
         sender.remove_row()
-        assert not sender.mesh.under_way()
+        assert not sender.mesh.has_pending_frames()
 
     def test_stopping_gateway_does_not_wait_for_an_answer_that_leads_to_no_copies(self):
         sender = LoneSender()
         sender.mesh.request_received("b/gateway:1", sender.now)
         sender.advance(0.0)
         assert sender.sent(Moved)
-        assert not sender.mesh.under_way()
+        assert not sender.mesh.has_pending_frames()
 
     @pytest.mark.parametrize(("catch_up_s", "resends"), [(0, True), (30.0, False)])
     def test_nothing_is_kept_for_an_absent_node_that_cannot_catch_up(self, catch_up_s, resends):
