@@ -122,5 +122,5 @@ class TestLinkQueues:
 
 
 @pytest.mark.parametrize("nodes", [{"d"}, {"a", "d", "z"}, set("acdeg")])
-def test_among_finds_the_common_nodes_whichever_side_is_smaller(nodes):
+def test_common_nodes_are_found_whichever_side_is_smaller(nodes):
     assert common_nodes(("b", "d", "f", "h"), nodes) == ["d"]
