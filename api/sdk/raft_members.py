@@ -41,6 +41,8 @@ CHANGE_S = 60.0
 """The default time for a change. A new member copies all keys within it."""
 
 _PAUSE_S = 0.05
+# While the leader's answer is late, the client checks so often whether it still leads.
+_LEADER_CHECK_S = 0.5
 # A member that works learns of a change with the next heartbeat.
 _FOLLOW_S = 5.0
 
@@ -434,7 +436,18 @@ class MemberChange(GroupSteps):
         if not line.leader:
             why = next(iter(line.problems.values()), "an election is under way")
             raise Unavailable(f"the group {self._group!r} has no leader: {why}", group=self._group)
-        return await self._status(line.leader)
+
+        # A leader that has died behind a stalled link does not refuse the request, so its successor must end the wait.
+        asking = asyncio.create_task(self._status(line.leader))
+        try:
+            while True:
+                await asyncio.wait([asking], timeout=_LEADER_CHECK_S)
+                if asking.done():
+                    return asking.result()
+                if (await self._line()).leader != line.leader:
+                    raise Unavailable(f"{line.leader} no longer leads the group {self._group!r}", group=self._group)
+        finally:
+            asking.cancel()
 
     async def _status(self, node: str) -> raft.StatusAnswer:
         try:

@@ -1,12 +1,13 @@
 """A command that changes a group fails if the group is not as wanted afterwards."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
 
 from majula.api.sdk.raft_destroy import GroupDestruction
 from majula.api.sdk.raft_members import MemberChange
-from majula.errors import NoSuchNode, NotFound, PermissionDenied, Unavailable
+from majula.errors import DeadlineExceeded, NoSuchNode, NotFound, PermissionDenied, Unavailable
 from majula.raft import operations as raft
 from majula.raft.member_operations import DestroyAnswer, MembersAnswer
 from majula.routing import operations as routing
@@ -38,6 +39,30 @@ async def test_create_fails_if_the_leader_misses_a_member():
 async def test_change_fails_if_the_node_has_another_state_afterwards(method, state):
     with pytest.raises(Unavailable, match=f"b is {state}"):
         await getattr(change(state), method)("b")
+
+
+@pytest.mark.slow
+async def test_change_goes_on_at_the_next_leader_if_the_first_has_just_died_behind_a_stalled_link():
+    leaders = ["dead"]
+    abandoned = asyncio.Event()
+
+    async def ask(operation, request, *, node, timeout_s):
+        if operation is raft.LIST:
+            return raft.GroupsAnswer((raft.GroupLine("g", leaders[-1], ("a", "dead")),))
+        if node == "dead":
+            leaders.append("a")
+            try:
+                await asyncio.sleep(timeout_s)
+            finally:
+                abandoned.set()
+            raise DeadlineExceeded("the group 'g' did not answer in time")
+        if operation is raft.STATUS:
+            members = (raft.MemberLine("a", "leader"),)
+            return raft.StatusAnswer("g", node, "leader", "a", 1, 0, 0, 0, 0, "", members, voters=("a", "dead"))
+        return MembersAnswer("a", ("a", "dead"))
+
+    assert (await MemberChange("g", ask, timeout_s=60).lead("a")).leader == "a"
+    await abandoned.wait()
 
 
 def join(answers, *, listed=("g",), node="b", timeout_s=3_600):
