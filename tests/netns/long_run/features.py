@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import socket
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from contextlib import closing
 from pathlib import Path
 from random import Random
@@ -52,20 +52,36 @@ class Features:
     def __init__(self, client, machine, on_progress):
         self._client, self._machine, self._on_progress = client, machine, on_progress
         self._echoes = defaultdict(lambda: -1)
+        self._nats_echoes = deque(maxlen=100)  # the last numbers
+        self._nats_echoed_at = 0.0
         self._has_echo = asyncio.Condition()
         self._connection = None
         self._revision = 0
         self.is_hurried = False  # no use waits for a fault to meet it
 
     async def subscribe(self):
-        for topic in ("pong", "down"):
-            await self._client.subscribe(f"{topic}.{self._machine}", self._echoed)
+        await self._client.subscribe(f"pong.{self._machine}", self._echoed)
+        await self._client.subscribe(f"down.{self._machine}", self._echoed_by_nats)
 
     async def _echoed(self, message):
         if message.payload <= self._echoes[message.topic]:
             report(Broken(f"{message.topic}: {message.payload} came after {self._echoes[message.topic]}"))
+        await self._note_echo(message.topic, message.payload)
+
+    async def _echoed_by_nats(self, message):
+        """A change of the path may reorder the messages to the bridge (P62). So only the way back must keep its order."""
+        number, echoed_at = message.payload
+        if number in self._nats_echoes:
+            report(Broken(f"{message.topic}: {number} came twice"))
+        if echoed_at < self._nats_echoed_at:
+            report(Broken(f"{message.topic}: {number} came after {self._nats_echoes[-1]}, which NATS had sent later"))
+        self._nats_echoes.append(number)
+        self._nats_echoed_at = echoed_at
+        await self._note_echo(message.topic, number)
+
+    async def _note_echo(self, topic, number):
         async with self._has_echo:
-            self._echoes[message.topic] = message.payload
+            self._echoes[topic] = max(self._echoes[topic], number)
             self._has_echo.notify_all()
 
     async def _round_trip(self, there, back, number):
@@ -250,7 +266,10 @@ async def answer_at_vps(client):
         report(Found("delayed", message.payload["item"]))
 
     async def echo(message):
-        await plain.publish(message.reply or message.subject.replace("up", "down", 1), message.data)
+        if message.reply:
+            await plain.publish(message.reply, message.data)
+        else:
+            await plain.publish(message.subject.replace("up", "down", 1), b"[%b,%f]" % (message.data, time.monotonic()))
 
     async def ignore(error):
         """It reconnects."""
