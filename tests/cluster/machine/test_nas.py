@@ -68,12 +68,13 @@ def test_backup_of_a_node_with_several_processes_is_restored_into_one(tmp_path):
 
 
 def nginx_masters(node):
-    found = []
+    parents = {}
     for process in psutil.Process(node.process.pid).children(recursive=True):
         with suppress(psutil.Error):
             if " ".join(process.cmdline()).startswith("nginx: master"):
-                found.append(process.pid)
-    return found
+                parents[process.pid] = process.ppid()
+    # A worker has the title of its master for a moment after the fork.
+    return [pid for pid, parent in parents.items() if parent not in parents]
 
 
 async def test_nginx_starts_reloads_comes_back_and_stops_without_pidfd(tmp_path):
