@@ -112,6 +112,7 @@ class _Child:
             pool = ProcessPoolExecutor(1, context, inside.begin, (lifeline, stack_pipe, os.getpid()))
             self._results = vars(pool)["_result_queue"]._writer
             self.work = pool.submit(inside.load, *setup)
+        _pool_threads.add(vars(pool)["_executor_manager_thread"])
         if sys.version_info < (3, 11, 5):  # or the pool waits for ever to write a large job to a dead child (CPython's gh-94777)
             vars(pool)["_call_queue"]._reader.close()
         self._process = context.process
@@ -457,6 +458,7 @@ def _pickled(value: object, what: str) -> bytes:
 
 
 _living: WeakSet[_Child] = WeakSet()
+_pool_threads: WeakSet[threading.Thread] = WeakSet()
 _program_ends = threading.Event()
 
 
@@ -471,6 +473,11 @@ def _end_with_program() -> None:
     concurrent.futures.wait([child.work for child in ready if child.interrupt()], STOP_CLEANUP_S)
     for child in children:
         child.kill()
+
+    # Python wakes the pools next, without a lock. One that closes its pipe at that moment would cause a traceback.
+    deadline = time.monotonic() + _RETIRE_S
+    for thread in list(_pool_threads):
+        thread.join(max(0.0, deadline - time.monotonic()))
 
 
 # Functions of `atexit` run only after the pools have waited. This is where the pools register, and later ones run first.

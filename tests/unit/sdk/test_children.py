@@ -8,6 +8,7 @@ import logging
 import os
 import re
 import signal
+import subprocess
 import sys
 import traceback
 from contextlib import suppress
@@ -683,3 +684,23 @@ async def test_a_worker_fetches_ahead_only_while_jobs_are_short_and_more_wait(mo
     slots.has_backlog = True
     monkeypatch.setattr(prefetch, "_WAIT_S", 0.001)
     assert [await slots.take_slot() is None for _ in range(5)] == [False] * 4 + [True] and slots.ahead == 0
+
+
+ENDS_WITH_A_CHILD = """
+import asyncio, threading
+import concurrent.futures.process
+
+# Later functions run first. So this one runs after that of Majula, and before that of the pools.
+threading._register_atexit(lambda: print([thread.name for thread in threading.enumerate()]))
+from majula.api.sdk.children import Children
+
+children = Children(repr, None, None, count=1, timeout_s=None)
+asyncio.run(children.start())
+"""
+
+
+@pytest.mark.slow
+def test_pools_have_ended_before_python_wakes_them_at_the_end_of_the_program():
+    """Python does that without a lock, and prints a traceback if a pool closes its pipe at that moment."""
+    ended = subprocess.run([sys.executable, "-c", ENDS_WITH_A_CHILD], capture_output=True, text=True, check=True)
+    assert (ended.stdout, ended.stderr) == ("['MainThread']\n", "")
