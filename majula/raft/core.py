@@ -200,7 +200,7 @@ class RaftCore:
 
     @property
     def committed_peers(self) -> tuple[str, ...]:
-        """The nodes that vote, without a change that is under way. There are none before the founding."""
+        """The nodes that vote, without an uncommitted change. The tuple is empty before the founding."""
         if not self._member.is_founded:
             return ()
         return tuple(sorted(self._member.roster.settled.ids))

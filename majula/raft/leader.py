@@ -74,7 +74,7 @@ class Leader:
         """The index of the snapshot that is on its way to a member. That member needs the log from there on."""
 
         self._transferee = ""
-        """The member that is to take over; empty if no handover is under way."""
+        """The member that is to take over. It is empty outside a handover."""
         self._transferee_until = 0.0
         self._is_transferee_asked = False
         self._last_transferee = ""
@@ -94,7 +94,7 @@ class Leader:
 
     @property
     def is_handing_over(self) -> bool:
-        """Whether a handover is under way. The log must not grow then, or the successor might never catch up (thesis §3.10)."""
+        """Whether a handover is in progress. The log must not grow then, or the successor might never catch up (thesis §3.10)."""
         return bool(self._transferee)
 
     @property

@@ -585,7 +585,7 @@ class SupervisorCore:
             self._mode = "draining"
             self._drain = StagedDrain(self._settings.drain_stages, deadline_s, now)
         elif self._mode != "draining":
-            # The actor waits for an answer, and no drain is under way whose end would give it.
+            # The actor waits for an answer, and no drain is in progress whose end would give it.
             self._effects.append(AllDrained())
 
     def _on_drained(self, role: Role) -> None:
@@ -621,7 +621,7 @@ class SupervisorCore:
         """Add children to the takedown. `_advance_takedown` stops them."""
         # A child that is stopping because of a setting does not join, so that it delays no other child if it hangs.
         joining = [child for child in children if child.is_active]
-        # An earlier takedown may be under way, and both together must keep the start order.
+        # An earlier takedown may be in progress, and both together must keep the start order.
         self._taking_down = [child for child in self._children.values() if child in joining or child in self._taking_down]
 
     def _advance_takedown(self, now: float) -> None:

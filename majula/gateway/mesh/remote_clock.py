@@ -46,7 +46,7 @@ class RemoteClock:
         self._round_trip_s: float | None = None
 
     def observe(self, reading: float, now: float) -> None:
-        """Note a reading that may have been under way for any time."""
+        """Note a reading that may have been in flight for any time."""
         if reading > self._newest:
             self._newest = reading
             self._newest_at = now
@@ -64,7 +64,7 @@ class RemoteClock:
         """Take the offset from the answer to a CLOCK. Return whether to ask again at once, because it took unusually long."""
         self.observe(reading, now)
         if asked_at < self._answered_at:
-            return False  # It was under way together with the last answer, and may have shared its stall.
+            return False  # It was in flight together with the last answer, and may have shared its stall.
 
         # The last round trip counts as usual too. Otherwise a path that is slower than its cost would be asked for ever.
         usual_s = max(path_rtt_s, self._round_trip_s or 0.0)

@@ -75,7 +75,7 @@ class OutgoingRequests:
 
         Raises:
             NoSuchNode: the node cannot be reached.
-            Overloaded: too many requests are under way, or the queue to the node is full.
+            Overloaded: too many requests are pending, or the queue to the node is full.
         """
         ingress = self._mesh.require_ingress(node)
         if len(self._pending) >= _MAX_OUTGOING:
