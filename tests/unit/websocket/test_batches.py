@@ -19,6 +19,8 @@ DELIVERIES = [b'{"method":"SUB_RESULT","topic":"t","args":%d}' % number for numb
 APART = b"".join(map(encode_text, DELIVERIES))
 TOGETHER = encode_text(b'{"method":"BATCH","packages":[%b]}' % b",".join(DELIVERIES))
 PUBLICATION = {"method": "PUBLISH", "topic": "t", "args": 1}
+# The clients of these releases get batches without asking for them.
+BEFORE_BATCH_OPTION = ("preview", "0.1.0", "0.2.0", "0.3.0", "0.3.0-2", "0.4.0")
 PRINT_HELLO = """
 import inspect
 from majula.api.sdk.packages import JsonPackages
@@ -88,7 +90,7 @@ def test_python_client_of_each_release_gets_batches(version):
     tree = REPOSITORY if version == "current" else release_tree(version)
     printed = subprocess.check_output([sys.executable, "-c", PRINT_HELLO], cwd=tree, env=os.environ | {"PYTHONPATH": str(tree)})
     hello = json.loads(printed)
-    assert ("batch" in hello["args"]) == (version == "current")
+    assert ("batch" in hello["args"]) == (version not in BEFORE_BATCH_OPTION)
     assert after(hello).render([RUN]) == TOGETHER
 
 
