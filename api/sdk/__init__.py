@@ -1,8 +1,13 @@
 """The Python client of a node: `majula.connect(address)`.
 
-`client` has `connect` and the class `Client`, which joins the methods of four modules:
+`client` has `connect` and the class `Client`, which joins the methods of these modules:
 
 - `topics`: publish and subscribe. `rpc`: call functions and offer them. `private_messages`: messages to one client.
+- `proxies`: add a proxy. `file_transfers`: upload and download. `arguments` has conversions that both use.
+- `requests`: operations that the node answers; `operations` has the rest of them, written by `make docs`.
+
+Longer tasks, and the objects that these methods return, have modules of their own:
+
 - `raft_members`: the steps that found a Raft group or change its members. `raft_destroy`: those that take it down.
 - `raft_group`: keys and values of a Raft group, `client.raft(name)`. `election`: the duty in an election group.
 - `store`: messages on disk, `client.store(name)`. `consumer`: a worker that fetches and handles them. `jobs`: what its
@@ -15,7 +20,6 @@
   `store_schedules`: how the schedules in a program differ from those of its store.
 - `config_changes`: read a node's configuration and change it, beside other clients.
 - `transfer`: progress and result of `client.upload` and `client.download`. `tunnels`: the leases of `client.tunnel`.
-- `requests`: operations that the node answers; `operations` has the rest of them, written by `make docs`.
 
 `client.publish` continues in `outbox` (messages become runs) and `session` (one write per turn of the event loop). `client.call`
 continues in `calls` (open calls and their frames) and takes the same way out. Received frames arrive in `Session.frames_received`

@@ -1,8 +1,9 @@
 """`connect`, where a program begins, and the `Client` that it returns.
 
-`Client` inherits topics, calls, private messages and the node's operations from its bases, and the connection from their common
-base `Session`. This module adds the orderly shutdown, and the entry points to tunnels, elections, proxies, file transfers, Raft
-groups and stores. `make docs` generates the synchronous client and the reference from the public methods and their docstrings.
+`Client` inherits topics, calls, private messages, proxies, file transfers and the node's operations from its bases, and the
+connection from their common base `Session`. This module adds the orderly shutdown, and the entry points to tunnels, elections,
+Raft groups and stores. `make docs` generates the synchronous client and the reference from the public methods and their
+docstrings.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import AsyncIterator, Coroutine, Generator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Generator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import cached_property, partial
 from types import TracebackType
@@ -25,14 +26,15 @@ from majula.api.sdk.callbacks import callback_task, is_async, wait_for_tasks
 from majula.api.sdk.consumer import note_exit
 from majula.api.sdk.election import JOINS_AT_ONCE, Candidate, Duty, SharedHeartbeat
 from majula.api.sdk.event_loop import run  # noqa: F401  # Programs may import it from this module.
+from majula.api.sdk.file_transfers import FileTransfers
 from majula.api.sdk.middleware import Middleware
 from majula.api.sdk.operations import Operations
 from majula.api.sdk.outbox import BUFFER_BYTES
 from majula.api.sdk.payloads import Codec
 from majula.api.sdk.private_messages import PrivateMessages
+from majula.api.sdk.proxies import Proxies
 from majula.api.sdk.raft_group import RaftGroup
 from majula.api.sdk.renewal import keep_renewed
-from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.state import State, StateCallback, Statistics
 from majula.api.sdk.store import Store
@@ -40,22 +42,18 @@ from majula.api.sdk.store_operations import CREATE_S, STEP_S, Retried, StoreBack
 from majula.api.sdk.subscription import DRAIN_S, Subscription
 from majula.api.sdk.tokens import ChangingToken, TokenCallback, token_source
 from majula.api.sdk.topics import Topics
-from majula.api.sdk.transfer import Transfer, check_node_knows_options
 from majula.api.sdk.transport import CONNECT_S
 from majula.api.sdk.trust import Trust, check_plaintext
 from majula.api.sdk.tunnels import LEASE_S, TunnelLeases
 from majula.election.operations import OVERTIME_MS, ElectionJoinRequest
 from majula.errors import Cancelled, ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, from_code
-from majula.proxy import operations as proxy
-from majula.proxy.operations import ProxyLine, ProxyTarget, require_password, require_rewrite
-from majula.transfer import operations as transfer
 from majula.tunnel.operations import TunnelOpenRequest
 from majula.wire.headers import Welcome, check_name
 
 _log = logging.getLogger("majula.sdk")
 
 
-class Client(Topics, Rpc, PrivateMessages, Operations):
+class Client(Topics, Rpc, PrivateMessages, Proxies, FileTransfers, Operations):
     """One program's session with a node; made by `majula.connect`.
 
     It reconnects by itself, and restores subscriptions and functions before it reports `connected`. Every method may be
@@ -249,7 +247,7 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
         self._stopped_iterators.append(subscription)
         await self.stop_messages(subscription)
 
-    # --- tunnels, elections and proxies
+    # --- tunnels and elections
 
     @asynccontextmanager
     async def tunnel(
@@ -335,192 +333,6 @@ class Client(Topics, Rpc, PrivateMessages, Operations):
     def _heartbeats(self) -> WeakValueDictionary[tuple[int, bool], SharedHeartbeat]:
         """The heartbeats of this client's duties, by their timeout and by whether a Raft group backs them."""
         return WeakValueDictionary()
-
-    async def set_proxy(
-        self,
-        name: str,
-        hosts: str | Sequence[str],
-        targets: str | ProxyTarget | Sequence[str | ProxyTarget],
-        *,
-        path: str = "/",
-        strip: bool = False,
-        strategy: Literal["least_connections", "round_robin", "client"] = "least_connections",
-        check: str = "",
-        check_interval_s: float = 2.0,
-        check_timeout_s: float = 2.0,
-        check_failures: int = 2,
-        idle_timeout_s: int = 600,
-        networks: str | Sequence[str] = (),
-        verify: bool = True,
-        tls_name: str = "",
-        user: str = "",
-        password: str = "",
-        grpc: bool = False,
-        rewrite_host: bool = False,
-        dry_run: bool = False,
-        node: str = "",
-        timeout_s: float = ASK_S,
-    ) -> ProxyLine:
-        """Add a proxy, or replace it as a whole. Returns when it is served.
-
-        Args:
-            name: The name of the proxy.
-            hosts: The host names that it serves. A wildcard such as `*.example.org` is allowed.
-            targets: The services. Each is `http(s)://host:port` at the node of the proxy, or `ProxyTarget(url, node, weight)` of
-                `majula.proxy.operations`.
-            path: The path that the proxy serves, with all paths below it.
-            strip: Remove the prefix `path` before a request goes to the service.
-            strategy: The way in which a target is chosen. With `client`, each visitor's address stays at one target.
-            check: A path that must answer with a status below 400. Without it, connecting suffices.
-            check_interval_s: The seconds between the checks of a target.
-            check_timeout_s: The seconds that one check may take.
-            check_failures: The number of failed checks in a row after which a target gets no requests.
-            idle_timeout_s: The silence after which a request or WebSocket is closed. It is `timeout_s` of the entry.
-            networks: The networks that may use it, by default all.
-            verify: Check the certificate of `https` targets.
-            tls_name: The name in that certificate, by default their host.
-            user: The name that visitors give with the password, by default `guest`.
-            password: The password that visitors need. If it is empty, they need none, or the current one if `user` is given.
-            grpc: Speak gRPC to the targets.
-            rewrite_host: Send the service its own address in the header `Host`. Its check of that name then keeps nobody out.
-            dry_run: Check everything, and change nothing.
-            node: The node of the proxy, by default this client's.
-            timeout_s: The seconds to wait for the answer.
-        Raises:
-            InvalidRequest: a value is malformed, or a service is not exposed.
-            Conflict: another proxy has the same host and path.
-            NotFound: the node has neither `proxy.http` nor `proxy.https`.
-            Unavailable: nginx is not installed, or does not run.
-        """
-        if isinstance(targets, str | ProxyTarget):
-            targets = (targets,)
-        request = proxy.ProxySetRequest(
-            name=name,
-            hosts=_as_tuple(hosts),
-            targets=tuple(ProxyTarget(target) if isinstance(target, str) else target for target in targets),
-            path=path,
-            strip=strip,
-            strategy=strategy,
-            check=check,
-            check_interval_s=check_interval_s,
-            check_timeout_s=check_timeout_s,
-            check_failures=check_failures,
-            timeout_s=idle_timeout_s,
-            networks=_as_tuple(networks),
-            verify=verify,
-            tls_name=tls_name,
-            user=user,
-            password=password,
-            grpc=grpc,
-            rewrite_host=rewrite_host,
-            dry_run=dry_run,
-        )
-        # An older node would ignore these options, so a dry run first checks that the node knows them.
-        trial = replace(request, dry_run=True)
-        if password or user:
-            require_password(await self.ask(proxy.SET, trial, node=node, timeout_s=timeout_s))
-        if rewrite_host:
-            require_rewrite(await self.ask(proxy.SET, trial, node=node, timeout_s=timeout_s))
-        answer: ProxyLine = await self.ask(proxy.SET, request, node=node, timeout_s=timeout_s)
-        return answer
-
-    # --- file transfers
-
-    def upload(
-        self,
-        peer: str,
-        local_path: str | os.PathLike[str],
-        remote_path: str,
-        *,
-        overwrite: bool = False,
-        perms: bool = False,
-        exclude: str | Iterable[str] = (),
-        dry_run: bool = False,
-        id: str = "",
-    ) -> Transfer:
-        """Copy a file or folder to another node. Use the result with `await` or `async for`.
-
-        Args:
-            peer: The other node.
-            local_path: A path at this client's node. A relative one starts at the first entry of `files`, not at the current
-                directory.
-            remote_path: A path within `files` of `peer`. A target that ends with `/` is the folder for the copy.
-            overwrite: Replace files that exist.
-            perms: Copy modes exactly, also to files that the target has already.
-            exclude: The patterns of files and folders to leave out, such as `*.log` or `/build/`.
-            dry_run: Change nothing. `changes` of the result says what a copy would do.
-            id: The id of the transfer. While the node lists it, the same call follows that transfer instead of starting another.
-        Raises:
-            NotFound: the source does not exist, or no path leads to `peer`.
-            Conflict: the target exists, another transfer writes it, the source keeps changing, or `id` has other parameters.
-            Incomplete: something was left out, and the rest has arrived; `omissions` in the detail names it.
-            InvalidRequest: `files` does not allow a path.
-            DiskFull: the target's disk is full.
-        """
-        request = transfer.TransferStartRequest(
-            direction="upload",
-            peer=peer,
-            local_path=os.fspath(local_path),
-            remote_path=remote_path,
-            overwrite=overwrite,
-            wait_s=0.0,
-            perms=perms,
-            exclude=_as_tuple(exclude),
-            dry_run=dry_run,
-            id=id,
-        )
-        return self._follow_transfer(self._start_transfer(request))
-
-    def download(
-        self,
-        peer: str,
-        remote_path: str,
-        local_path: str | os.PathLike[str],
-        *,
-        overwrite: bool = False,
-        perms: bool = False,
-        outward_links: bool = False,
-        exclude: str | Iterable[str] = (),
-        dry_run: bool = False,
-        id: str = "",
-    ) -> Transfer:
-        """Copy a file or folder from another node. Arguments and errors are those of `upload`.
-
-        Args:
-            outward_links: Also make symbolic links that point out of the copy. Other programs may follow them.
-        """
-        request = transfer.TransferStartRequest(
-            direction="download",
-            peer=peer,
-            local_path=os.fspath(local_path),
-            remote_path=remote_path,
-            overwrite=overwrite,
-            wait_s=0.0,
-            perms=perms,
-            outward_links=outward_links,
-            exclude=_as_tuple(exclude),
-            dry_run=dry_run,
-            id=id,
-        )
-        return self._follow_transfer(self._start_transfer(request))
-
-    def watch_transfer(self, id: str, peer: str = "") -> Transfer:
-        """Follow a transfer that was started before. Only a token that is limited to some nodes needs `peer`."""
-        request = transfer.TransfersRequest(peer, check_name(id, what="id"))
-        return self._follow_transfer(self.ask(transfer.LIST, request))
-
-    async def _start_transfer(self, request: transfer.TransferStartRequest) -> Any:
-        ask = partial(self.ask)
-        if request.id:
-            # With an id, the request can be repeated after a lost connection without starting a second transfer.
-            ask = partial(self._ask_again, timeout_s=ASK_S)
-        has_newer_options = request.perms or request.outward_links or request.exclude or request.dry_run or request.id
-        if has_newer_options:
-            await check_node_knows_options(ask)
-        return await ask(transfer.START, request)
-
-    def _follow_transfer(self, first_request: Coroutine[Any, Any, Any]) -> Transfer:
-        return Transfer(first_request, ask=self.ask, until_connected=self._until_connected)
 
     # --- Raft groups and stores
 
@@ -789,9 +601,3 @@ def connect(
         agent=agent,
         middleware=middleware,
     )
-
-
-def _as_tuple(texts: str | Iterable[str]) -> tuple[str, ...]:
-    if isinstance(texts, str):
-        return (texts,)
-    return tuple(texts)

@@ -25,7 +25,7 @@ from majula.errors import MajulaError
 from majula.operations import PACKAGES, Operation, read_docstring
 from majula.wire.headers import Request
 
-CLIENT = ("topics", "rpc", "requests", "private_messages", "client")
+CLIENT = ("topics", "rpc", "requests", "private_messages", "proxies", "file_transfers", "client")
 """The modules of `api/sdk` with the client's methods that are written by hand."""
 
 API = Path(__file__).parents[2] / "api"

@@ -33,9 +33,11 @@ from majula.api.sdk import (
     run,
 )
 from majula.api.sdk.client import Client
+from majula.api.sdk.file_transfers import FileTransfers
 from majula.api.sdk.message import PrivateMessage
 from majula.api.sdk.operations import Operations
 from majula.api.sdk.private_messages import PrivateMessages
+from majula.api.sdk.proxies import Proxies
 from majula.api.sdk.requests import Requests
 from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.session import Session
@@ -57,6 +59,8 @@ PARTS: tuple[tuple[str, type, frozenset[str]], ...] = (
     ("Topics", Topics, frozenset()),
     ("Functions", Rpc, frozenset()),
     ("Private messages", PrivateMessages, frozenset()),
+    ("Proxies", Proxies, frozenset()),
+    ("File transfers", FileTransfers, frozenset()),
     ("Any operation", Requests, frozenset({"ask"})),
 )
 """Heading, class, and its methods; none: all public ones. Methods for one operation have a part of their own."""
