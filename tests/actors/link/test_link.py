@@ -55,7 +55,13 @@ async def test_frames_cross_whole_and_in_order_and_bulk_by_the_further_connectio
     nodes.b.tell_frames(frame("b", "a", b"back", flags=INTERACTIVE, role=GATEWAY))
     ((header, body),) = await nodes.a.until_frames(GATEWAY, 1)
     assert (decode_forward_header(header.rest).role, body) == (GATEWAY, b"back")
-    measured = await nodes.a.hears("router", link.Measured, lambda figures: figures.sent_frames >= 2 * len(sent))
+
+    def is_complete(figures: link.Measured) -> bool:
+        # Until a heartbeat is answered, the round trip is that of the handshake, which is 0 if it fits into a tick of the clock.
+        # For heartbeats, the link reports half a tick in that case.
+        return figures.sent_frames >= 2 * len(sent) and figures.least_rtt_ms is not None
+
+    measured = await nodes.a.hears("router", link.Measured, is_complete)
     assert measured.peer == "b" and measured.rtt_ms > 0 and not measured.dropped_frames
 
 
