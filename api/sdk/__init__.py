@@ -36,6 +36,7 @@ and go to:
 function that blocks the event loop. `contexts` keeps the context variables of calls and messages apart.
 `middleware` puts the program's context managers around them.
 `forks` keeps a forked child process away from its parent's connections. `event_loop` has `majula.run`.
+`watchdog` tells systemd that this loop runs.
 `signals` catches SIGTERM and Ctrl-C for `run_until_stopped`. `pool` has threads that outlast the main thread.
 
 `session_core` is the pure state machine below `session`: greeting, restoring subscriptions and functions, heartbeats,

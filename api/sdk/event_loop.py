@@ -9,14 +9,24 @@ from collections.abc import Coroutine
 from types import TracebackType
 from typing import Any, TypeVar
 
+from majula.api.sdk.watchdog import run_watched
+
 R = TypeVar("R")
 
 
-def run(main: Coroutine[Any, Any, R]) -> R:
+def run(main: Coroutine[Any, Any, R], *, watchdog: bool = False) -> R:
     """Run a coroutine as `asyncio.run` does, but on uvloop if that is installed. uvloop halves the cost of small writes.
 
     Ctrl-C raises KeyboardInterrupt. If the program does not catch it, it ends without a traceback.
+
+    Args:
+        main: The program's main coroutine.
+        watchdog: Tell systemd that the program has started, and feed its watchdog from the event loop until `main` ends. A unit
+            with `WatchdogSec` then restarts the program if its loop hangs. It does not notice a handler that awaits forever, or
+            hangs in a thread. Outside systemd, the option does nothing. Guide: docs/guides/sdk.md.
     """
+    if watchdog:
+        main = run_watched(main)
     try:
         try:
             uvloop = importlib.import_module("uvloop")

@@ -6,7 +6,11 @@ import sys
 
 def notify(state: str) -> None:
     """Send a line, if systemd has started this process. It never waits. Raises OSError."""
-    address = os.environ.get("NOTIFY_SOCKET", "")
+    notify_at(os.environ.get("NOTIFY_SOCKET", ""), state)
+
+
+def notify_at(address: str, state: str) -> None:
+    """Send lines to the socket that NOTIFY_SOCKET has named, unless the address is empty. It never waits. Raises OSError."""
     if sys.platform == "linux" and address:
         import socket  # noqa: PLC0415 - see above
 
@@ -15,7 +19,13 @@ def notify(state: str) -> None:
 
 
 def watchdog_s() -> float:
-    """The `WatchdogSec` of this process's unit (sd_watchdog_enabled(3)); 0: there is none."""
+    """Return the `WatchdogSec` of this process's unit (sd_watchdog_enabled(3)), or 0 if it has none."""
     timeout_us = os.environ.get("WATCHDOG_USEC", "")
-    is_watched = os.environ.get("WATCHDOG_PID") in (None, str(os.getpid()))
-    return int(timeout_us) / 1e6 if is_watched and timeout_us.isdecimal() else 0.0
+    if is_another_watched() or not timeout_us.isdecimal():
+        return 0.0
+    return int(timeout_us) / 1e6
+
+
+def is_another_watched() -> bool:
+    """Whether the variables of the watchdog are meant for another process, from which this one has inherited them."""
+    return os.environ.get("WATCHDOG_PID") not in (None, str(os.getpid()))

@@ -48,7 +48,7 @@ RUN_BY = {
     "docs/guides/raft-operations.md": ("documents/test_groups.py", "console yaml"),
     "docs/guides/rpc.md": ("documents/test_guides.py", "console python text"),
     "docs/guides/schedules.md": ("documents/test_schedules.py", "console yaml"),
-    "docs/guides/sdk.md": ("documents/test_guides.py", "console python text"),
+    "docs/guides/sdk.md": ("documents/test_guides.py", "console ini python text"),  # the unit: installed/test_systemd.py
     "docs/guides/security.md": ("documents/test_operation.py", "console yaml"),
     "docs/guides/signaling.md": ("netns/test_machines.py", "console yaml"),
     "docs/guides/stores.md": ("documents/test_from_nothing.py", "console python text"),

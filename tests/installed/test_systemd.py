@@ -1,5 +1,6 @@
-"""`--service` under a real systemd. One machine is both ends: root runs the public node `vps`, and a user the member `home`.
+"""`--service`, and the watchdog of a program, under a real systemd.
 
+One machine is both ends: root runs the public node `vps`, and a user the member `home`.
 The tests are the steps of one story, since each boot takes seconds.
 """
 
@@ -14,6 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests import openssh
+from tests.documents.blocks import replaced
+from tests.documents.walking import section
 from tests.installed.booted import UID, USER, Machine, booted
 from tests.patience import block_until
 
@@ -26,6 +29,12 @@ USER_UNIT = f"home/{USER}/.config/systemd/user/majula.service"
 # The shell has this variable, and the user's manager has not.
 AT_HOME = f"XDG_CONFIG_HOME=/home/{USER}/settings {MAJULA}"
 TUNNEL_PORT = 5432
+BLOCKING_FUNCTION = """\
+        async def block() -> None:
+            threading.Event().wait()
+
+        await client.register("block", block, sync=True)
+"""
 
 
 def add_unit(machine: Machine, name: str, settings: str) -> None:
@@ -66,6 +75,50 @@ def await_unit(machine: Machine, *, former_pid: int) -> None:
     await_login(machine)
     block_until(lambda: machine.succeeds(f"{AT_HOME} up", user=USER))
     assert machine.run(f"{SYSTEMCTL} show majula -P MainPID", user=USER).strip() == str(status(machine)["pid"])
+
+
+def install_greeter(machine: Machine) -> None:
+    """Install the program and the unit of the guide, with a shorter timeout, and a further function that blocks the loop."""
+    program = section("docs/guides/sdk.md", "Shut down gracefully")[0]
+    (unit,) = section("docs/guides/sdk.md", "Restart a service that hangs")
+    first_call = '        await client.register("greet"'
+    program_changes = {
+        "import majula": "import threading\nimport majula",
+        first_call: BLOCKING_FUNCTION + first_call,
+        "majula.run(main())": "majula.run(main(), watchdog=True)",
+    }
+    unit_changes = {"User=ada": f"User={USER}", "WatchdogSec=30": "WatchdogSec=8"}
+
+    machine.run(f"mkdir -p /opt/greeter && ln -s {sys.prefix} /opt/greeter/venv")
+    machine.run("cat > /opt/greeter/greeter.py && chmod -R a+rX /opt", given=replaced(program.text, program_changes))
+    machine.run("cat > /etc/systemd/system/greeter.service", given=replaced(unit.text, unit_changes))
+
+
+def test_unit_of_the_guide_restarts_a_program_whose_loop_is_blocked(machine: Machine) -> None:
+    def show(name: str) -> str:
+        return machine.run(f"systemctl show greeter -P {name}").strip()
+
+    def greets() -> bool:
+        return machine.succeeds(f"{AT_HOME} call greet name=Ada", user=USER)
+
+    install_greeter(machine)
+    machine.run("systemctl enable --now greeter")
+    try:
+        block_until(greets)
+        fed_at = show("WatchdogTimestampMonotonic")
+        block_until(lambda: show("WatchdogTimestampMonotonic") != fed_at)
+        assert show("NRestarts") == "0"
+
+        assert "deadline_exceeded" in machine.run(f"{AT_HOME} call block --timeout 2 --json || true", user=USER)
+        block_until(lambda: show("NRestarts") == "1")
+        block_until(greets)
+        journal = machine.run("journalctl --sync && journalctl --unit greeter --output cat")
+        assert "Failed with result 'watchdog'" in journal
+        assert "loop.blocked" in journal
+        assert "watchdog.inactive" not in journal
+    finally:
+        machine.run("systemctl disable --now greeter")
+    assert show("Result") == "success"
 
 
 def test_node_is_not_moved_into_a_unit_that_would_end_with_the_login(machine: Machine) -> None:
