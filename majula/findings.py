@@ -510,6 +510,12 @@ QUEUE_UNATTENDED: Final = _declare(
     "Jobs of a queue have been due for five minutes, in which no worker has fetched, settled or held one.",
     "Start a worker. If workers run, read their logs and restart them; `processes=True` can end a handler that hangs.",
 )
+WORKER_HELD_BACK: Final = _declare(
+    "worker_held_back",
+    "warning",
+    "For ten seconds or more, a worker has failed all its jobs while another one succeeds. The store holds it back.",
+    "Read the log of that worker, and repair or stop it. Its next success ends the finding.",
+)
 DEAD_LETTERS: Final = _declare(
     "dead_letters",
     "warning",
