@@ -181,6 +181,12 @@ GATEWAY_FULL: Final = _declare(
     "A gateway refuses new clients and requests, because it has reached `limits.connections` or lacks file descriptors.",
     "Raise the limit that the text names, or add a gateway. Commands on the node's machine still work, such as `majula clients`.",
 )
+PROVIDER_HELD_BACK: Final = _declare(
+    "provider_held_back",
+    "warning",
+    "For ten seconds or more, a provider of this node has failed its calls or has been silent. Other providers get its calls.",
+    "Read the log of that program, and repair or restart it. `majula clients` shows where it is connected from.",
+)
 NEXT_START_FAILS: Final = _declare(
     "next_start_fails",
     "problem",

@@ -199,7 +199,9 @@ async def serve_http(
 def counted_calls(switch: Switch) -> tuple[int, dict[str, int]]:
     """A gateway's figures: all calls, and the failed ones by code."""
     figures = switch.calls.statistics()
-    failed = {name.partition("|")[2]: count for name, count in figures.items() if "|" in name and count}
+    failed = {
+        name.partition("|")[2]: count for name, count in figures.items() if name.startswith("calls_failed_total|") and count
+    }
     assert figures["calls_failed_total"] == sum(failed.values())
     return figures["calls_total"], failed
 

@@ -478,6 +478,7 @@ class GatewayActor(MajulaActor):
     def findings(self) -> Iterator[Finding]:
         yield from self.switch.load.findings(self.role)
         yield from self.switch.capacity.findings(self.role, self.loop.time())
+        yield from self.switch.calls.outliers.findings(self.loop.time())
 
     # --- GatewayContext
 

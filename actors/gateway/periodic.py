@@ -1,6 +1,7 @@
 """The work that a gateway does at intervals, whether or not there is traffic.
 
-`Housekeeping` measures the load and ends sessions whose tokens have expired. The rules are in `majula.gateway.load`.
+`Housekeeping` measures the load, ends sessions whose tokens have expired, and gives a tick to the parts of the switch that need
+one. The rules of the load are in `majula.gateway.load`.
 """
 
 from __future__ import annotations
@@ -145,6 +146,7 @@ class Housekeeping:
         switch.tokens.end_sessions(expired_tokens, now)
         switch.tokens.end_signed_sessions(now)
         switch.session_changes.followers.tick(now)
+        switch.calls.outliers.tick(now)
         if switch.traffic_log is not None:
             switch.traffic_log.tick(now)
         for address, failures, reason in switch.accounts.take_news(now):

@@ -109,6 +109,8 @@ def _print_rest(shown: int, of: int) -> None:
 def services(options: NodeOptions, function: str, provider: str, limit: int, offset: int) -> None:
     """List the functions that programs offer. With --node, it lists only those on that node.
 
+    If a provider is held back, because it keeps failing beside a sound one, a further column says why.
+
     Every node also has functions of its own, with the provider init. Only the node that answers lists its own ones; --node names
     another node.
     """
@@ -117,10 +119,14 @@ def services(options: NodeOptions, function: str, provider: str, limit: int, off
 
 
 def _print_services(answer: rpc.ServicesAnswer) -> None:
-    print_table(
-        ("function", "provider", "node", "parameters", "note"),
-        map(_service_row, answer.services),
-    )
+    columns = ["function", "provider", "node", "parameters", "note"]
+    rows = [_service_row(service) for service in answer.services]
+    first = []
+    if any(service.held_back for service in answer.services):
+        columns.append("held back")
+        rows = [(*row, service.held_back) for row, service in zip(rows, answer.services, strict=True)]
+        first = ["function", "provider", "node", "held back"]
+    print_table(columns, rows, first=first)
     _print_rest(len(answer.services), answer.of)
 
 

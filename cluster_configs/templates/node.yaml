@@ -83,6 +83,9 @@ majula_servers:
 #  registrations_per_client: 1000
 ##   Maximum number of calls of one client that wait for a result. Type: whole number, 1 to 1000000.
 #  pending_calls_per_client: 4096
+##   Number of failed calls in a row after which a provider of this node is held back, so that calls go to other
+##   providers. With 0, no provider is held back, not even a silent one. Type: whole number, 0 to 1000000.
+#  provider_failures: 3
 ##   Maximum number of connections of one gateway, across all its listeners. Type: whole number, 1 to 1000000.
 #  connections: 10000
 ##   Largest header of an HTTP request. Type: size, 1 KiB to 1 MiB.

@@ -360,6 +360,7 @@ def _limits(entry: Gateway, gateways: int) -> GatewayLimits:
         subscriptions=given.subscriptions_per_client,
         registrations=given.registrations_per_client,
         pending_calls=given.pending_calls_per_client,
+        provider_failures=given.provider_failures,
         connections=given.connections,
         header_s=given.header_s,
         header_bytes=given.header_bytes,

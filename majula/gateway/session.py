@@ -124,6 +124,7 @@ class Session:
         "is_dirty",
         "is_held",
         "is_open",
+        "is_silent",
         "knows_hold",
         "meter",
         "name",
@@ -195,6 +196,8 @@ class Session:
         self.outbox = Outbox(limits, now)
         self.has_reader = True
         """False while an HTTP session has no event stream. Other clients are then preferred for work that they can take."""
+        self.is_silent = False
+        """Whether it has missed a call's deadline and then a ping. For calls, it then counts as having no reader."""
         self.is_open = True
         self.is_held = False  # its transport has paused reading, for a rate limit or backpressure
         self.watched_by: frozenset[str] = frozenset()  # roles that are told when it ends

@@ -30,6 +30,8 @@ class GatewayLimits(msgspec.Struct):
     """Most functions that one client offers."""
     pending_calls: int = 4_096
     """Most open calls of one client as caller, and again as provider."""
+    provider_failures: int = 3
+    """Failed calls in a row after which a provider is held back. With 0, no provider is."""
     connections: int = 10_000
     """Most connections to all listeners of this gateway, and most sessions. `capacity` has the exceptions."""
     header_s: float = 5.0

@@ -7,6 +7,7 @@ Read in this order:
   of them.
 - `claims`: the names of stores that nodes have or want, which travel with the services.
 - `choice`: which provider gets a call.
+- `streaks`: when a provider that keeps failing is held back, and when it gets another chance.
 - `absences`: which functions have gone with their gateway, and are expected back.
 - `pending`: the calls that wait for an answer, with their deadlines, and what happens to them when a caller or provider
   leaves.

@@ -119,7 +119,10 @@ class ServicesRequest(msgspec.Struct, frozen=True):
 
 
 class Service(msgspec.Struct, frozen=True):
-    """One function of one provider."""
+    """One function of one provider.
+
+    held_back: The reason why calls go to the other providers of this function. It is empty if the provider is not held back.
+    """
 
     name: str
     provider: str
@@ -128,6 +131,7 @@ class Service(msgspec.Struct, frozen=True):
     parameters: tuple[Parameter, ...] = ()
     results: tuple[Parameter, ...] = ()
     idempotent: bool = False
+    held_back: str = ""
 
 
 class ServicesAnswer(msgspec.Struct, frozen=True):

@@ -57,14 +57,16 @@ class Service(msgspec.Struct, frozen=True, array_like=True):
     """Whether a call may be repeated at another provider if this one is lost."""
     node: str = ""
     """The provider's node; empty: this one."""
+    failing: str = ""
+    """Why the provider's gateway holds it back, in words, or empty if it does not. Nodes before 0.6.0 skip this field."""
 
     @property
     def is_local(self) -> bool:
         """Whether only the clients of its own node may call it."""
         return is_local(self.function, self.note)
 
-    def as_listed(self, own_node: str) -> PublicService:
-        """What clients see of it."""
+    def as_listed(self, own_node: str, *, has_sound_rival: bool = False) -> PublicService:
+        """What clients see of it. has_sound_rival: another provider of the function is not failing."""
         return PublicService(
             name=self.function,
             provider=self.provider,
@@ -73,6 +75,7 @@ class Service(msgspec.Struct, frozen=True, array_like=True):
             parameters=self.parameters,
             results=self.results,
             idempotent=self.idempotent,
+            held_back=self.failing if has_sound_rival else "",
         )
 
 
@@ -339,6 +342,18 @@ class Services:
         self._put(service)
         return service_key(function, provider), value
 
+    def set_failing(self, function: str, provider: str, reason: str) -> tuple[str, bytes] | None:
+        """Set `Service.failing` of a registration at this gateway. Return its entry, or None if that stays as it is."""
+        old = self._functions[function][provider]
+        if old.failing == reason:
+            return None
+        service = msgspec.structs.replace(old, failing=reason)
+        value = _encode(service)
+        if len(value) > DESCRIPTION_BYTES:
+            return None  # Other nodes would drop the function.
+        self._put(service)
+        return service_key(function, provider), value
+
     def unregister(self, function: str, provider: str) -> str | None:
         """The client no longer provides the function. Returns the key to remove from this gateway's local part; None: it was
         not registered here."""
@@ -400,6 +415,10 @@ class Services:
         """The providers of a function; empty: there are none. The object stays the same until the last provider is gone, and
         changes with the table."""
         return self._functions.get(registered_name(function), _NOBODY)
+
+    def has_sound_provider(self, function: str) -> bool:
+        """Whether the function has a provider that is not failing."""
+        return any(not service.failing for service in self.providers(function).values())
 
     def get(self, function: str, provider: str) -> Service | None:
         """The service of a provider on this node."""

@@ -215,6 +215,11 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
             "Calls that ended without a result, by the code of the caller's error. A provider's own code counts as `other`.",
             "code",
         ),
+        "provider_failures_total": _count(
+            "Calls that a provider of this gateway has failed or not answered, for the 20 connected providers with the most.",
+            "provider",
+        ),
+        "providers_held_back": Metric("Providers of this gateway whose calls go to others, because they fail or are silent."),
         "calls_repeated_total": _count("Calls that were repeated at another provider."),
         "overflow_bytes": Metric("Bytes of results and large calls that wait beside the queues of clients and gateways."),
         "dropped_results_total": _count("Results that were dropped because too many waited; their callers got `provider_lost`."),

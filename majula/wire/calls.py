@@ -17,8 +17,11 @@ BUSY: Final = "busy"
 """`type` of that answer, whose code is `overloaded`. The call comes back if no other provider is free."""
 
 NO_READER: Final = b"no_reader"
-"""The body of a `BUSY` that a gateway answers for a session without a reader. The call then rather waits at a busy provider.
-It is no `type` of its own, because a gateway of 0.4.0 would pass that on to the caller."""
+"""The body of a `BUSY` that a gateway answers for a session that is silent or has no reader. The call then rather waits at a
+busy provider. It is no `type` of its own, because a gateway of 0.4.0 would pass that on to the caller."""
+
+HELD_BACK: Final = b"held_back"
+"""The body of a `BUSY` that a gateway answers for a provider that keeps failing. It concerns only this function and caller."""
 
 STREAM: Final = "majula-stream"
 """The header that makes a call part of a streamed result. Its value begins with one of the next three words."""

@@ -6,7 +6,7 @@ export const ABOVE = "see above"; // in place of the text of a finding
 const GOOD = new Set("serving healthy running up listening active reachable done on_duty leader valid".split(" "));
 const BAD = new Set("degraded quarantined down refused failed unreachable stopped expired unobtainable".split(" "));
 const WARN = new Set("starting waiting recovering draining stopping dialing slow stalled busy silent expiring pending with_error".split(" "));
-const TROUBLE = /^(error|problem|missing|faults|dropped_.*)$/;
+const TROUBLE = /^(error|problem|missing|faults|held_back|dropped_.*)$/;
 const TIMES = /^(at|since|started|created|stored|due|last_used|.*expires)$/;
 const UNIT = /^is_|_bytes_per_s$|(?<!_per)_(s|ms|bytes)$/g;
 

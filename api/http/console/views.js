@@ -99,7 +99,7 @@ const topics = [
 ];
 
 const functions = [{
-  title: "Functions", read: "rpc.services", filter: "function", columns: "name provider node takes note",
+  title: "Functions", read: "rpc.services", filter: "function", columns: "name provider node held_back takes note",
   rows: (service) => ({ ...service, takes: service.parameters?.map(({ name, type }) => (type ? `${name}: ${type}` : name)).join(", ") }),
   rowActions: [actions.call],
 }];

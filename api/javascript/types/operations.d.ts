@@ -2679,6 +2679,8 @@ interface Service {
   readonly parameters: readonly Parameter[];
   readonly results: readonly Parameter[];
   readonly idempotent: boolean;
+  /** The reason why calls go to the other providers of this function. It is empty if the provider is not held back. */
+  readonly held_back: string;
 }
 /** The functions that can be called now, ordered by provider and name. */
 interface ServicesAnswer {

@@ -62,6 +62,15 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     pending_calls_per_client: Annotated[
         int, meta("Maximum number of calls of one client that wait for a result.", ge=1, le=1_000_000)
     ] = 4_096
+    provider_failures: Annotated[
+        int,
+        meta(
+            "Number of failed calls in a row after which a provider of this node is held back, so that calls go to other"
+            " providers. With 0, no provider is held back, not even a silent one.",
+            ge=0,
+            le=1_000_000,
+        ),
+    ] = 3
     connections: Annotated[
         int, meta("Maximum number of connections of one gateway, across all its listeners.", ge=1, le=1_000_000)
     ] = 10_000

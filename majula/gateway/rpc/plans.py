@@ -13,11 +13,15 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from majula.errors import Overloaded
 from majula.gateway.mesh.peers import Peer
 from majula.rpc.services import Providers, Service, Services, provider_key
 from majula.wire.calls import MAY_DECLINE
 from majula.wire.frames import call_tail
 from majula.wire.headers import Call, Fault
+
+MAX_TIMEOUT_MS = 3_600_000
+"""The longest time that a call may take. A longer one is cut to it."""
 
 # Plans of one client. A plan is some 600 bytes; programs that call more functions than this in turn decode their headers again.
 PLANS_LIMIT = 256
@@ -39,6 +43,17 @@ class History(Struct, frozen=True):
     """The `provider_key` of each provider that has declined it as busy, and may not again."""
     readerless: frozenset[str] = frozenset()
     """Those of `busy` for which their gateway has declined it, because they had no reader."""
+
+    def after(self, key: str, fault: Fault, *, may_have_run: bool, is_busy: bool, is_readerless: bool) -> History:
+        """Return the history after the provider with this `provider_key` has refused or lost the call."""
+        if self.fault is not None and not may_have_run and (self.may_have_run or fault.code != Overloaded.code):
+            fault = self.fault  # After a lost provider, a refusal would wrongly say that the function has not run.
+        readerless = self.readerless
+        if is_readerless:
+            readerless |= {key}
+        if is_busy and key not in self.busy:
+            return History(self.tried, fault, self.may_have_run, self.busy | {key}, readerless)
+        return History(self.tried | {key}, fault, may_have_run or self.may_have_run, self.busy, readerless)
 
     def has_untried(self, header: Call, services: Services, own_node: str) -> bool:
         """Whether a provider that this call may go to has not had its turn."""

@@ -1,32 +1,48 @@
 """Which providers are considered for a call. `Choice` picks among those of the best rank by distance and load.
 
     1. providers that are free, as far as this gateway knows
-    2. those that have just refused a call, and then those behind a stalled path
-    3. those of other gateways that had no reader a moment ago; a few of them are asked again
-    4. those without a reader, if the call can go to no other provider
+    2. those that have just refused a call
+    3. those that are held back, because they keep failing (see `outliers`)
+    4. those behind a stalled path
+    5. those of other gateways that had no reader a moment ago; a few of them are asked again
+    6. those without a reader, if the call can go to no other provider
 
-A provider without a reader is an HTTP session whose event stream is closed. Its gateway does not announce that, but declines
-each call that has a choice. So a reader that comes and goes costs the mesh nothing.
+A provider without a reader is an HTTP session whose event stream is closed, or a client that is silent. Its gateway does not
+announce that, but declines each call that has a choice. So a reader that comes and goes costs the mesh nothing. A gateway
+declines the calls for a provider that it holds back in the same way, and so decides alone which call is the trial.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Container, Mapping
+from typing import NamedTuple
 
+from majula.errors import Overloaded
+from majula.gateway.egress import Endpoint
 from majula.gateway.mesh.egress import MeshEgress
 from majula.gateway.mesh.peers import Peer
+from majula.gateway.rpc.outliers import Outliers, caller_of
 from majula.gateway.session import Session
 from majula.messages.base import Role
 from majula.rpc.choice import Choice
 from majula.rpc.services import Providers, Service, provider_key
-from majula.wire.headers import Call
+from majula.wire.calls import BUSY, HELD_BACK, NO_READER
+from majula.wire.frames import encode_frame
+from majula.wire.headers import Call, Fault, Result
 
 # A provider that has refused a call keeps its lower rank for so long.
 _DEMOTED_S = 1.0
 _MAX_DEMOTED = 1_024
 # Each provider that is asked again costs the call a round trip, and hundreds can lose their readers together.
 _MAX_ASKED_AGAIN = 2
+
+
+class _Declined(NamedTuple):
+    """Providers by their `provider_key`, and when they are asked again."""
+
+    keys: set[str]
+    until: float
 
 
 class Ranking:
@@ -39,6 +55,7 @@ class Ranking:
     def __init__(
         self,
         choice: Choice,
+        outliers: Outliers,
         *,
         node_id: str,
         role: Role,
@@ -49,7 +66,10 @@ class Ranking:
         self.full: OrderedDict[str, float] = OrderedDict()
         """Until when a provider counts as full, by `provider_key`. `Calls` removes it earlier if one of its calls ends."""
         self._readerless: OrderedDict[str, float] = OrderedDict()  # until when one of another gateway counts as without a reader
+        self.declined: OrderedDict[tuple[str, str], _Declined] = OrderedDict()
+        """The providers that other gateways have just held back, by caller and function."""
         self._choice = choice
+        self._outliers = outliers
         self._node_id = node_id
         self._role = role
         self._session_of = session_of
@@ -64,8 +84,31 @@ class Ranking:
         """Another gateway has declined a call, because the provider with this `provider_key` has no reader."""
         _demote(self._readerless, key, now)
 
+    def note_held_back(self, key: str, origin: Endpoint, header: Call, now: float) -> None:
+        """Another gateway has declined this call, because the provider with this `provider_key` keeps failing."""
+        self._expire_declined(now)
+        # One that keeps failing for this caller may serve all others.
+        subject = (caller_of(origin, header), header.function)
+        if subject not in self.declined:
+            if len(self.declined) >= _MAX_DEMOTED:
+                self.declined.popitem(last=False)
+            self.declined[subject] = _Declined(set(), now + _DEMOTED_S)
+        self.declined[subject].keys.add(key)
+
+    def declined_for(self, origin: Endpoint, header: Call) -> Collection[str]:
+        """Return the keys of the providers that other gateways have just held back from calls like this one."""
+        declined = self.declined.get((caller_of(origin, header), header.function))
+        return () if declined is None else declined.keys
+
     def pick(
-        self, providers: Providers, header: Call, now: float, tried: Container[str] = (), readerless: Collection[str] = ()
+        self,
+        providers: Providers,
+        origin: Endpoint,
+        header: Call,
+        now: float,
+        *,
+        tried: Container[str] = (),
+        readerless: Collection[str] = (),
     ) -> Service | None:
         """Return the best provider for a call, or None if none can take it.
 
@@ -73,32 +116,95 @@ class Ranking:
             tried: the keys of the providers that are left out.
             readerless: the keys of those for which this very call was declined, because they had no reader.
         """
-        if not (tried or readerless or self.full or self._readerless):
+        is_plain = not (tried or readerless or self.full or self._readerless)
+        if not is_plain:
+            _expire(self.full, now)
+            _expire(self._readerless, now)
+
+        if (self._outliers.streaks or self.declined) and not header.provider and len(providers) > 1:
+            is_sound = self._test_of_soundness(origin, header, now)
+            service = None
+            if is_plain:
+                service = self._choice.pick(
+                    providers, node=header.node, is_usable=lambda service: self._is_ready(service) and is_sound(service)
+                )
+            if service is None or self._mesh.is_stalled(service.node):
+                service = self._pick_by_rank(providers, header, tried, readerless, is_sound)
+            if service is not None and self._is_within_reach(service, readerless):
+                return service
+
+        if is_plain:
             service = self._choice.pick(providers, provider=header.provider, node=header.node, is_usable=self._is_ready)
             if service is not None:
                 return service
-        _expire(self.full, now)
-        _expire(self._readerless, now)
-        return self._pick_by_rank(providers, header, tried, readerless)
+        return self._pick_by_rank(providers, header, tried, readerless, lambda _: True)
+
+    def decline(self, peer: Peer, header: Call, now: float) -> bytes | None:
+        """Return the RESULT that sends another gateway's call to the other providers, or None if the chosen one gets it."""
+        session = self._session_of(header.provider)
+        if session is None:
+            return None
+        if not session.has_reader:
+            reason = "has no open event stream"
+            body = NO_READER
+        elif session.is_silent:
+            reason = "does not answer pings"
+            body = NO_READER
+        elif self._outliers.passes_over(session, header.function, caller_of(peer, header), now):
+            reason = "keeps failing"
+            body = HELD_BACK
+        else:
+            return None
+        fault = Fault(Overloaded.code, f"{header.provider!r} {reason}", BUSY)
+        return encode_frame(Result(header.call, 0, fault), body)
 
     def is_reachable(self, service: Service) -> bool:
         """Whether the provider's session or gateway exists. The table may be a moment behind."""
         return self._target(service) is not None
 
+    def _test_of_soundness(self, origin: Endpoint, header: Call, now: float) -> Callable[[Service], bool]:
+        """Return a function that says whether a provider is not held back from this call."""
+        self._expire_declined(now)
+        declined = self.declined_for(origin, header)
+        caller = caller_of(origin, header)
+
+        def is_sound(service: Service) -> bool:
+            target = self._target(service)
+            if isinstance(target, Session):
+                return not self._outliers.passes_over(target, service.function, caller, now)
+            return _key(service) not in declined
+
+        return is_sound
+
+    def _is_within_reach(self, service: Service, readerless: Collection[str]) -> bool:
+        """Return whether the provider would get a call now, as far as this gateway knows."""
+        if _key(service) in readerless or _key(service) in self._readerless:
+            return False
+        return self._is_ready(service) and not self._mesh.is_stalled(service.node)
+
+    def _expire_declined(self, now: float) -> None:
+        while self.declined and next(iter(self.declined.values())).until <= now:
+            self.declined.popitem(last=False)
+
     def _pick_by_rank(
-        self, providers: Providers, header: Call, tried: Container[str], readerless: Collection[str]
+        self,
+        providers: Providers,
+        header: Call,
+        tried: Container[str],
+        readerless: Collection[str],
+        is_considered: Callable[[Service], bool],
     ) -> Service | None:
         def best(is_usable: Callable[[Service], bool]) -> Service | None:
             return self._choice.pick(providers, provider=header.provider, node=header.node, is_usable=is_usable)
 
         def is_left(service: Service) -> bool:
             target = self._target(service)
-            return target is not None and not target.outbox.is_full and _key(service) not in tried
+            return target is not None and not target.outbox.is_full and _key(service) not in tried and is_considered(service)
 
         def may_have_reader(service: Service) -> bool:
             target = self._target(service)
             if isinstance(target, Session):
-                return target.has_reader
+                return target.has_reader and not target.is_silent
             if len(readerless) >= _MAX_ASKED_AGAIN and _key(service) in self._readerless:
                 return False
             return target is not None and _key(service) not in readerless
@@ -136,7 +242,7 @@ class Ranking:
     def _is_ready(self, service: Service) -> bool:
         if service.gateway == self._role:
             session = self._session_of(service.provider)
-            return session is not None and session.has_reader and not session.outbox.is_full
+            return session is not None and session.has_reader and not session.is_silent and not session.outbox.is_full
         peer = self._peers.get(service.gateway)
         return peer is not None and not peer.outbox.is_full
 

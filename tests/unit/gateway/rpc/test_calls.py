@@ -313,7 +313,7 @@ def test_registering_again_replaces_what_was_said() -> None:
     serves = provider(node, "p")
     serves.send(Register(1, "f", note="newer"))
     assert serves.headers() == [Ack(1, "gateway")]
-    assert [service.note for service in node.switches[0].calls.list_services(provider="p")] == ["newer"]
+    assert [service.note for service in node.switches[0].calls.listing.list_services(provider="p")] == ["newer"]
 
 
 def test_more_functions_than_the_limit_are_refused() -> None:

@@ -70,7 +70,7 @@ def test_a_store_of_a_node_that_the_policy_refuses_gets_no_call_until_it_is_allo
     faults = [result.fault for result in caller.headers() if isinstance(result, Result)]
     assert [fault.code for fault in faults] == ["no_provider"] * 2
     assert "mesh.remote_policy of node 'a'" in faults[0].message
-    assert switch.calls.list_services(function=APPEND) == []
+    assert switch.calls.listing.list_services(function=APPEND) == []
 
     switch.apply_settings(mesh["a"].settings(1, policy=()))
     caller.send(Call(4, APPEND))
@@ -85,7 +85,7 @@ def test_a_refused_store_that_has_left_does_not_come_back_with_the_permission():
     assert switch.calls.services.refused(APPEND) is not None
     store.send(Unregister(0, APPEND))
     switch.apply_settings(mesh["a"].settings(1, policy=()))
-    assert switch.calls.list_services(function=APPEND) == []
+    assert switch.calls.listing.list_services(function=APPEND) == []
 
 
 @pytest.mark.parametrize(("queue", "delivered"), [("@nats", []), ("workers", [b"m"])])
