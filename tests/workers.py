@@ -17,6 +17,7 @@ LONG_FILES = (
     "benchmarks/tests/test_routine.py",
     "tests/netns/test_slow_lines.py",
     "tests/netns/test_pods.py",
+    "tests/cluster/clients/test_sick_copies.py",
     "tests/documents/test_from_nothing.py",
     "tests/documents/test_groups.py",
     "tests/cluster/machine/test_restart.py",

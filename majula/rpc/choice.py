@@ -147,7 +147,8 @@ class Choice:
             at = at + 1 if at + 1 < count else 0
         if best is None:
             return None, None
-        self._turn(function, best_at)
+        if count > 1:  # A call that names its provider, as each pull of a stream does, must not reset the turn of the others.
+            self._turn(function, best_at)
         return best, least
 
     def _least_far(
@@ -170,7 +171,8 @@ class Choice:
             at = at + 1 if at + 1 < count else 0
         if best is None:
             return None, None
-        self._turn(turn, best_at)
+        if count > 1:
+            self._turn(turn, best_at)
         return best, least
 
     def _first(self, turn: str, count: int) -> int:

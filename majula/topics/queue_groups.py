@@ -5,8 +5,12 @@ weighted round robin: with 2 members here and 1 there, the order is here, there,
 the least loaded of those whose turn comes next.
 
 All gateways of this node count as equally near, so they share the messages by their numbers of members. Gateways of other
-nodes get a message only if no member here can take it. Then the nearest node, and nodes that are hardly farther, share it
-in the same way. So messages stay on the publisher's node, and go to a neighbour only if the members here are gone or full.
+nodes get a message only if no gateway here can take it. Then the nearest node, and nodes that are hardly farther, share it
+in the same way. So messages stay on the publisher's node, and go to a neighbour only if the members here are gone, or the
+queues to their gateways are full.
+
+The origin does not know whether a member reads. A stuck member keeps its gateway's share, unless that gateway has other members.
+Even then, it gets messages until its socket's buffers are full. Those are lost with it, and no message moves on to another member.
 """
 
 from __future__ import annotations

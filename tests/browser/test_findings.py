@@ -192,3 +192,11 @@ async def test_only_an_unreachable_machine_makes_the_console_ask_for_dependents_
     await console.refresh()
     await console.machine("gone").get_by_text("Not checked: anything of 74 machines", exact=True).wait_for()
     assert (asked()["tunnels"], asked()["raft"]) == (26, 1)
+
+
+async def test_provider_that_is_held_back_is_shown_with_its_reason(console):
+    reason = f"its calls fail with {MARKUP}"
+    services = [{"name": "price", "provider": "sick", "node": "n1", "held_back": reason}]
+    await console.alter("services", lambda answer: {"services": services, "of": 1})
+    await console.open("functions")
+    await console.sees(reason, console.row("Functions", "price").locator(".bad"))

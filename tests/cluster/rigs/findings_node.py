@@ -20,6 +20,7 @@ from majula.actorsystem import sockets
 from majula.auth.retained_readers import RetainedReaders
 from majula.election import vacancy
 from majula.gateway.mesh.ingress import MeshIngress
+from majula.gateway.rpc import outliers
 from majula.link import dialing, heartbeat
 from majula.rates import FailureStreak
 from majula.routing import duplicates, majorities
@@ -82,6 +83,7 @@ if __name__ == "__main__":
     if "DNS_RECORDS" in os.environ:
         use_records()
     replace(member, _SAVE_ENTRIES=1)
+    replace(outliers, _FINDING_AFTER_S=2.0)
     replace(vacancy, OVERDUE_S=2.0)
     replace(store, _LOOK_S=0.25)
     for module in (functions, tables, jetstream):

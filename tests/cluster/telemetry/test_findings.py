@@ -9,9 +9,15 @@ import pytest
 from majula import findings
 from majula.errors import ConfigError
 from tests.cluster.rigs.findings_rig import ADDRESS, ENDED, METRICS, SOCKET, STARTED, Channels, Scene, Stage, until_passes
-from tests.cluster.telemetry import findings_of_machine, findings_of_mesh, findings_of_proxies, findings_of_stores
+from tests.cluster.telemetry import (
+    findings_of_machine,
+    findings_of_mesh,
+    findings_of_programs,
+    findings_of_proxies,
+    findings_of_stores,
+)
 
-MODULES = (findings_of_machine, findings_of_mesh, findings_of_proxies, findings_of_stores)
+MODULES = (findings_of_machine, findings_of_mesh, findings_of_programs, findings_of_proxies, findings_of_stores)
 SCENES = {name: value for module in MODULES for name, value in vars(module).items() if isinstance(value, Scene)}
 
 

@@ -44,6 +44,19 @@ def test_equals_take_turns() -> None:
     assert [name_of(choice.pick(offered)) for _ in range(6)] == ["a", "b", "c", "a", "b", "c"]
 
 
+@pytest.mark.parametrize("node", ["", "far"])
+def test_calls_that_name_a_provider_and_its_node_do_not_disturb_the_turns(node) -> None:
+    choice = Choice("gateway:1", node_id="here", distance=lambda node: Distance(1.0, 0.0))
+    offered = Providers("gateway:1")
+    for name in "ab":
+        offered.put(Service("add", name, "gateway:1", 0, node=node))
+    picked = []
+    for _ in range(4):
+        picked.append(name_of(choice.pick(offered)))
+        choice.pick(offered, provider=picked[-1], node=node or "here")
+    assert picked == ["a", "b", "a", "b"]
+
+
 def test_provider_with_the_least_outstanding_calls_is_picked() -> None:
     choice, offered = Choice(), providers("a", "b", "c")
     for name in ("a", "a", "b", "c", "c"):

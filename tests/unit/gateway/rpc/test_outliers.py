@@ -1,0 +1,683 @@
+"""A provider that keeps failing or is silent gets only the calls that no sound provider takes, and is named."""
+
+import itertools
+from collections import Counter
+
+import msgspec
+import pytest
+
+from majula.gateway.accounts import Identity
+from majula.gateway.settings import GatewayLimits
+from majula.rpc.services import DESCRIPTION_BYTES
+from majula.wire.calls import BUSY, STREAM
+from majula.wire.headers import MSGPACK, NOT_BEGUN, Call, Cancel, Fault, Register, Result, Unregister
+from tests.sizes import sizes_of
+from tests.unit.gateway.clients import provider
+from tests.unit.gateway.mesh_world import Mesh, total
+
+NEAR, BESIDE, FAR = ("a", 1), ("a", 2), ("b", 1)
+# The sick copy is never farther than the sound one, or it would get no call anyway.
+PLACES = {
+    "both near": (NEAR, NEAR),
+    "sound one at another node": (NEAR, FAR),
+    "both at another gateway": (BESIDE, BESIDE),
+    "both at another node": (FAR, FAR),
+}
+each_place = pytest.mark.parametrize("places", PLACES.values(), ids=PLACES)
+RAISED = Fault("remote_error", "password=secret", "OSError")
+RAISES = "its calls fail with OSError"
+
+
+def works(call, arguments):
+    return RAISED if arguments == b"bad" else b"result"
+
+
+def raises(call, arguments):
+    return RAISED
+
+
+def hangs(call, arguments):
+    return None
+
+
+def refuses_with(code, kind=""):
+    return lambda call, arguments: Fault(code, "", kind)
+
+
+class Copy:
+    """A provider of `f`, and its connection. Its `handler` returns a result, a fault, or None for no answer."""
+
+    unsent_bytes = 0
+
+    def __init__(self, mesh, name, place, handler, *, function="f"):
+        self.node = mesh[place[0]]
+        self.client = provider(self.node, name, place[1], function=function)
+        self.session = self.client.session
+        self.session.askable = self
+        self.handler = handler
+        self.is_frozen = False
+        self.heard_at = self.node.now
+        self.calls = []
+        self.pings = 0
+
+    def ping(self):
+        self.pings += 1
+        if not self.is_frozen:
+            self.heard_at = self.node.now + 0.001
+
+    def serve(self):
+        """Handle the calls that have come, and return whether there were any."""
+        calls = [(header, body) for header, body in self.client.frames() if isinstance(header, Call)]
+        for call, arguments in calls:
+            self.calls.append(call)
+            answer = None if self.is_frozen else self.handler(call, arguments)
+            if isinstance(answer, Fault):
+                self.client.send(Result(call.call, 0, answer))
+            elif answer is not None:
+                self.client.send(Result(call.call, MSGPACK), answer)
+        return bool(calls)
+
+
+class Service:
+    """Two nodes with the copies `sick` and `sound`, and a caller at the first gateway of `a`."""
+
+    def __init__(self, handler, places=(NEAR, FAR), *, function="f", **limits):
+        self.mesh = Mesh(2, gateways=2, limits=GatewayLimits(**limits))
+        self.function = function
+        self.caller = self.mesh["a"].client("caller")
+        self.sick = Copy(self.mesh, "sick", places[0], handler, function=function)
+        self.sound = Copy(self.mesh, "sound", places[1], works, function=function)
+        self.copies = [self.sick, self.sound]
+        self._numbers = itertools.count(1)
+        self._tenths = 0
+
+    def wait(self, seconds):
+        for _ in range(round(10 * seconds)):
+            self.mesh.advance(0.1)
+            self._tenths += 1
+            if self._tenths % 10 == 0:
+                for node in self.mesh.nodes.values():
+                    for switch in node.switches:
+                        switch.calls.outliers.tick(node.now)
+
+    def start(self, arguments=b"", *, caller=None, function="", **fields):
+        number = next(self._numbers)
+        (caller or self.caller).send(Call(number, function or self.function, **fields), arguments)
+        while any([copy.serve() for copy in self.copies]):  # noqa: C419 - each copy gets its turn
+            pass
+        return number
+
+    def call(self, arguments=b"", *, caller=None, cancel_after_s=None, **fields):
+        """Make a call, wait for its end, and return `ok` or the code of its error."""
+        caller = caller or self.caller
+        number = self.start(arguments, caller=caller, **fields)
+        for tenths in itertools.count():
+            if answers := caller.headers():
+                (answer,) = answers
+                return "ok" if answer.fault is None else answer.fault.code
+            if cancel_after_s is not None and tenths >= 10 * cancel_after_s:
+                caller.send(Cancel(number))
+                return "cancelled"
+            self.wait(0.1)
+
+    def calls(self, count, arguments=b"", **options):
+        """Make calls one after the other, with pauses of 0.1 s, and count their outcomes."""
+        outcomes = Counter()
+        for _ in range(count):
+            outcomes[self.call(arguments, **options)] += 1
+            self.wait(0.1)
+        return outcomes
+
+    def calls_of_sick(self, count, **options):
+        before = len(self.sick.calls)
+        self.calls(count, **options)
+        return len(self.sick.calls) - before
+
+    def held_back(self):
+        """The reasons by provider, which all gateways must list alike."""
+        switches = [switch for node in self.mesh.nodes.values() for switch in node.switches]
+        lists = [switch.calls.listing.list_services(function=self.function) for switch in switches]
+        first, *others = [{line.provider: line.held_back for line in lines if line.held_back} for lines in lists]
+        assert all(other == first for other in others)
+        return first
+
+    def findings(self):
+        return [finding.text for finding in self.sick.client.switch.calls.outliers.findings(self.sick.node.now)]
+
+    def figures(self):
+        return self.sick.client.switch.calls.outliers.statistics()
+
+
+# --- errors
+
+
+@each_place
+def test_copy_that_raises_gets_three_calls_and_then_only_trials(places):
+    service = Service(raises, places)
+    assert service.calls(15) == {"remote_error": 3, "ok": 12}
+    assert service.calls(300) == {"remote_error": 4, "ok": 296}
+
+
+@each_place
+def test_no_call_reaches_two_handlers(places):
+    service = Service(raises, places)
+    service.calls(100, idempotent=True)
+    assert len(service.sick.calls) + len(service.sound.calls) == 100
+
+
+@each_place
+@pytest.mark.parametrize("handler", [raises, hangs])
+def test_copy_that_recovers_has_its_share_within_half_a_minute(places, handler):
+    service = Service(handler, places)
+    service.calls(600)
+    service.sick.handler = works
+    service.calls(280)
+    assert service.calls_of_sick(20) >= 10
+    assert (service.held_back(), service.findings()) == ({}, [])
+
+
+@each_place
+def test_success_between_failures_keeps_a_copy_in_use(places):
+    answers = itertools.cycle([RAISED, RAISED, b"result"])
+    service = Service(lambda call, arguments: next(answers), places)
+    assert service.calls_of_sick(60) >= 30
+
+
+@pytest.mark.parametrize("code", ["internal", "unavailable", "deadline_exceeded"])
+def test_other_codes_of_a_failure_count_too(code):
+    service = Service(refuses_with(code))
+    assert service.calls(20) == {code: 3, "ok": 17}
+    assert service.held_back() == {"sick": f"its calls fail with {code}"}
+
+
+@pytest.mark.parametrize("code", ["invalid_request", "too_large", "overloaded", "out_of_stock"])
+def test_refusals_do_not_count(code):
+    service = Service(refuses_with(code))
+    assert service.calls(30) == {code: 30}
+    assert service.figures() == {"providers_held_back": 0}
+
+
+def test_refusal_does_not_end_a_streak():
+    answers = itertools.cycle([RAISED, Fault("invalid_request")])
+    service = Service(lambda call, arguments: next(answers))
+    assert service.calls_of_sick(15) == 5
+
+
+def test_trial_that_is_refused_is_followed_by_another():
+    service = Service(raises)
+    service.calls(3)
+    service.wait(2)
+    service.sick.handler = refuses_with("invalid_request")
+    assert service.calls_of_sick(5) == 5
+
+
+def test_copy_is_held_back_only_for_the_function_that_fails():
+    service = Service(lambda call, arguments: RAISED if call.function == "f" else b"result", (FAR, FAR))
+    for copy in service.copies:
+        copy.client.send(Register(0, "g"))
+    service.calls(10)
+    assert service.calls_of_sick(4, function="g") == 2
+    assert service.calls_of_sick(4) == 0
+
+
+def test_other_gateway_is_asked_once_a_second():
+    service = Service(raises, (FAR, FAR))
+    service.calls(10)
+    before = total(service.mesh, "a", "calls_repeated_total")
+    service.calls(50)
+    assert 3 <= total(service.mesh, "a", "calls_repeated_total") - before <= 5
+
+
+def test_functions_of_stores_are_not_judged():
+    service = Service(raises, function="@store.jobs.append")
+    assert service.calls(10) == {"remote_error": 10}
+
+
+# --- when it gets calls all the same
+
+
+@each_place
+def test_lone_copy_gets_every_call_and_is_not_named(places):
+    service = Service(raises, places)
+    service.calls(150)
+    service.sound.client.leave()
+    assert service.calls(30) == {"remote_error": 30}
+    assert (service.held_back(), service.findings()) == ({}, [])
+
+
+def test_failures_of_a_lone_copy_begin_no_streak():
+    service = Service(raises)
+    service.sound.client.send(Unregister(0, "f"))
+    service.calls(10)
+    service.sound.client.send(Register(0, "f"))
+    assert service.calls(5) == {"remote_error": 3, "ok": 2}
+
+
+@each_place
+def test_call_that_names_the_copy_reaches_it_and_its_success_clears_it(places):
+    service = Service(raises, places)
+    service.calls(10)
+    service.sick.handler = works
+    assert service.calls_of_sick(1, provider="sick") == 1
+    assert service.sick.client.switch.calls.outliers.streaks == {}
+
+
+@each_place
+def test_failures_of_calls_that_name_the_copy_do_not_hold_it_back(places):
+    service = Service(works, places)
+    service.calls(10, b"bad", provider="sick")
+    assert service.calls_of_sick(2) >= 1
+
+
+def test_call_for_its_node_reaches_it():
+    service = Service(raises)
+    service.calls(10)
+    assert service.calls_of_sick(3, node="a") == 3
+
+
+@each_place
+def test_if_all_copies_fail_each_call_still_reaches_one_and_none_is_named(places):
+    service = Service(raises, places)
+    service.sound.handler = raises
+    assert service.calls(200) == {"remote_error": 200}
+    assert (service.held_back(), service.findings(), service.figures()["providers_held_back"]) == ({}, [], 0)
+
+
+def test_copies_that_all_fail_are_not_asked_again_by_each_call():
+    service = Service(raises, (FAR, FAR))
+    service.sound.handler = raises
+    service.calls(50)
+    assert total(service.mesh, "a", "calls_repeated_total") <= 10
+    assert min(len(copy.calls) for copy in service.copies) >= 20
+
+
+@each_place
+def test_call_goes_to_it_if_the_sound_copy_refuses_but_waits_for_one_that_is_only_busy(places):
+    service = Service(raises, places)
+    service.calls(8)
+    service.sound.handler = lambda call, arguments: Fault("overloaded", "", BUSY) if call.node else b"result"
+    assert service.calls(3) == {"ok": 3}
+    service.sound.handler = refuses_with("overloaded", NOT_BEGUN)
+    assert service.calls(3) == {"remote_error": 3}
+
+
+def test_call_goes_to_it_while_the_path_to_the_sound_copy_is_stalled():
+    service = Service(raises)
+    service.calls(5)
+    service.mesh.connect("a", "b", is_stalled=True)
+    assert service.calls_of_sick(3) == 3
+
+
+def test_call_goes_to_a_sound_copy_behind_a_stalled_one():
+    service = Service(raises, (NEAR, FAR))
+    service.calls(5)
+    service.mesh.connect("a", "b", is_stalled=True)
+    service.copies.append(Copy(service.mesh, "third", BESIDE, works))
+    assert service.calls(3) == {"ok": 3}
+
+
+@each_place
+def test_call_goes_to_it_if_the_sound_copy_has_no_reader(places):
+    service = Service(raises, places)
+    service.calls(8)
+    service.sound.session.has_reader = False
+    assert service.calls_of_sick(3) == 3
+
+
+# --- a caller at fault
+
+
+@each_place
+def test_caller_with_bad_arguments_holds_no_copy_back_from_others(places):
+    service = Service(works, places)
+    other = service.mesh["a"].client("other")
+    service.calls(50, b"bad")
+    assert service.calls_of_sick(2, caller=other) >= 1
+
+
+@each_place
+def test_caller_with_bad_arguments_does_not_send_others_to_a_sick_copy(places):
+    service = Service(raises, places)
+    other = service.mesh["a"].client("other")
+    outcomes = Counter()
+    for _ in range(100):
+        for _ in range(5):
+            service.call(b"bad")
+        outcomes += service.calls(1, caller=other)
+    assert outcomes["remote_error"] <= 5
+
+
+def test_plain_requests_of_one_address_count_as_one_caller():
+    service = Service(works)
+
+    def request(number, address):
+        return service.mesh["a"].client(f"http-{number}", identity=Identity(address=address), is_claimed=False)
+
+    for number in range(5):
+        service.call(b"bad", caller=request(number, "127.0.0.2"))
+    assert len(service.sick.calls) == 3
+    assert service.calls_of_sick(1, caller=request(5, "127.0.0.3")) == 1
+
+
+def test_callers_of_the_same_name_at_two_nodes_are_two_callers():
+    service = Service(works, (BESIDE, BESIDE))
+    service.calls(10, b"bad")
+    assert service.calls_of_sick(2, caller=service.mesh["b"].client("caller")) == 1
+    assert total(service.mesh, "b", "calls_repeated_total") == 0
+
+
+def test_burst_of_bad_calls_names_no_copy():
+    service = Service(works)
+    service.calls(3, b"bad")
+    service.wait(15)
+    assert (service.held_back(), service.findings()) == ({}, [])
+
+
+# --- deadlines, cancels and silence
+
+
+@each_place
+def test_copy_whose_handlers_hang_gets_three_calls_and_then_only_trials(places):
+    service = Service(hangs, places)
+    assert service.calls(15, timeout_ms=500) == {"deadline_exceeded": 3, "ok": 12}
+    assert service.calls(100, timeout_ms=500) == {"deadline_exceeded": 2, "ok": 98}
+    assert service.held_back() == {"sick": "its calls get no answer in time"}
+
+
+@each_place
+def test_cancels_count_once_the_copy_has_answered_nothing_for_seconds(places):
+    service = Service(hangs, places)
+    assert service.calls(20, cancel_after_s=1) == {"cancelled": 5, "ok": 15}
+
+
+def test_early_cancels_of_a_copy_that_answers_do_not_count():
+    answers = itertools.cycle([None, None, None, None, Fault("invalid_request")])
+    service = Service(lambda call, arguments: next(answers))
+    assert service.calls_of_sick(30, cancel_after_s=0.5) == 30
+    assert service.sick.pings == 0
+
+
+def test_trial_that_is_cancelled_early_is_followed_by_another():
+    service = Service(raises)
+    service.calls(3)
+    service.wait(2)
+    service.sick.handler = hangs
+    assert service.calls_of_sick(3, cancel_after_s=0.1) == 3
+
+
+@pytest.mark.parametrize(
+    ("timeout_s", "cancel_after_s", "failures"), [(2, 1.7, 0), (2, 1.9, 1), (60, 58.5, 0), (60, 59.5, 1)], ids=str
+)
+def test_cancel_just_before_the_deadline_stands_for_it(timeout_s, cancel_after_s, failures):
+    service = Service(hangs)
+    service.call(provider="sick", timeout_ms=1_000 * timeout_s, cancel_after_s=cancel_after_s)
+    assert service.figures().get("provider_failures_total|sick", 0) == failures
+
+
+def test_caller_that_leaves_cancels_its_calls():
+    service = Service(hangs)
+    for number in range(3):
+        caller = service.mesh["a"].client(f"curl-{number}")
+        service.start(caller=caller)
+        service.wait(4)
+        caller.leave()
+    assert service.calls(3) == {"ok": 3}
+
+
+def test_loss_of_the_callers_gateway_is_no_failure_of_the_provider():
+    service = Service(hangs, (BESIDE, FAR))
+    service.start()
+    service.wait(4)
+    service.mesh["a"].kill(1)
+    assert service.figures() == {"providers_held_back": 0}
+
+
+@each_place
+def test_frozen_copy_gets_pings_instead_of_trials_and_is_back_with_its_answer(places):
+    service = Service(works, places)
+    service.sick.is_frozen = True
+    assert service.calls(400, timeout_ms=2_000)["deadline_exceeded"] == 2
+    assert 8 <= service.sick.pings <= 10
+    assert service.held_back() == {"sick": "it does not answer pings"}
+    assert service.findings() == ["the provider 'sick' is held back for 'f', because it does not answer pings"]
+    service.sick.is_frozen = False
+    service.wait(7)
+    assert (service.held_back(), service.findings()) == ({}, [])
+    assert service.calls_of_sick(4) >= 2
+
+
+def test_answer_to_a_ping_also_ends_the_streak_of_the_freeze():
+    service = Service(works)
+    service.sick.is_frozen = True
+    for _ in range(5):
+        service.start(timeout_ms=100)
+    service.wait(2)
+    service.sick.heard_at = service.sick.node.now
+    service.wait(1)
+    assert service.sick.client.switch.calls.outliers.streaks == {}
+
+
+@each_place
+def test_lone_provider_that_has_frozen_gets_no_call_once_its_backup_is_there(places):
+    service = Service(works, places)
+    service.sound.client.send(Unregister(0, "f"))
+    service.sick.is_frozen = True
+    assert service.calls(3, timeout_ms=2_000) == {"deadline_exceeded": 3}
+    assert (len(service.sick.calls), service.held_back()) == (3, {})
+    service.sound.client.send(Register(0, "f"))
+    assert service.calls(10) == {"ok": 10}
+
+
+@each_place
+def test_failing_copy_ranks_before_a_frozen_one(places):
+    service = Service(works, places)
+    service.sick.is_frozen = True
+    service.sound.handler = raises
+    service.calls(10, timeout_ms=2_000)
+    assert service.calls(30, timeout_ms=2_000) == {"remote_error": 30}
+
+
+def test_copy_is_silent_only_after_a_tick_has_passed_since_its_ping():
+    service = Service(works)
+    service.sick.is_frozen = True
+    service.call(timeout_ms=500)
+    service.wait(1)
+    assert (service.sick.pings, service.sick.session.is_silent) == (1, False)
+    service.wait(1)
+    assert (service.sick.pings, service.sick.session.is_silent) == (1, True)
+    assert service.findings() == []
+
+
+@pytest.mark.parametrize(("name", "value"), [("surface", "seed"), ("askable", None), ("is_held", True)])
+def test_copy_whose_answer_to_a_ping_need_not_come_gets_trials(name, value):
+    service = Service(works)
+    setattr(service.sick.session, name, value)
+    service.sick.is_frozen = True
+    service.calls(50, timeout_ms=500)
+    service.sick.is_frozen = False
+    service.calls(100)
+    assert (service.calls_of_sick(3), service.sick.pings) == (3, 0)
+
+
+# --- streams
+
+
+def batch(call, *, more):
+    return msgspec.msgpack.encode({"stream": call.headers[STREAM].split()[1], "items": [1], "more": more})
+
+
+def streams(*, then):
+    """A handler that gives a first batch. `then` handles the pulls."""
+
+    def handle(call, arguments):
+        verb = call.headers[STREAM].split()[0]
+        if verb == "open":
+            return batch(call, more=True)
+        return b"\xc0" if verb == "hold" else then(call, arguments)
+
+    return handle
+
+
+def read_streams(service, count, *, pulls=1):
+    """Read streams, ten a second, and return how many of them the sick copy had."""
+    service.sound.handler = streams(then=lambda call, arguments: batch(call, more=False))
+    of_sick = 0
+    for _ in range(count):
+        before = len(service.sick.calls)
+        service.call(headers={STREAM: "open id 60000"})
+        name = "sick" if len(service.sick.calls) > before else "sound"
+        of_sick += name == "sick"
+        for verb in ["hold", *["pull"] * pulls]:
+            service.call(provider=name, timeout_ms=500, headers={STREAM: f"{verb} id"})
+        service.wait(0.1)
+    return of_sick
+
+
+@each_place
+@pytest.mark.parametrize("handler", [raises, hangs])
+def test_stream_that_fails_after_its_first_batch_is_a_failure(places, handler):
+    service = Service(streams(then=handler), places)
+    assert read_streams(service, 15) == 3
+    assert read_streams(service, 100) <= 2
+
+
+def test_batches_in_the_middle_of_a_stream_are_no_success():
+    turns = itertools.cycle([lambda call: batch(call, more=True), lambda call: RAISED])
+    service = Service(streams(then=lambda call, arguments: next(turns)(call)))
+    assert read_streams(service, 15, pulls=2) == 3
+
+
+@each_place
+@pytest.mark.parametrize(("more", "streams_until_back"), [(False, 30), (True, 160)], ids=["complete", "endless"])
+def test_stream_that_does_not_fail_clears_the_copy(places, more, streams_until_back):
+    service = Service(raises, places)
+    service.calls(6)
+    service.sick.handler = streams(then=lambda call, arguments: batch(call, more=more))
+    assert read_streams(service, 10) == 0
+    read_streams(service, streams_until_back)
+    assert read_streams(service, 10) >= 5
+
+
+def test_failing_streams_of_a_lone_provider_begin_no_streak():
+    service = Service(streams(then=raises))
+    service.sound.client.leave()
+    read_streams(service, 5)
+    assert service.sick.client.switch.calls.outliers.streaks == {}
+
+
+# --- the key
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_key_turns_it_off(is_frozen):
+    service = Service(raises, provider_failures=0)
+    service.sick.is_frozen = is_frozen
+    assert service.calls_of_sick(20, timeout_ms=500) == 20
+    assert service.calls_of_sick(10, cancel_after_s=1) == 10
+    assert (service.sick.pings, service.held_back()) == (0, {})
+
+
+def test_key_sets_the_number_of_failures():
+    assert Service(raises, provider_failures=7).calls_of_sick(15) == 7
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_turning_it_off_releases_the_copies(is_frozen):
+    service = Service(raises)
+    service.sick.is_frozen = is_frozen
+    service.calls(30, timeout_ms=500)
+    service.sick.client.switch.limits.provider_failures = 0
+    service.wait(1)
+    assert service.held_back() == {}
+    assert service.calls_of_sick(3, timeout_ms=500) == 3
+
+
+# --- naming
+
+
+@each_place
+def test_copy_is_listed_as_held_back_at_all_gateways_and_later_has_a_finding(places):
+    service = Service(raises, places)
+    service.calls(10)
+    assert service.held_back() == {}
+    service.calls(20)
+    assert (service.held_back(), service.findings()) == ({"sick": RAISES}, [])
+    service.calls(100)
+    assert service.findings() == [f"the provider 'sick' is held back for 'f', because {RAISES}"]
+    assert service.figures() == {"providers_held_back": 1, "provider_failures_total|sick": len(service.sick.calls)}
+
+
+def test_copy_that_has_had_no_trial_has_no_finding():
+    service = Service(raises)
+    service.calls(5)
+    service.wait(15)
+    assert (service.held_back(), service.findings()) == ({"sick": RAISES}, [])
+
+
+def test_copy_is_not_named_a_minute_after_the_last_call_but_stays_held_back():
+    service = Service(raises)
+    service.calls(150)
+    service.wait(61)
+    assert (service.held_back(), service.findings()) == ({}, [])
+    assert service.calls_of_sick(5) == 1
+
+
+def test_one_finding_names_all_functions_of_a_copy():
+    service = Service(works)
+    for copy, function in itertools.product(service.copies, "gh"):
+        copy.client.send(Register(0, function))
+    service.sick.client.send(Register(0, "lone"))
+    service.sick.is_frozen = True
+    service.call(function="lone", timeout_ms=100)
+    service.wait(11)
+    assert service.findings() == ["the provider 'sick' is held back for 'f' and 2 more, because it does not answer pings"]
+    assert service.sick.client.switch.calls.services.get("lone", "sick").failing == ""
+
+
+def test_table_does_not_change_while_the_reason_stays():
+    service = Service(raises)
+    service.calls(30)
+    services = service.sound.client.switch.calls.services
+    version = services.version
+    service.calls(200)
+    assert services.version == version
+
+
+def test_function_whose_description_fills_its_entry_stays_listed():
+    service = Service(raises)
+    service.sick.client.send(Register(0, "f", note="n" * (DESCRIPTION_BYTES - 40)))
+    service.calls(30)
+    assert service.held_back() == {}
+    assert len(service.sound.client.switch.calls.listing.list_services(function="f")) == 2
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_successor_with_the_same_id_begins_anew(is_frozen):
+    service = Service(raises)
+    service.sick.is_frozen = is_frozen
+    service.calls(150, timeout_ms=500)
+    service.sick.client.leave()
+    service.sick = service.copies[0] = Copy(service.mesh, "sick", NEAR, works)
+    assert (service.findings(), service.figures()) == ([], {"providers_held_back": 0})
+    assert (service.calls_of_sick(20), service.held_back()) == (20, {})
+    assert not any(sizes_of(service.sick.client.switch)[f"outliers.Outliers.{name}"] for name in ("streaks", "_silences"))
+
+
+def test_metrics_have_the_twenty_providers_with_most_failures():
+    service = Service(raises)
+    for number in range(25):
+        service.copies.append(Copy(service.mesh, f"p{number}", NEAR, raises))
+        service.calls(1 + number // 5, provider=f"p{number}")
+    series = {name.partition("|")[2] for name in service.figures() if "|" in name}
+    assert series == {f"p{number}" for number in range(5, 25)}
+
+
+def test_gateway_remembers_the_declined_calls_of_a_bounded_number_of_callers():
+    service = Service(raises, (BESIDE, FAR))
+    for number in range(1_100):
+        service.call(caller=service.mesh["a"].client(f"c{number}"))
+    assert len(service.sick.calls) == 3
+    size = sizes_of(service.caller.switch)["ranking.Ranking.declined"]
+    service.wait(1.1)
+    service.call()
+    assert size == 1_024 * sizes_of(service.caller.switch)["ranking.Ranking.declined"]
