@@ -180,7 +180,8 @@ class Channels:
         page, wanted = await self._get("/metrics"), {one.labels for one in expected}
         answer = msgspec.json.decode(await self._get("/majula/v1/status"), type=StatusAnswer)
         wanted |= {(one.role, one.code, one.level) for one in answer.findings if self._stage.is_of_real_disk(one)}
-        assert set(_SAMPLE.findall(page)) == wanted, f"{_SAMPLE.findall(page)} instead of {wanted}"
+        found = {(_without_port(role), code, level) for role, code, level in _SAMPLE.findall(page)}
+        assert found == wanted, f"{found} instead of {wanted}"
         is_degraded = _condition(render_answer(answer)) == "degraded"
         assert f"\nmajula_node_degraded {int(is_degraded)}\n" in page, render_answer(answer)
 
@@ -226,8 +227,12 @@ class Channels:
 
 
 def _labels(found: Finding) -> tuple[str, str, str]:
+    return _without_port(found.role), found.code, found.level
+
+
+def _without_port(role: str) -> str:
     """A scene does not know the port in the role of a gateway."""
-    return re.sub(r"^gateway:\d+$", "gateway", found.role), found.code, found.level
+    return re.sub(r"^gateway:\d+$", "gateway", role)
 
 
 def _condition(printed: str) -> str:
