@@ -7,13 +7,14 @@ import shutil
 import time
 from collections.abc import Container, Iterable, Iterator
 from contextlib import closing
+from math import inf
 from pathlib import Path
 
 import msgspec
 
 from benchmarks import machine, report, targets
 from benchmarks.routine.events import EVENTS, MESHES
-from benchmarks.routine.features import FEATURES, MACHINES, MAJULA, NATS, SSH
+from benchmarks.routine.features import FEATURES, HELD_BACK, MACHINES, MAJULA, NATS, OF_COPIES, OTHER_COPY, SSH
 from benchmarks.routine.journal import NEVER_EXCUSED, Figures, Journal
 from benchmarks.routine.mesh import Mesh, comes_true
 from benchmarks.scope import Scope, StartFailed
@@ -26,6 +27,9 @@ _WAIT_S = 40.0  # longer than the lease of a job
 _RESUMES_S = 15.0
 _NOT_RESUMED = targets.Target(title=f"features that do not work everywhere within {_RESUMES_S:g} s", must=0, is_ceiling=True)
 _UNTOLD = targets.Target(title="lost publications that were not told", must=0, is_ceiling=True)
+_COPIES_BACK = targets.Target(title="both copies are in use, and none is reported", must=30, is_ceiling=True, unit=" s")
+# A busy machine can miss the short deadline at any time. These errors are judged only by how soon they end.
+_OF_A_HELD_COPY = (("copies", DeadlineExceeded.code), ("copies", OTHER_COPY), ("status", HELD_BACK))
 _WITH_DEADLINE = ("retried", "calls", "streams", "jobs", "keys")
 _OF_A_CUT_OFF_VOTER = (("keys", Unavailable.code), ("lock", Unavailable.code), ("lock", "lock_lost"))
 
@@ -126,7 +130,7 @@ def measure(mesh: Mesh, event: str, after_s: float = _AFTER_S) -> Outcome:
     # A job whose acknowledgement was lost is still in the store, and runs again when its lease ends.
     if not comes_true(lambda: not mesh.run("home", f"store peek {STORE} --json"), _WAIT_S):
         journals[MAJULA].add("home", Broken("jobs: the store does not run empty"), time.monotonic())
-    times = {"began_at": began_at, "over_at": over_at, "stopped_at": stopped_at}
+    times = {"began_at": began_at, "over_at": over_at, "stopped_at": stopped_at, "after_s": after_s}
     current()
     figures = {
         carrier: {name: journal.figures(name, **times) for name in journal.features} for carrier, journal in journals.items()
@@ -149,7 +153,7 @@ def forbidden_errors(event: str, outcome: Outcome) -> dict[tuple[str, str], int]
             return EVENTS[event].outlasts_leases
         if code in NEVER_EXCUSED or (code == "lost" and feature != "publications"):
             return False
-        if feature in EVENTS[event].costs:
+        if feature in EVENTS[event].costs or (feature, code) in _OF_A_HELD_COPY:
             return True
         if feature in _WITH_DEADLINE and code == DeadlineExceeded.code:
             return EVENTS[event].only_delays
@@ -167,7 +171,16 @@ def forbidden_errors(event: str, outcome: Outcome) -> dict[tuple[str, str], int]
 
 def not_resumed(outcome: Outcome) -> list[str]:
     """The features that did not work everywhere soon enough after an outage."""
-    return [name for name, figures in outcome.features.items() if figures.resumed_s is None or figures.resumed_s > _RESUMES_S]
+    return [name for name, figures in _without_copies(outcome).items() if _resumed_s(figures) > _RESUMES_S]
+
+
+def _without_copies(outcome: Outcome) -> dict[str, Figures]:
+    """The copies have a target of their own, because one that is held back waits for its trial."""
+    return {name: figures for name, figures in outcome.features.items() if name not in OF_COPIES}
+
+
+def _resumed_s(figures: Figures) -> float:
+    return inf if figures.resumed_s is None else figures.resumed_s
 
 
 def misses(record: RoutineRun) -> list[str]:
@@ -185,7 +198,10 @@ def _judged(record: RoutineRun) -> Iterator[tuple[str, targets.Target, float]]:
         event = _event_of(title)
         yield title, targets.ROUTINE_ERRORS, sum(forbidden_errors(event, outcome).values())
         if not outcome.ssh:  # on a bad line, the backoff of TCP decides when a pause ends
-            yield title, targets.ROUTINE_LATE, max(0.0, *(figures.late_s or 0.0 for figures in outcome.features.values()))
+            late_s = [figures.late_s or 0.0 for figures in _without_copies(outcome).values()]
+            yield title, targets.ROUTINE_LATE, max([0.0, *late_s])
+        if back_s := [_resumed_s(figures) for name, figures in outcome.features.items() if name in OF_COPIES]:
+            yield title, _COPIES_BACK, max(back_s)
         if EVENTS[event].is_outage:
             yield title, _NOT_RESUMED, len(not_resumed(outcome))
             yield title, _UNTOLD, outcome.features["publications"].untold

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from benchmarks.routine.features import FEATURES, MACHINES
+from benchmarks.routine.features import FEATURES, MACHINES, OF_COPIES
 from benchmarks.routine.line import LineMesh, OneLinkMesh
 from benchmarks.routine.mesh import Mesh, Program
 from majula.testing import free_ports
@@ -56,6 +56,15 @@ def replace_workers(mesh: Mesh) -> float:
     return time.monotonic()
 
 
+def freeze_copy(mesh: Mesh) -> float:
+    """A copy stands still for 5 s, as on a machine that swaps, and at least until it is held back."""
+    copy = next(worker for worker in mesh.workers if worker.kind == "copy")
+    with copy.frozen():
+        time.sleep(5.0)
+        mesh.wait_until_held_back()
+    return time.monotonic()
+
+
 def change_settings(mesh: Mesh) -> float:
     """A limit of each node, a right, and a neighbour for the store, the tunnel and the site."""
     service, tunnel = free_ports(2)
@@ -98,7 +107,7 @@ def fill_queue(mesh: LineMesh) -> float:
 
 
 _OF_A_NEW_PATH = ("publications",)  # one that is overtaken is dropped, and on a busy machine paths change at any time
-_OF_A_RESTART = (*_OF_A_NEW_PATH, "calls", "streams", "retain", "lock")
+_OF_A_RESTART = (*_OF_A_NEW_PATH, *OF_COPIES, "calls", "streams", "retain", "lock")
 _OF_A_CUT = tuple(name for name in FEATURES if name not in ("login", "publications"))
 LINE_MESHES = (OneLinkMesh, LineMesh)
 MESHES = {mesh.name: mesh for mesh in (Mesh, *LINE_MESHES)}
@@ -107,6 +116,7 @@ EVENTS = {
     "restart-laptop": Event(partial(restart, "laptop"), (*_OF_A_RESTART, "tcp")),
     "restart-vps": Event(partial(restart, "vps"), (*_OF_A_RESTART, "proxy", "post")),
     "workers": Event(replace_workers, _OF_A_NEW_PATH),
+    "freeze": Event(freeze_copy, _OF_A_NEW_PATH),
     "settings": Event(change_settings, _OF_A_NEW_PATH),
     "stall": Event(partial(lose_all, 5.0), meshes=LINE_MESHES, only_delays=True),
     "queue": Event(fill_queue, meshes=LINE_MESHES, only_delays=True),

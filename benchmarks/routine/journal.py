@@ -123,8 +123,11 @@ class Journal:
             for (source, target), times in self._rerouted_at.items()
         }
 
-    def figures(self, feature: str, *, began_at: float, over_at: float, stopped_at: float) -> Figures:
-        """The event lasted from `began_at` to `over_at`, and the load went on until `stopped_at`."""
+    def figures(self, feature: str, *, began_at: float, over_at: float, stopped_at: float, after_s: float = 0.0) -> Figures:
+        """The event lasted from `began_at` to `over_at`, and the load went on until `stopped_at`.
+
+        A feature has resumed only if it has also worked later than `after_s` after the event.
+        """
         errors = self._errors[feature] + [("lost", text) for text in self._missing(feature)]
         if feature == "lock":
             errors += [("wrong", overlap) for overlap in self._duties.violations()]
@@ -138,7 +141,7 @@ class Journal:
             ends = sorted(end for _, end in spans)
             if not ends or ends[0] > began_at:
                 errors.append(("no_work", lane))
-            elif not _has_begun(spans, over_at):
+            elif not _has_begun(spans, over_at + after_s):
                 errors.append(("never_resumed", lane))
             pauses += [(begin, end) for begin, end in (*spans, *pairwise([*ends, stopped_at])) if end > began_at]
         uses = sum(len(self._uses[feature, machine]) for machine in MACHINES)

@@ -5,18 +5,20 @@ from __future__ import annotations
 import json
 import os
 import queue
+import signal
 import subprocess
 import sysconfig
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 from typing import ClassVar
 
 import msgspec
 
-from benchmarks.routine.features import MACHINES, MAJULA, ON_LOOPBACK
+from benchmarks.routine.features import MACHINES, MAJULA, ON_LOOPBACK, WITH_A_COPY
 from benchmarks.routine.journal import Told
 from benchmarks.routine.routes import Rerouted
 from benchmarks.scope import Scope, StartFailed, python, tail
@@ -71,6 +73,15 @@ class Program:
         if self._process.wait(PATIENCE_S) != 0:
             raise self._failure("has not drained")
 
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Meanwhile the process stands still, and its connections stay open."""
+        self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
+
     def _failure(self, what: str) -> StartFailed:
         return StartFailed(f"the {self.kind} at {self.machine} {what}: {tail(self._log)}")
 
@@ -121,6 +132,7 @@ class Mesh:
         self.run("home", f"expose {echo} --to laptop")
         self.run("laptop", f"tunnels add {tunnel} home:{echo}")
         self.workers = [Program(self, "provider", "home"), Program(self, "consumer", "laptop")]
+        self.workers += [Program(self, "copy", machine) for machine in WITH_A_COPY]
         self.users = self._start_users(tunnel, http, timeout_s)
         for program in (*self.workers, *self.users):
             program.wait_until_idle()
@@ -128,6 +140,16 @@ class Mesh:
     def wait_for_links(self) -> list[str]:
         """The links over the home line in words, once they are as this mesh needs them. On loopback there is no line."""
         return []
+
+    def wait_until_held_back(self) -> None:
+        """Return when `majula services` at `home` lists a provider as held back."""
+
+        def is_listed() -> bool:
+            services = json.loads(self.run("home", "services --json"))["services"]
+            return any(service["held_back"] for service in services)
+
+        if not comes_true(is_listed):
+            raise StartFailed("no provider is held back")
 
     def _start_users(self, tunnel: int, http: int, timeout_s: int) -> list[Program]:
         return [Program(self, "user", machine, tunnel, http, timeout_s) for machine in MACHINES]

@@ -19,14 +19,28 @@ import nats
 from nats.aio.msg import Msg
 
 import majula
-from benchmarks.routine.features import BY_NATS, FEATURES, MACHINES, ON_LOOPBACK, PACE_S, VISITS
+from benchmarks.routine.features import (
+    BY_NATS,
+    FEATURES,
+    HELD_BACK,
+    MACHINES,
+    ON_LOOPBACK,
+    OTHER_COPY,
+    PACE_S,
+    VISITS,
+    WITH_A_COPY,
+)
 from benchmarks.routine.journal import Told
 from benchmarks.routine.routes import report_route_changes
+from majula.findings import PROVIDER_HELD_BACK
 from tests.netns.long_run.features import GROUP, SITE, STORE, Failed, Features, expect, offer_functions, receive_messages
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found, Idle, report
 from tests.netns.long_run.services import SOCKET_PATH, echo_and_web
 
 _JOB_S, _LOCK_S = 0.1, 0.1
+_WHERE_S = 0.05  # so that a cancel can arrive while the handler runs
+# A stall of a few seconds fails several calls. At most five are open, and so load never sends one to the other copy.
+_COPY_TIMEOUT_S = 1.0
 _SLOTS = 32  # so that the backlog after a pause does not count as a longer pause
 _HANGS_S = 65.0  # beyond every default timeout
 
@@ -53,6 +67,20 @@ class Load(Features):
     async def retried(self, number: int) -> None:
         result = await self._client.call("double", {"number": number}, idempotent=True, retry=majula.Retry(), **self.timeout)
         expect("retried", result, 2 * number)
+
+    async def copies(self, number: int) -> None:
+        """A near provider that keeps up gets all calls. So the other copy answers only if the near one is away or held back."""
+        answered_at = await self._client.call("where", timeout_s=_COPY_TIMEOUT_S)
+        if self._machine in WITH_A_COPY and answered_at != self._machine:
+            raise Failed(f"{OTHER_COPY}: the copy at {answered_at} has answered")
+
+    async def status(self, number: int) -> None:
+        status = await self._client.status()
+        services = await self._client.services()
+        reports = [finding.text for finding in status.findings if finding.code == PROVIDER_HELD_BACK.name]
+        reports += [f"the list has the copy at {service.node}: {service.held_back}" for service in services if service.held_back]
+        if reports:
+            raise Failed(f"{HELD_BACK}: {'; '.join(reports)}")
 
     async def jobs(self, number: int) -> None:
         item = f"{self._machine}/{number}"
@@ -244,7 +272,7 @@ class User:
                     use = uses.create_task(self._use(feature))
                     if FEATURES[feature].is_serial:
                         await use
-                await asyncio.sleep(PACE_S)
+                await asyncio.sleep(FEATURES[feature].pace_s)
 
     async def _use(self, feature: str, *arguments: str) -> None:
         began_at = time.monotonic()
@@ -302,6 +330,17 @@ async def _provider(machine: str) -> None:
         await client.run_until_stopped()
 
 
+async def _copy(machine: str) -> None:
+    async def where() -> str:
+        await asyncio.sleep(_WHERE_S)
+        return machine
+
+    async with majula.connect() as client:
+        await client.register("where", where, sync=True)
+        report(Idle(machine))
+        await client.run_until_stopped()
+
+
 async def _consumer(machine: str) -> None:
     async def work(message: majula.StoredMessage) -> None:
         await asyncio.sleep(_JOB_S)
@@ -325,6 +364,7 @@ if __name__ == "__main__":
         "nats-user": _nats_user,
         "visitor": _visitor,
         "provider": _provider,
+        "copy": _copy,
         "consumer": _consumer,
         "services": _services,
     }

@@ -182,6 +182,28 @@ def test_a_feature_works_again_only_after_its_last_failure(relapse: Attempt | Co
     assert figures(journal, "jobs").resumed_s == 8
 
 
+@pytest.mark.parametrize(
+    ("feature", "code"), [("copies", "other_copy"), ("copies", "deadline_exceeded"), ("status", "held_back")]
+)
+@pytest.mark.parametrize(("failed_at", "is_missed"), [(39, False), (41, True)])
+def test_a_copy_may_be_held_back_for_30_s_after_an_event(feature: str, code: str, failed_at: float, is_missed: bool) -> None:
+    journal = steady(feature, home_is_silent=(6, 19))
+    journal.add("vps", Attempt("vps", feature, failed_at, code), failed_at)
+    outcome = Outcome(5, {feature: figures(journal, feature)})
+    found = misses(RoutineRun(machine=describe(), began="now", events={"freeze": outcome}))
+    assert found == (["freeze: both copies are in use, and none is reported"] if is_missed else [])
+
+
+def test_a_deploy_may_not_lose_a_call_to_a_copy() -> None:
+    outcome = Outcome(5, {"copies": failing(other_copy=2, provider_lost=1)})
+    assert forbidden_errors("workers", outcome) == {("copies", "provider_lost"): 1}
+
+
+def test_a_feature_that_works_briefly_after_an_event_and_then_stops_has_not_resumed() -> None:
+    journal = steady("copies", home_is_silent=(11, 99))
+    assert journal.figures("copies", began_at=5, over_at=10, stopped_at=20, after_s=2).errors == {"never_resumed": 1}
+
+
 def test_route_changes_count_from_the_event_until_the_load_stops() -> None:
     journal = Journal()
     for now in (4, 6, 12, 21):
