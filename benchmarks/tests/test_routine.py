@@ -1,4 +1,8 @@
-"""The counts of `python -m benchmarks routine`. The events of a mesh meet it one after the other."""
+"""The counts of `python -m benchmarks routine`. The events of a mesh meet it one after the other.
+
+`measure` waits until both copies of a function are in use again and no node reports one as held back. If it waits in vain, the
+outcome has the forbidden error `never_resumed`.
+"""
 
 import shutil
 from collections.abc import Iterator
