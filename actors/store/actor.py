@@ -45,6 +45,7 @@ from majula.store.engine import Contents, Delivery, Engine
 from majula.store.log_pages import ScanAnswer
 from majula.store.operations import AcceptLossAnswer, AcceptLossRequest, FetchRequest, NewMessage, StoreLine, Verb
 from majula.store.settings import StoreRoleSettings
+from majula.store.worker_ids import ADDRESS_HEADER, identify
 from majula.wire.headers import JSON, RAW
 from majula.wire.mistakes import explain_error
 from majula.wire.values import Encoded
@@ -214,7 +215,8 @@ class StoreActor(MajulaActor):
         request = msgspec.structs.replace(request, wait_s=min(request.wait_s, max(0.0, call.remaining_s - _ANSWER_S)))
         if request.scan is not None:
             return await self._scan(request.scan, request.wait_s)
-        return await self._fetches.fetch(request, call.headers.get(declared.FETCH_HEADER, ""))
+        worker = identify(request.worker, call.source, call.source_node, call.headers.get(ADDRESS_HEADER, ""))
+        return await self._fetches.fetch(request, call.headers.get(declared.FETCH_HEADER, ""), worker)
 
     async def _scan(self, scan: declared.Scan, wait_s: float) -> ScanAnswer:
         name = self._store.name
@@ -394,7 +396,7 @@ class StoreActor(MajulaActor):
             self._unmeasured = f"its engine has not answered within {_DESCRIBE_S:g} s"
         store = self._store
         figures = msgspec.structs.asdict(self._contents)
-        del figures["unread_deleted_ago_s"], figures["work"]
+        del figures["unread_deleted_ago_s"], figures["work"], figures["held_back"]
         figures |= {"problem": self._problem(), "findings": findings.of_role(self.role, self.findings())}
         if self._scheduler is not None:
             figures["schedules"] = self._scheduler.lines()
@@ -425,6 +427,7 @@ class StoreActor(MajulaActor):
             "delivered_total": functions.delivered,
             "redelivered_total": functions.redelivered,
             "dead_letters_total": functions.dead_letters,
+            "workers_held_back": len(contents.held_back),
             "captured_total": self._capture.stored,
             "capture_lost_total": self._capture.lost,
             "capture_gaps_total": self._capture.gaps,

@@ -16,6 +16,7 @@ from msgspec import Struct
 from majula.actors.store.functions import StoreFunctions
 from majula.errors import Cancelled, Draining, MajulaError
 from majula.store.operations import FetchAnswer, FetchRequest, SettleRequest
+from majula.store.worker_ids import UNKNOWN, WorkerId
 
 _WORKERS = 1_024  # whose last fetch is remembered
 _NUMBERS = re.compile(r"([0-9]{1,15}) ([0-9]{1,15})")
@@ -23,6 +24,7 @@ _NUMBERS = re.compile(r"([0-9]{1,15}) ([0-9]{1,15})")
 
 class _Fetch(Struct, eq=False):
     request: FetchRequest
+    worker: WorkerId
     number: int
     receipts: list[str] = []
     is_abandoned: bool = False
@@ -37,14 +39,14 @@ class Fetches:
         self._open: dict[_Fetch, asyncio.Task[FetchAnswer]] = {}
         self._is_finishing = False
 
-    async def fetch(self, request: FetchRequest, header: str) -> FetchAnswer:
+    async def fetch(self, request: FetchRequest, header: str, worker: WorkerId = UNKNOWN) -> FetchAnswer:
         """Serve a fetch. header: the value of `FETCH_HEADER`; without it, nothing is remembered."""
         if self._is_finishing and not request.peek:
             raise Draining("the node of this store is stopping; fetch again")
         numbers = _NUMBERS.fullmatch(header)
         if numbers is None or not request.worker or request.peek:
-            return await self._functions.fetch(request)
-        fetch = _Fetch(request, int(numbers[1]))
+            return await self._functions.fetch(request, worker)
+        fetch = _Fetch(request, worker, int(numbers[1]))
         last = self._last.get(request.worker)
         if last is not None and last.number >= fetch.number:
             raise Cancelled("this worker has made a later fetch")
@@ -72,7 +74,7 @@ class Fetches:
         try:
             if lost is not None:
                 await self._abandon(lost)
-            answer = await self._functions.fetch(fetch.request)
+            answer = await self._functions.fetch(fetch.request, fetch.worker)
         finally:
             del self._open[fetch]
         fetch.receipts = [message.receipt for message in answer.messages]

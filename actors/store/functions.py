@@ -29,6 +29,7 @@ from majula.store.operations import (
     SettleRequest,
 )
 from majula.store.settings import StoreSettings
+from majula.store.worker_ids import UNKNOWN, WorkerId
 
 _SMALLEST_PART_BYTES: Final = 256
 _EARLY_CALLS: Final = 256
@@ -87,7 +88,7 @@ class StoreFunctions:
         self.health.succeeded(APPENDS)
         return sequences
 
-    async def fetch(self, request: FetchRequest) -> FetchAnswer:
+    async def fetch(self, request: FetchRequest, worker: WorkerId = UNKNOWN) -> FetchAnswer:
         if request.peek:
             return FetchAnswer(await self._peek(request), self._settings.ack_s)
         if request.only is not None:
@@ -108,6 +109,7 @@ class StoreFunctions:
                         limit_bytes=limit_bytes,
                         wait_s=wait_s,
                         start=request.start,
+                        worker=worker,
                         worker_calls=calls,
                     )
                 except MajulaError as error:

@@ -29,6 +29,7 @@ from majula.store.nats_attempts import ConsumerAttempts, Receipt
 from majula.store.operations import MOST_CONSUMERS, BackupAnswer, DeleteAnswer, Return, Start
 from majula.store.records import has_id
 from majula.store.settings import StoreSettings
+from majula.store.worker_ids import UNKNOWN, WorkerId
 
 if TYPE_CHECKING:
     from nats.aio.msg import Msg
@@ -155,6 +156,7 @@ class JetStreamEngine:
         limit_bytes: int,
         wait_s: float,
         start: Start,
+        worker: WorkerId = UNKNOWN,
         worker_calls: asyncio.Event | None = None,
     ) -> list[Delivery]:
         deadline = time.monotonic() + wait_s
@@ -177,7 +179,7 @@ class JetStreamEngine:
                 messages, status = await self._pull(consumer, 1, limit_bytes, _SHORTEST_PULL_S, worker_calls)
             if messages:
                 self._flowing.add(consumer)
-                if deliveries := await self._deliver(consumer, messages, limit_bytes, announces=worker_calls is not None):
+                if deliveries := await self._deliver(consumer, messages, limit_bytes, worker, announces=worker_calls is not None):
                     return deliveries
                 continue  # all are withheld
             self._flowing.discard(consumer)
@@ -245,7 +247,9 @@ class JetStreamEngine:
             arrived.append(_Arrival(receipt, self._delivery_of(consumer, receipt, record, former, cause), size_bytes))
         return arrived
 
-    async def _deliver(self, consumer: str, messages: Sequence[Msg], limit_bytes: int, *, announces: bool) -> list[Delivery]:
+    async def _deliver(
+        self, consumer: str, messages: Sequence[Msg], limit_bytes: int, worker: WorkerId, *, announces: bool
+    ) -> list[Delivery]:
         """The messages of a pull that may go together. The others are handed back."""
         kept: list[tuple[Receipt, Delivery]] = []
         surplus: list[Receipt] = []
@@ -268,14 +272,15 @@ class JetStreamEngine:
             self._spawn(self._hand_back(consumer, [receipt for receipt, _ in kept]))
             raise
         table = self._table_of(consumer)
-        given = [(delivery, table.given(receipt, announces=announces)) for receipt, delivery in kept]
+        given = [(delivery, table.given(receipt, announces=announces, worker=worker.label)) for receipt, delivery in kept]
         return [replace(delivery, attempt=attempts.count, failures=attempts.failures) for delivery, attempts in given]
 
     def _delivery_of(self, consumer: str, receipt: Receipt, record: Record, attempts: Attempts, cause: str) -> Delivery:
         known = self._api.consumers.get(consumer)
         life = known.info.get("created", "") if known and cause else ""
         content = receipt.subject, record, _stored_at(record)
-        return Delivery(receipt.sequence, attempts.count, *content, attempts.is_suspect, cause, life)
+        last_worker = attempts.worker if cause else ""
+        return Delivery(receipt.sequence, attempts.count, *content, attempts.is_suspect, cause, life, last_worker=last_worker)
 
     async def _hand_back(self, consumer: str, receipts: Sequence[Receipt]) -> None:
         for receipt in receipts:

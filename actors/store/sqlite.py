@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from math import inf
@@ -21,7 +21,9 @@ from majula.store.log_pages import ScanAnswer
 from majula.store.operations import BackupAnswer, DeleteAnswer, Scan, Selection, Start
 from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
+from majula.store.shares import Fetched
 from majula.store.tables import Tables
+from majula.store.worker_ids import UNKNOWN, WorkerId
 from majula.system import clock
 from majula.system.memory import budget
 
@@ -80,7 +82,7 @@ class SqliteEngine:
         self._crash: asyncio.Future[Exception | None] = self._loop.create_future()
         """The unexpected error of a commit; None: the engine was closed without one."""
         self._written = asyncio.Event()
-        """Set and replaced after each commit that has changed something."""
+        """Set and replaced after each commit that has changed something, and when a worker leaves."""
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._busy_since: float | None = None
         """When the present commit was scheduled; None: no commit is under way."""
@@ -139,8 +141,7 @@ class SqliteEngine:
             if not answer.cancelled():
                 answer.set_result(result)
         if self._database.writes != writes_before:
-            self._written.set()
-            self._written = asyncio.Event()
+            self._wake()
         self._busy_since = None
         if self._waiting or self._must_tidy or self._must_index:
             self._begin_commit()
@@ -204,38 +205,76 @@ class SqliteEngine:
         limit_bytes: int,
         wait_s: float,
         start: Start,
+        worker: WorkerId = UNKNOWN,
         worker_calls: asyncio.Event | None = None,
     ) -> list[Delivery]:
-        def request(tables: Tables) -> tuple[list[Delivery], float]:
-            return tables.fetch(consumer, limit, limit_bytes, start, announces=worker_calls is not None)
-
-        def is_called() -> bool:
-            return worker_calls is not None and worker_calls.is_set()
-
         deadline = self._loop.time() + wait_s
-        ask = partial(self._ask, request, may_defer=consumer == FORWARDER)
-        deliveries, _ = await ask()
-        if deliveries or not wait_s or is_called():
-            return deliveries
-        # The idle workers of a consumer wait in line, so that a message wakes one of them.
-        turn = self._turns.setdefault(consumer, asyncio.Lock())
+        announces = worker_calls is not None
+
+        async def ask() -> Fetched:
+            left_s = max(deadline - self._loop.time(), 0.0)
+            return await self._ask(
+                lambda tables: tables.fetch(consumer, limit, limit_bytes, start, announces, worker=worker, wait_s=left_s),
+                may_defer=consumer == FORWARDER,
+            )
+
+        fetched = None
         try:
-            async with _until(deadline, worker_calls):
-                await turn.acquire()
-        except TimeoutError:
-            return []
-        try:
-            while not is_called():
-                written = self._written
-                deliveries, due_in_s = await ask()
-                if deliveries or self._loop.time() >= deadline:
-                    break
+            fetched = await ask()
+            while not fetched.deliveries and not self._is_over(deadline, worker_calls):
+                # The idle workers of a consumer wait in line, so that a message wakes one of them. A restricted worker waits
+                # beside the line, because at its head it would keep messages from the others.
+                line = nullcontext() if fetched.is_restricted else self._turn(consumer, deadline, worker_calls)
                 with suppress(TimeoutError):
-                    async with _until(min(deadline, self._loop.time() + due_in_s), worker_calls):
-                        await written.wait()
-            return deliveries
+                    async with line:
+                        fetched = await self._keep_asking(ask, fetched, deadline, worker_calls)
+            return fetched.deliveries
+        finally:
+            if not (fetched and fetched.deliveries) and self._loop.time() < deadline:
+                self._end_wait(consumer, worker)
+
+    def _is_over(self, deadline: float, worker_calls: asyncio.Event | None) -> bool:
+        return self._loop.time() >= deadline or (worker_calls is not None and worker_calls.is_set())
+
+    @asynccontextmanager
+    async def _turn(self, consumer: str, deadline: float, worker_calls: asyncio.Event | None) -> AsyncIterator[None]:
+        """The head of the consumer's line. Raises TimeoutError if the fetch is over before it gets there."""
+        turn = self._turns.setdefault(consumer, asyncio.Lock())
+        async with _until(deadline, worker_calls):
+            await turn.acquire()
+        try:
+            yield
         finally:
             turn.release()
+
+    async def _keep_asking(
+        self, ask: Callable[[], Awaitable[Fetched]], fetched: Fetched, deadline: float, worker_calls: asyncio.Event | None
+    ) -> Fetched:
+        """Repeat a fetch after each change, until it gets messages, is over, or has to join or leave the line."""
+        was_restricted = fetched.is_restricted
+        while worker_calls is None or not worker_calls.is_set():
+            written = self._written
+            fetched = await ask()
+            if fetched.deliveries or fetched.is_restricted != was_restricted or self._loop.time() >= deadline:
+                break
+            with suppress(TimeoutError):
+                async with _until(min(deadline, self._loop.time() + fetched.due_in_s), worker_calls):
+                    await written.wait()
+        return fetched
+
+    def _end_wait(self, consumer: str, worker: WorkerId) -> None:
+        """Tell the tables that a worker has left, and wake the fetches that are held back for it. Nobody awaits that."""
+        if worker == UNKNOWN:  # the forwarder is the only worker of its consumer
+            return
+        if self._is_closed or len(self._waiting) >= _WAITING_REQUESTS:  # then it counts as present until its deadline
+            return
+        self._waiting.append((lambda tables: tables.end_wait(consumer, worker), self._loop.create_future()))
+        self._schedule_commit()
+        self._wake()  # their requests come after this one
+
+    def _wake(self) -> None:
+        self._written.set()
+        self._written = asyncio.Event()
 
     async def settle(
         self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = ""

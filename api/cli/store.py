@@ -477,6 +477,7 @@ def _row_of(message: majula.StoredMessage, *, is_dead: bool) -> dict[str, object
         "id": _cut(letter.get("Majula-Id", "") if letter else message.id),
         "consumer": _cut(letter.get("Majula-Consumer", "")),
         "attempts": _cut(letter.get("Majula-Attempts", "")),
+        "worker": _cut(letter.get("Majula-Worker", "")),
         "error": _cut(letter.get("Majula-Error", "")),
         "payload": _cut(f"({omitted} bytes, too large to show)" if omitted else _payload_text(message.payload)),
     }

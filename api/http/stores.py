@@ -15,6 +15,7 @@ from majula.api.http.rpc import call_function
 from majula.errors import NoProvider
 from majula.gateway.transport import GatewayContext
 from majula.store import operations as declared
+from majula.store.worker_ids import ADDRESS_HEADER
 from majula.wire.headers import JSON, Call
 from majula.wire.values import encode_value
 
@@ -28,7 +29,8 @@ async def append(context: GatewayContext, http: web.Request, request: declared.S
 async def fetch(context: GatewayContext, http: web.Request, request: declared.StoreFetchRequest) -> web.StreamResponse:
     """Serve `POST /majula/v1/stores/{name}/fetch`."""
     arguments = declared.FetchRequest(request.consumer, request.limit, request.wait_s, request.start, request.worker)
-    return json_answer(await _call(context, http, request, "fetch", arguments, wait_s=request.wait_s))
+    headers = {ADDRESS_HEADER: http.remote} if http.remote else None  # each request has another client id
+    return json_answer(await _call(context, http, request, "fetch", arguments, wait_s=request.wait_s, headers=headers))
 
 
 async def settle(context: GatewayContext, http: web.Request, request: declared.StoreSettleRequest) -> web.StreamResponse:
@@ -61,11 +63,12 @@ async def _call(
     arguments: msgspec.Struct,
     *,
     wait_s: float = 0.0,
+    headers: dict[str, str] | None = None,
 ) -> msgspec.Raw:
     """Call a function of the store, and return its result as JSON. Raises the error of a failed call."""
     encoding, body = encode_value(arguments)  # As JSON, the bytes of the largest message would exceed the limit of a call.
     timeout_ms = round((ANSWER_S + wait_s) * 1000)
-    head = Call(0, declared.function_of(store.name, verb), encoding, timeout_ms, node=store.node)
+    head = Call(0, declared.function_of(store.name, verb), encoding, timeout_ms, node=store.node, headers=headers)
     with attached(context, http) as asker:
         fault, result = await call_function(asker, head, body)
     if fault is None:

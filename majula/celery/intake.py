@@ -97,7 +97,9 @@ class Leases:
             else:
                 renewed_at = time.monotonic()
             for verdict, jobs in batches.items():
-                self._send(verdict, jobs[:_MOST_SETTLED])
+                # A consumer that kombu starts again is a new worker to the store, so the tasks may exceed one call.
+                for start in range(0, len(jobs), _MOST_SETTLED):
+                    self._send(verdict, jobs[start : start + _MOST_SETTLED])
 
     def _send(self, verdict: Verdict, jobs: list[StoredMessage]) -> None:
         try:

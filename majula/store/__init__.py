@@ -16,6 +16,7 @@ are those of calls. In reading order:
     offers       whether several nodes may offer one store
     tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
     shares       how it divides a fetch among retries, delayed and new messages
+    workers      what it allows each worker, and which worker it holds back; `worker_ids` tells workers apart on any engine
     job_states   what it tells a `peek` about the jobs of a queue
     receipts     how it names a delivery
     scans        how it reads a log for followers; `cursors` are their places, and `topic_index` finds their messages

@@ -44,6 +44,8 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Deliveries that their workers returned without a failure."""
     returns: tuple[int, ...] = ()
     """The numbers of the latest deliveries that their workers returned."""
+    worker: str = ""
+    """The `WorkerId.label` of the last delivery, if it is known. The engine `sqlite` notes it only when it gives up."""
 
     @property
     def is_suspect(self) -> bool:
@@ -67,7 +69,7 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Whether this delivery cannot be `done` any more. One that is too old to tell cannot: a repetition loses nothing."""
         return number in self.returns or (len(self.returns) == _RETURNS_KEPT and number < self.returns[0])
 
-    def delivered(self, *, announces: bool) -> Attempts:
+    def delivered(self, *, announces: bool, worker: str = "") -> Attempts:
         """The attempts after one more delivery.
 
         announces: the worker will say when it runs a suspect alone. Any other is taken to begin it at once.
@@ -76,7 +78,7 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         excused = self.excused
         if self.stage == OUT:  # its last worker fell silent, perhaps because of another message
             excused += 1
-        return Attempts(self.count + 1, stage, excused, "", self.postponed, self.returns)
+        return Attempts(self.count + 1, stage, excused, "", self.postponed, self.returns, worker)
 
     def announced(self, *, is_alone: bool) -> Attempts:
         """The attempts after the worker has said whether it runs the message alone now."""

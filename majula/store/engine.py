@@ -14,6 +14,7 @@ from typing import Final, Literal, Protocol
 import msgspec
 
 from majula.store.operations import BackupAnswer, ConsumerLine, DeleteAnswer, How, JobState, Kind, Start
+from majula.store.worker_ids import UNKNOWN, WorkerId
 from majula.wire.headers import Encoding
 
 BURY_AGAIN_S: Final = 5.0
@@ -77,6 +78,20 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
     """What a job of a `peek` is doing; see `FetchedMessage`."""
     retry_at: float = 0.0
     """In a `peek`, when its retry is due, in seconds since 1970; 0: it waits for none."""
+    is_excused: bool = False
+    """Whether a failure of this delivery will not count, because its worker is held back; see `workers`."""
+    last_worker: str = ""
+    """Of a dead message, the `WorkerId.label` of its last delivery, if that is known."""
+
+
+class HeldBack(msgspec.Struct, frozen=True):
+    """A worker that keeps failing while another one does not; see `workers`."""
+
+    consumer: str
+    label: str
+    failures: int
+    failing_s: float
+    """The time from the first of these failures to the last."""
 
 
 class Work(msgspec.Struct, frozen=True):
@@ -105,6 +120,7 @@ class Contents(msgspec.Struct, frozen=True):
     """The time since `unread_deleted` last rose."""
     delayed: int = 0
     work: Work = Work()
+    held_back: tuple[HeldBack, ...] = ()
 
 
 def waiting_in(contents: Contents, kind: Kind) -> int:
@@ -137,7 +153,15 @@ class Engine(Protocol):
         """
 
     async def fetch(
-        self, consumer: str, *, limit: int, limit_bytes: int, wait_s: float, start: Start, worker_calls: Event | None = None
+        self,
+        consumer: str,
+        *,
+        limit: int,
+        limit_bytes: int,
+        wait_s: float,
+        start: Start,
+        worker: WorkerId = UNKNOWN,
+        worker_calls: Event | None = None,
     ) -> list[Delivery]:
         """The next messages of a consumer, which is created if it is new. Each is delivered again, with the next `attempt`,
         until it is done or dead. A suspect comes without other living messages.

@@ -19,8 +19,8 @@ PREFIX: Final = "@store."
 MOST_MESSAGES: Final = 256
 """The most messages of one append or fetch."""
 MOST_UNSETTLED: Final = 1_000
-"""Messages that the workers of one consumer hold. At this number, its fetches get no new ones. JetStream also counts those that
-wait for a retry."""
+"""Messages that one worker holds. At this number, its fetches get no more. JetStream counts those of all workers of a consumer
+together, and also those that wait for a retry."""
 MOST_CONSUMERS: Final = 1_000
 """The most consumers of one store."""
 ID_BYTES: Final = 128
@@ -145,7 +145,8 @@ class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     wait_s: The seconds to wait for the first message. The call needs a longer timeout.
     start: The place at which a new consumer of a log begins. It is `first` for the oldest message that is kept, `new` for new
         messages, or a sequence.
-    worker: A random name, for a worker that reports `alone`. A `settle` with this name ends the wait.
+    worker: A random name, for a worker that reports `alone`. A `settle` with this name ends the wait. Without a name, the store
+        tells workers apart by their client id and node.
     peek: Show the messages from `start` on, and take none. A peek needs no `consumer`.
     scan: The read that a gateway makes for the followers of a log. It is a kind of peek.
     only: Limit a peek to the `running` or the `failing` jobs.

@@ -13,7 +13,7 @@ from majula.rates import FailureStreak
 from majula.store.attendance import Attendance
 from majula.store.engine import Contents
 from majula.store.file import Damaged
-from majula.store.operations import DEAD, MOST_CONSUMERS, MOST_UNSETTLED, ConsumerLine
+from majula.store.operations import DEAD, MOST_CONSUMERS, ConsumerLine
 from majula.store.settings import StoreSettings
 
 LOSS_SHOWN_S = 600.0
@@ -21,6 +21,7 @@ _FAILURES_SHOWN_S: Final = 120.0  # so that a program that tries once a minute c
 _REFUSAL_SHOWN_S: Final = 3.0  # a queue at its limit takes and refuses messages in turns
 _FULL_SHARE: Final = 0.9
 _STALLED_S: Final = 5.0
+_HELD_BACK_S: Final = 10.0  # a few bad jobs hold a healthy worker back for a moment
 
 APPENDS: Final = ""
 """The name that stands for appends where a fetch has its consumer."""
@@ -111,6 +112,7 @@ class StoreHealth:
                 text = f"the consumer {consumer.name} stands still: {self._why_stalled(consumer)}, so it gets no new ones"
                 yield findings.CONSUMER_STALLED(text, subject=consumer.name)
         yield from self.attendance.findings()
+        yield from self._workers_held_back()
         if self.last_loss_at + LOSS_SHOWN_S > now:
             count = f"{self._contents.unread_deleted:,} so far"
             yield findings.UNREAD_DELETED(f"unread messages were deleted for {self._why_deleted()} ({count})")
@@ -128,6 +130,16 @@ class StoreHealth:
                 f"then run `majula store retry {argument.removesuffix(DEAD)}` or `majula store purge {argument}`"
             )
 
+    def _workers_held_back(self) -> Iterator[Finding]:
+        # The workers of one client have the same label, and get one finding.
+        lasting = {f"{held.consumer} {held.label}": held for held in self._contents.held_back if held.failing_s >= _HELD_BACK_S}
+        for subject, held in lasting.items():
+            yield findings.WORKER_HELD_BACK(
+                f"the worker {held.label!r} of the consumer {held.consumer} has failed {held.failures:,} times in a row, "
+                "so its retries go to other workers: read its log, and repair or stop it",
+                subject=subject,
+            )
+
     def _is_stalled(self, consumer: str) -> bool:
         if consumer not in self._at_limit:
             return False
@@ -137,7 +149,7 @@ class StoreHealth:
     def _why_stalled(self, consumer: ConsumerLine) -> str:
         if self._settings.engine == "nats":
             return f"{consumer.most_unsettled:,} of its messages (max_ack_pending) wait for a retry or are with workers"
-        return f"{MOST_UNSETTLED:,} of its messages are with workers"
+        return "its workers hold as many messages as they may"
 
     def _why_deleted(self) -> str:
         keys = []

@@ -136,13 +136,18 @@ class ConsumerAttempts:
         known.seen = receipt.number
         return known.attempts, cause
 
-    def given(self, receipt: Receipt, *, announces: bool) -> Attempts:
-        """A message that has arrived leaves the engine. announces: the worker will say when it runs a suspect alone."""
+    def given(self, receipt: Receipt, *, announces: bool, worker: str = "") -> Attempts:
+        """A message that has arrived leaves the engine.
+
+        Args:
+            announces: the worker will say when it runs a suspect alone.
+            worker: its `WorkerId.label`.
+        """
         known = self._use(receipt)
         known.held = known.seen = receipt.number
         known.leased_until = -inf
         if not known.attempts.cause_of_death(self._limit):
-            known.attempts = known.attempts.delivered(announces=announces)
+            known.attempts = known.attempts.delivered(announces=announces, worker=worker)
         return known.attempts
 
     def handed_back(self, receipt: Receipt) -> None:
@@ -246,7 +251,7 @@ class ConsumerAttempts:
             return
         before = known.attempts
         known.held = number - 1
-        known.attempts = replace(before, count=before.count + missed)
+        known.attempts = replace(before, count=before.count + missed, worker="")
         if before.stage == ALONE:  # it stays a suspect, and `delivered` then excuses nothing
             known.attempts = replace(known.attempts, stage=OUT, excused=before.excused - 1)
         elif before.postponed:

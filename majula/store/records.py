@@ -25,13 +25,17 @@ _SOURCE_BYTES: Final = 64
 _NO_SOURCE_BYTES: Final = 2
 """What the empty source of a record takes."""
 _DEAD_BYTES: Final = 600
-"""What a dead letter adds to its message at most: its id, four headers, and the start of an error."""
+"""What a dead letter adds to its message at most: its id, its headers, and the starts of an error and a label."""
 _ERROR_BYTES: Final = 150
 """How much of its error a shortened dead letter keeps."""
+_WORKER_BYTES: Final = 32
+"""How much of its worker's label a shortened dead letter keeps."""
 
 CONSUMER, SEQUENCE, ATTEMPTS = "Majula-Consumer", "Majula-Sequence", "Majula-Attempts"
 ID, ERROR, PART = "Majula-Id", "Majula-Error", "Majula-Part"
 """The headers of a dead letter."""
+WORKER: Final = "Majula-Worker"
+"""The header of a dead letter that names the worker of its last attempt, if the store knows it."""
 FOR: Final = "Majula-For"
 """The header of a dead letter that has returned to a log: the consumer that is to get it. The others have had it."""
 OMITTED: Final = "Majula-Omitted"
@@ -134,7 +138,7 @@ def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
     record = delivery.record
     payload, data = _payload_and_data(record.encoding, record.data)
     due_at = delivery.stored_at + record.delay_s if record.delay_s and not delivery.attempt else 0.0
-    is_last = is_last_attempt(delivery.failures, attempts)
+    is_last = not delivery.is_excused and is_last_attempt(delivery.failures, attempts)
     failures = attempts - 1 if is_last else delivery.failures  # JetStream may count more
     return FetchedMessage(
         delivery.sequence,
@@ -195,7 +199,7 @@ def _without_data(record: Record, headers: dict[str, str]) -> Record:
 def dead_letter(consumer: str, delivery: Delivery, *, is_short: bool = False) -> NewMessage:
     """The message that a consumer has given up, for the store of dead letters. is_short: keep only the start of its error."""
     record = delivery.record
-    own = {name: value for name, value in (record.headers or {}).items() if name not in (ID, PART, FOR)}
+    own = {name: value for name, value in (record.headers or {}).items() if name not in (ID, PART, FOR, WORKER)}
     headers = own | _dead_headers(consumer, delivery, is_short=is_short) | ({ID: record.id} if record.id else {})
     return moved(record, headers, _key_of(consumer, delivery))
 
@@ -217,9 +221,18 @@ def dead_parts(consumer: str, delivery: Delivery, part_bytes: int) -> list[NewMe
 
 def _dead_headers(consumer: str, delivery: Delivery, *, is_short: bool) -> dict[str, str]:
     error = delivery.cause_of_death[:ERROR_CHARACTERS]
+    worker = delivery.last_worker
     if is_short:
-        error = error.encode()[:_ERROR_BYTES].decode(errors="ignore")
-    return {CONSUMER: consumer, SEQUENCE: str(delivery.sequence), ATTEMPTS: str(delivery.attempt), ERROR: error}
+        error = _cut(error, _ERROR_BYTES)
+        worker = _cut(worker, _WORKER_BYTES)
+    headers = {CONSUMER: consumer, SEQUENCE: str(delivery.sequence), ATTEMPTS: str(delivery.attempt), ERROR: error}
+    if worker:
+        headers[WORKER] = worker
+    return headers
+
+
+def _cut(text: str, size_bytes: int) -> str:
+    return text.encode()[:size_bytes].decode(errors="ignore")
 
 
 def _key_of(consumer: str, delivery: Delivery) -> str:
@@ -243,7 +256,7 @@ def revived(letter: Delivery, *, is_log: bool) -> NewMessage:
     consumer = headers.get(CONSUMER)
     id = record.id if consumer is None else headers.get(ID, "")  # without a consumer, a program has appended it itself
     if consumer:
-        for name in (CONSUMER, SEQUENCE, ATTEMPTS, ID, ERROR):
+        for name in (CONSUMER, SEQUENCE, ATTEMPTS, ID, ERROR, WORKER):
             headers.pop(name, None)
         if is_log:  # else its other consumers would get the message again
             headers[FOR] = consumer

@@ -8,11 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from math import ceil
-from typing import Literal
+from typing import Literal, NamedTuple
 
+from majula.store.attempts import Attempts
 from majula.store.engine import Delivery
+from majula.store.progress import Lease
 
 Source = Literal["retries", "delayed", "new"]
+
+
+class Fetched(NamedTuple):
+    """The result of a fetch. The last two fields describe one that has got nothing."""
+
+    deliveries: list[Delivery]
+    due_in_s: float = 0.0
+    """The seconds until it may get a message, unless a request comes first."""
+    is_restricted: bool = False
+    """Whether another worker may get a message that this one does not."""
 
 
 class Batch:
@@ -20,14 +32,16 @@ class Batch:
 
     Args:
         limit, limit_bytes: as for `Engine.fetch`.
-        turn: the `Lease.turn` of its deliveries.
+        turn, worker, is_excused: these fields of the `Lease` of each delivery.
         announces: the worker will say when it runs a suspect alone.
     """
 
-    def __init__(self, limit: int, limit_bytes: int, *, turn: int, announces: bool) -> None:
+    def __init__(self, limit: int, limit_bytes: int, *, turn: int, worker: int, is_excused: bool, announces: bool) -> None:
         self.deliveries: list[Delivery] = []
         self.turn = turn
+        self.is_excused = is_excused
         self.announces = announces
+        self._worker = worker
         self._limit = limit
         self._left_bytes = limit_bytes
 
@@ -35,6 +49,10 @@ class Batch:
     def room(self) -> int:
         """How many further messages it takes."""
         return self._limit - len(self.deliveries)
+
+    def lease(self, history: Attempts | int, due_at: float, mark: int) -> Lease:
+        """The lease of one of its deliveries."""
+        return Lease(history, due_at, mark, self.turn, self._worker, self.is_excused)
 
     def reserve(self, size_bytes: int) -> bool:
         """Count the bytes of the next message. False: it does not fit, and the batch is closed. The first one always fits."""

@@ -43,19 +43,22 @@ from majula.store.operations import (
     MOST_UNSETTLED,
     ConsumerLine,
     DeleteAnswer,
+    Return,
     Scan,
     Selection,
     Start,
 )
-from majula.store.progress import IN_PLACE, Lease, Progress
+from majula.store.progress import IN_PLACE, MAX_LEASES, Lease, Progress
 from majula.store.receipts import Claim, read_receipts, receipt_head, receipt_tail
 from majula.store.records import has_id
 from majula.store.scans import MAX_SCAN_BYTES, MAX_SCAN_ROWS, LogScanner
 from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
-from majula.store.shares import Batch, Shares, Source
+from majula.store.shares import Batch, Fetched, Shares, Source
 from majula.store.topic_index import BLOCK_BYTES, TopicIndex
 from majula.store.waiting import DELAYED, Waiting
+from majula.store.worker_ids import UNKNOWN, WorkerId
+from majula.store.workers import Allowance, Workers
 
 # What one transaction deletes at most, as requests wait meanwhile. A purge must also fit into the reserve of a full disk.
 _EXPIRED: Final = 20_000
@@ -96,6 +99,10 @@ def _spans(sequences: Sequence[int]) -> Iterator[tuple[int, int]]:
     yield first, last
 
 
+def _as_dead(delivery: Delivery, cause: str, lease: Lease) -> Delivery:
+    return replace(delivery, cause_of_death=cause, life=f"{lease.turn:x}", last_worker=lease.attempts.worker)
+
+
 class Tables:
     """The SQLite tables of one store, with the methods of `Engine`. A request that raises a MajulaError has changed nothing."""
 
@@ -105,6 +112,7 @@ class Tables:
         self._waiting = Waiting(connection)
         self._topics = TopicIndex(connection)
         self._shares: defaultdict[str, Shares] = defaultdict(Shares)
+        self._workers: dict[str, Workers] = {}
         self._changed: set[str] = set()
         self._extended: set[str] = set()  # saved with the next change, so that a disk that refuses writes can be read
         self._served_at: float | None = None
@@ -223,46 +231,93 @@ class Tables:
     # --- deliveries
 
     def fetch(
-        self, consumer: str, limit: int, limit_bytes: int, start: Start, announces: bool = False
-    ) -> tuple[list[Delivery], float]:
-        """The next messages of a consumer, and the seconds until a further one is due.
+        self,
+        consumer: str,
+        limit: int,
+        limit_bytes: int,
+        start: Start,
+        announces: bool = False,
+        *,
+        worker: WorkerId = UNKNOWN,
+        wait_s: float = 0.0,
+    ) -> Fetched:
+        """The next messages of a consumer, as far as `Workers` allows them to this worker.
 
-        Messages that a silent or stopping worker has left come first. The others get their `Shares`.
-
-        announces: the worker will say when it runs a suspect alone.
+        Args:
+            announces: the worker will say when it runs a suspect alone.
+            wait_s: for how long the fetch stays open if it gets nothing, unless `end_wait` is called.
         """
         progress = self._consumers.get(consumer) or self._add_consumer(consumer, start)
         progress.drop_before(self._first())
-        batch = Batch(limit, limit_bytes, turn=_random(), announces=announces)
-        lapsed = progress.lapsed(self._now)
-        if lapsed or progress.retries:
-            self._lease_due(consumer, self._interrupted(consumer, lapsed, limit), batch)
+        workers = self._workers_of(consumer)
+        allowance = workers.allowance(worker, limit, self._now)
+        batch = Batch(
+            allowance.limit,
+            limit_bytes,
+            turn=_random(),
+            worker=worker.number,
+            is_excused=allowance.is_held_back,
+            announces=announces,
+        )
+        if batch.room:
+            self._fill(consumer, batch, retries_due_at=self._now - allowance.retry_lag_s)
+        if batch.deliveries:
+            progress.note_holder(worker)
+            workers.delivered(worker.number, allowance, self._now)
+            return Fetched(batch.deliveries)
+        workers.begin_wait(worker.number, allowance, until=self._now + wait_s)
+        return Fetched([], self._next_due_at(consumer, allowance) - self._now, allowance.is_restricted)
+
+    def end_wait(self, consumer: str, worker: WorkerId) -> None:
+        """Note that the open fetch of a worker has ended before its time."""
+        if workers := self._workers.get(consumer):
+            workers.end_wait(worker.number)
+
+    def _workers_of(self, consumer: str) -> Workers:
+        if consumer not in self._workers:
+            self._workers[consumer] = Workers(self._consumers[consumer], self._settings.attempts, self._now)
+        return self._workers[consumer]
+
+    def _max_leases(self) -> int:
+        """On a full disk, retries stay among the leases with their errors, and all must fit into the reserve."""
+        return MOST_UNSETTLED if self._file.is_full else MAX_LEASES
+
+    def _free_leases(self, progress: Progress) -> int:
+        return max(self._max_leases() - len(progress.leases), 0)
+
+    def _fill(self, consumer: str, batch: Batch, *, retries_due_at: float) -> None:
+        """Lease messages. Those that a silent or stopping worker has left come first, and the others get their `Shares`.
+
+        retries_due_at: a message that has been delivered before is taken only if it was due by then.
+        """
+        progress = self._consumers[consumer]
+        lapsed = progress.lapsed(retries_due_at)
+        has_retries = progress.retries and retries_due_at > -inf
+        if lapsed or has_retries:
+            self._lease_due(consumer, self._interrupted(consumer, lapsed, batch.room), batch)
         held_retries = {sequence: lease for sequence, lease in lapsed if not lease.is_interrupted}
 
         def add(source: Source, count: int) -> None:
-            new_leases = min(count, progress.free_leases)
+            new_leases = min(count, self._free_leases(progress))
             if source == "new":
                 self._lease_new(consumer, batch, new_leases)
             elif source == "delayed":
                 self._lease_due(consumer, self._waiting.due(DELAYED, self._now, new_leases), batch)
             else:
-                due = [*held_retries.items(), *self._waiting.due(consumer, self._now, new_leases)]
+                due = [*held_retries.items(), *self._waiting.due(consumer, retries_due_at, new_leases)]
                 due = sorted(due, key=lambda entry: entry[1].due_at)[:count]
                 self._lease_due(consumer, due, batch)
                 for sequence, _ in due:
                     held_retries.pop(sequence, None)
 
         sources: set[Source] = set()
-        if progress.retries or held_retries:
+        if has_retries or held_retries:
             sources.add("retries")
         if self.totals.delayed:
             sources.add("delayed")
         if progress.cursor < self.totals.last:
             sources.add("new")
         self._shares[consumer].fill(batch, sources, add)
-        if batch.deliveries:
-            return batch.deliveries, 0.0
-        return [], self._next_due_at(consumer, progress) - self._now
 
     def _interrupted(self, consumer: str, lapsed: list[tuple[int, Lease]], limit: int) -> list[tuple[int, Lease]]:
         """The messages that go first: those of silent workers, with the suspects ahead, and then those handed back."""
@@ -270,7 +325,7 @@ class Tables:
         found = [(sequence, lease) for sequence, lease in lapsed if lease.is_interrupted][:limit]
         found.sort(key=lambda entry: not entry[1].attempts.is_suspect)
         if progress.retries:
-            found += self._waiting.due(consumer, IN_PLACE, min(limit - len(found), progress.free_leases))
+            found += self._waiting.due(consumer, IN_PLACE, min(limit - len(found), self._free_leases(progress)))
         return found
 
     def _lease_due(self, consumer: str, due: list[tuple[int, Lease]], batch: Batch) -> None:
@@ -288,23 +343,25 @@ class Tables:
     def _lease_again(self, consumer: str, row: Any, former: Lease, batch: Batch) -> Delivery:
         sequence, stored_at, data, _ = row
         record = _decode_record(data)
-        leases = self._consumers[consumer].leases
-        if sequence not in leases:
+        progress = self._consumers[consumer]
+        if sequence not in progress.leases:
             self._stop_waiting(consumer, sequence, sequence)
         is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
         cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
-        history = former.attempts.given_up(cause) if cause else former.attempts.delivered(announces=batch.announces)
-        is_suspect = is_worker and former.attempts.is_suspect and not cause
-        turn = batch.turn
-        life = ""
-        if cause:
-            turn = former.turn  # so a repeated burial has the same `life`
-            life = f"{turn:x}"
-        leases[sequence] = Lease(history, self._now + self._settings.ack_s, record.mark, turn)
+        due_at = self._now + self._settings.ack_s
+        if cause:  # it keeps its turn, so that a repeated burial has the same `life`
+            history = progress.with_worker(former.attempts.given_up(cause), former.worker)
+            lease = replace(former, history=history, due_at=due_at, mark=record.mark)
+        else:
+            history = former.attempts.delivered(announces=batch.announces)
+            lease = batch.lease(history, due_at, record.mark)
+        progress.leases[sequence] = lease
         self._changed.add(consumer)
-        receipt = f"{receipt_head(self.totals.file_id, consumer)}{sequence}{receipt_tail(history.count, record.mark, turn)}"
-        shown_at = stored_at + self._offset_s
-        return Delivery(sequence, history.count, receipt, record, shown_at, is_suspect, cause, life, history.failures)
+        receipt = f"{receipt_head(self.totals.file_id, consumer)}{sequence}{receipt_tail(history.count, record.mark, lease.turn)}"
+        delivery = Delivery(sequence, history.count, receipt, record, stored_at + self._offset_s, failures=history.failures)
+        if cause:
+            return _as_dead(delivery, cause, lease)
+        return replace(delivery, is_suspect=is_worker and former.attempts.is_suspect, is_excused=lease.is_excused)
 
     def _lease_new(self, consumer: str, batch: Batch, count: int) -> None:
         """Lease up to `count` messages after the consumer's cursor, for as long as the batch takes them."""
@@ -318,12 +375,14 @@ class Tables:
                 record = _decode_record(data)
                 if record.mark != mark:  # the messages of one commit have the same
                     mark = record.mark
-                    lease = Lease(1, self._now + self._settings.ack_s, mark, batch.turn)
+                    lease = batch.lease(1, self._now + self._settings.ack_s, mark)
                     tail = receipt_tail(1, mark, batch.turn)
                     self._changed.add(consumer)
                 progress.cursor = sequence
                 progress.leases[sequence] = lease
-                batch.deliveries.append(Delivery(sequence, 1, f"{head}{sequence}{tail}", record, stored_at + self._offset_s))
+                shown_at = stored_at + self._offset_s
+                delivery = Delivery(sequence, 1, f"{head}{sequence}{tail}", record, shown_at, is_excused=batch.is_excused)
+                batch.deliveries.append(delivery)
 
     def _waiting_names(self, consumer: str, progress: Progress) -> list[str]:
         """The names under which the consumer has rows in `Waiting`."""
@@ -334,9 +393,18 @@ class Tables:
             names.append(DELAYED)
         return names
 
-    def _next_due_at(self, consumer: str, progress: Progress) -> float:
-        names = self._waiting_names(consumer, progress) if progress.free_leases else []
-        return min([progress.next_due_at(), *map(self._waiting.next_due_at, names)])
+    def _next_due_at(self, consumer: str, allowance: Allowance) -> float:
+        """When a fetch that has got nothing may get a message, unless a request comes first."""
+        if not allowance.limit:
+            return allowance.changes_at
+        progress = self._consumers[consumer]
+        times = [allowance.changes_at, progress.next_due_at() + allowance.retry_lag_s]
+        if self._free_leases(progress):
+            if progress.retries:
+                times.append(self._waiting.next_due_at(consumer) + allowance.retry_lag_s)
+            if self.totals.delayed:
+                times.append(self._waiting.next_due_at(DELAYED))
+        return min(times)
 
     def _stop_waiting(self, consumer: str | None, first: int, last: int) -> None:
         """Remove these sequences from the delayed messages, and from the retries of a consumer, or with None of all."""
@@ -388,37 +456,56 @@ class Tables:
             return []
         if how in ("retry", "postpone", "give_up"):
             progress.drop_before(self._first())
-        dead: list[Delivery] = []
-        dead_bytes = 0
-        for receipt, (sequence, attempt, mark, turn) in zip(receipts, claims, strict=True):
-            lease = progress.leases.get(sequence) or (self._waiting.find(consumer, sequence) if progress.retries else None)
-            if lease is None or lease.mark != mark:
-                continue
-            if (lease.attempts.count, lease.turn) != (attempt, turn):
-                continue  # a worker whose message has gone to another one has no say in it
-            if how in ("retry", "postpone", "give_up"):
-                attempts = lease.attempts.returned(attempt, how, error, self._settings.attempts)
-                keeps_place = how == "postpone" and not delay_s and attempt <= _DELIVERIES_IN_PLACE[self._settings.kind]
-                due_at = IN_PLACE if keeps_place else self._now + delay_s
-                if cause := attempts.cause_of_death(self._settings.attempts):
-                    due_at = self._now
-                    if dead_bytes < DEAD_BYTES:
-                        shown = self._shown(self._row(sequence))
-                        dead.append(replace(shown, attempt=attempt, receipt=receipt, cause_of_death=cause, life=f"{turn:x}"))
-                        dead_bytes += len(dead[-1].record.data)
-                        due_at += max(BURY_AGAIN_S, min(progress.retries / _BURIALS_PER_S, _LONGEST_BURIAL_S))
-                if cause or lease.attempts.stage != WAITING:  # else the delay of the first verdict stands
-                    self._postpone(consumer, sequence, replace(lease, history=attempts, due_at=due_at))
-            elif sequence in progress.leases and lease.attempts.stage != WAITING:
+            return self._return(consumer, self._claimed(consumer, claims), how, delay_s, error)
+        for sequence, lease in self._claimed(consumer, claims).items():
+            if sequence in progress.leases and lease.attempts.stage != WAITING:
                 history = lease.history if how == "working" else lease.attempts.announced(is_alone=how == "alone")
                 progress.leases[sequence] = replace(lease, history=history, due_at=self._now + self._settings.ack_s)
+        return []
+
+    def _claimed(self, consumer: str, claims: Sequence[Claim]) -> dict[int, Lease]:
+        """The leases of these claims, by sequence. A worker whose message has gone to another one has no say in it."""
+        progress = self._consumers[consumer]
+        claimed = {}
+        for sequence, attempt, mark, turn in claims:
+            lease = progress.leases.get(sequence) or (self._waiting.find(consumer, sequence) if progress.retries else None)
+            if lease is not None and (lease.attempts.count, lease.mark, lease.turn) == (attempt, mark, turn):
+                claimed[sequence] = lease
+        return claimed
+
+    def _return(self, consumer: str, leases: dict[int, Lease], how: Return, delay_s: float, error: str) -> list[Delivery]:
+        """Apply a verdict other than `done`. Returns the messages that it gives up."""
+        progress = self._consumers[consumer]
+        excused = self._workers_of(consumer).failed(leases, self._now) if how == "retry" else set()
+        head = receipt_head(self.totals.file_id, consumer)
+        dead: list[Delivery] = []
+        dead_bytes = 0
+        for sequence, lease in leases.items():
+            attempt = lease.attempts.count
+            attempts = lease.attempts.returned(
+                attempt, "postpone" if sequence in excused else how, error, self._settings.attempts
+            )
+            keeps_place = how == "postpone" and not delay_s and attempt <= _DELIVERIES_IN_PLACE[self._settings.kind]
+            returned = replace(lease, history=attempts, due_at=IN_PLACE if keeps_place else self._now + delay_s)
+            if cause := attempts.cause_of_death(self._settings.attempts):
+                returned = replace(lease, history=progress.with_worker(attempts, lease.worker), due_at=self._now)
+                if dead_bytes < DEAD_BYTES:
+                    receipt = f"{head}{sequence}{receipt_tail(attempt, lease.mark, lease.turn)}"
+                    shown = replace(self._shown(self._row(sequence)), attempt=attempt, receipt=receipt)
+                    dead.append(_as_dead(shown, cause, returned))
+                    dead_bytes += len(shown.record.data)
+                    pause_s = max(BURY_AGAIN_S, min(progress.retries / _BURIALS_PER_S, _LONGEST_BURIAL_S))
+                    returned = replace(returned, due_at=self._now + pause_s)
+            if cause or lease.attempts.stage != WAITING:  # else the delay of the first verdict stands
+                self._postpone(consumer, sequence, returned)
         return dead
 
     def _finish(self, consumer: str, claims: Sequence[Claim], how: Settling) -> None:
         """Apply `done` or `drop`, also of a worker that has been silent for too long."""
         progress = self._consumers[consumer]
         finished = []
-        for sequence, attempt, mark, _ in claims:
+        successful: set[int] = set()
+        for sequence, attempt, mark, turn in claims:
             lease = progress.leases.get(sequence) or (self._waiting.find(consumer, sequence) if progress.retries else None)
             if lease is None or lease.mark != mark:
                 continue
@@ -426,6 +513,10 @@ class Tables:
                 continue
             self._release(consumer, sequence)
             finished.append(sequence)
+            if how == "done" and lease.turn == turn:  # else the lease is another worker's by now
+                successful.add(lease.worker)
+        for worker in successful:
+            self._workers_of(consumer).succeeded(worker, self._now)
         if self._settings.kind == "queue":
             self._delete(finished)
 
@@ -480,6 +571,7 @@ class Tables:
         self._waiting.remove(consumer, 0, self.totals.last)
         del self._consumers[consumer]
         self._shares.pop(consumer, None)
+        self._workers.pop(consumer, None)
         self._changed.add(consumer)
 
     # --- looking
@@ -527,13 +619,14 @@ class Tables:
             if unsettled:
                 oldest = min([*progress.leases, *self._waiting.sequences(name, totals.last, 1)])
                 oldest_s = max(oldest_s, self._age_s(_ONWARDS, oldest))
-            lines.append(ConsumerLine(name, backlog, unsettled, oldest_s, MOST_UNSETTLED + progress.retries))
+            max_leases = min(MOST_UNSETTLED * max(len(progress.holders()), 1), self._max_leases())
+            lines.append(ConsumerLine(name, backlog, unsettled, oldest_s, max_leases + progress.retries))
         oldest_s = max(self._age_s(self._undelayed_onwards, first), overdue_s, *(line.oldest_s for line in lines))
         unread_s = self._now - totals.unread_at if totals.unread else inf
         work = self._work() if totals.kind == "queue" else Work()
-        return Contents(
-            totals.messages, totals.bytes, totals.last, oldest_s, tuple(lines), totals.unread, unread_s, totals.delayed, work
-        )
+        figures = (totals.messages, totals.bytes, totals.last, oldest_s, tuple(lines), totals.unread, unread_s, totals.delayed)
+        held_back = tuple(worker for name, workers in self._workers.items() for worker in workers.held_back(name, self._now))
+        return Contents(*figures, work, held_back)
 
     def _work(self) -> Work:
         consumer, progress = next(iter(self._consumers.items()), ("", Progress()))

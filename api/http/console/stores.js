@@ -12,14 +12,15 @@ const PAGE_MACHINES = 25; // each of them is asked for its stores
 const SHOWN_CHARACTERS = 200;
 const SHOW = { label: "Messages" };
 const SELECTIONS = [["", "All jobs"], ["running", "Running jobs"], ["failing", "Failing jobs"]];
-const COLUMNS = "sequence stored state failures due from topic id consumer attempts last_error payload".split(" ");
+const COLUMNS = "sequence stored state failures due from topic id consumer attempts worker last_error payload".split(" ");
 const ROW_ACTIONS = [SHOW, retryAll, purgeStore];
 
 const time = (seconds) => (seconds ? new Date(seconds * 1000).toISOString() : "");
 
 function rowOf(store, { sequence, stored_at, state, failures, due_at, source_node, topic, id, payload, data, headers }) {
   const letter = store.endsWith("-dead") && headers?.["Majula-Consumer"] && {
-    id: headers["Majula-Id"], consumer: headers["Majula-Consumer"], attempts: headers["Majula-Attempts"], last_error: headers["Majula-Error"],
+    id: headers["Majula-Id"], consumer: headers["Majula-Consumer"], attempts: headers["Majula-Attempts"],
+    worker: headers["Majula-Worker"], last_error: headers["Majula-Error"],
   };
   const omitted = (payload ?? data ?? null) === null && headers?.["Majula-Omitted"];
   const text = payloadText(omitted ? `(${omitted} bytes, too large to show)` : typeof data === "string" ? { base64: data } : payload ?? null, SHOWN_CHARACTERS);

@@ -89,7 +89,7 @@ if __name__ == "__main__":
     for module in (functions, tables, jetstream):
         replace(module, BURY_AGAIN_S=0.5)
     replace(capture, _PROBLEM_S=2.0)
-    replace(health, LOSS_SHOWN_S=2.0, _STALLED_S=1.0)
+    replace(health, LOSS_SHOWN_S=2.0, _STALLED_S=1.0, _HELD_BACK_S=1.0)
     if "MISSES_WORKERS" in os.environ:  # the queues of other scenes have none either
         replace(attendance, UNATTENDED_S=2.0)
     replace(FailureStreak, LASTING_S=1.0)

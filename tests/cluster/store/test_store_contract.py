@@ -238,6 +238,7 @@ async def test_message_that_always_fails_becomes_a_dead_letter_and_holds_up_no_o
     assert sorted(seen) == ["bad", "bad", "good"]
     assert (letter.topic, letter.payload, letter.id[:4]) == ("t", "bad", "c.1.")
     assert letter.headers.items() >= {"a": "b", "Majula-Consumer": "c", "Majula-Sequence": "1", "Majula-Attempts": "2"}.items()
+    assert letter.headers["Majula-Worker"] == f"{client.client_id} at {client.node_id}"
 
 
 async def test_dead_letter_has_the_id_and_last_error_of_its_job_without_a_further_fetch(client, engine):
@@ -270,6 +271,7 @@ async def test_jobs_come_alone_after_their_second_silence_and_only_silence_alone
     (letter,) = await take(client.store(f"suspects-{engine}-dead"), 1)
     await settle(client, store, [], "done", worker="w")
     assert (letter.payload, "fell silent" in letter.headers["Majula-Error"], await waiting) == ("poison", True, [])
+    assert letter.headers["Majula-Worker"] == f"{client.client_id} at {client.node_id}"
 
 
 async def test_message_that_dies_again_in_a_replay_gets_another_dead_letter(client, engine):

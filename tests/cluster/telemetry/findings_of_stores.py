@@ -124,6 +124,25 @@ async def threads_of_a_worker_hang_and_another_queue_never_had_one(stage):
     await mails.consume("workers", lambda _: None)
 
 
+@scene(Expected(findings.WORKER_HELD_BACK, "store:jobs", "the worker 'mailer-2 at a' of the consumer workers has failed"))
+async def worker_loses_its_database(stage):
+    client = await start(stage, {"name": "jobs"})
+    jobs = client.store("jobs")
+    has_database = True
+
+    def work(_):
+        if not has_database:
+            raise OSError("the database is away")
+
+    await jobs.consume("workers", lambda _: None)
+    await (await stage.watched.connect(client_id="mailer-2")).store("jobs").consume("workers", work, backoff_s=0.1)
+    stage.keep_doing(partial(jobs.append, "job"))
+    yield
+    has_database = False
+    yield
+    has_database = True
+
+
 @scene(Expected(findings.STORE_FAILING, "store:jobs", "jobs.sqlite3 cannot be used: disk I/O error"))
 async def files_may_not_grow(stage):
     jobs = (await start(stage, {"name": "jobs", "attempts": 0}, processes="separate")).store("jobs")

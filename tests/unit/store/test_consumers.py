@@ -17,7 +17,7 @@ from tests.unit.store.rig import attempts, backup
 
 def fetch(store, start="first", limit_bytes=1 << 20):
     """The deliveries, and the seconds until a further one is due."""
-    return store.ask(lambda tables: tables.fetch("c", 256, limit_bytes, start))
+    return store.ask(lambda tables: tables.fetch("c", 256, limit_bytes, start))[:2]
 
 
 def consumers_of(store):

@@ -12,6 +12,7 @@ import pytest
 from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, TooLarge, Unavailable
 from majula.store.engine import Record
 from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED
+from majula.store.shares import Fetched
 from majula.store.tables import Tables
 from tests.small_disk import fill, mounted
 from tests.unit.store.rig import DAMAGE, attempts, rows_of, sql_edit, unread
@@ -139,7 +140,7 @@ def test_refused_request_changes_nothing_and_those_of_the_same_commit_succeed(op
 def test_consumers_are_bounded(open_store):
     store = open_store(kind="log")
     requests = [lambda tables, at=at: tables.fetch(f"c{at}", 1, 1, "new") for at in range(MOST_CONSUMERS + 1)]
-    assert [type(result) for result in store.database.commit(requests, *store.clocks)[-2:]] == [tuple, LimitReached]
+    assert [type(result) for result in store.database.commit(requests, *store.clocks)[-2:]] == [Fetched, LimitReached]
 
 
 def test_receipt_of_a_former_file_settles_nothing(open_store):

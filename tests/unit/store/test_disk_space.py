@@ -124,7 +124,7 @@ def test_commit_that_finds_the_disk_full_is_repeated_with_the_reserve_and_withou
     store = open_store()
     store.append(b"a")
     fail_next_write(monkeypatch, error)
-    refused, (fetched, _) = store.database.commit([append(1), lambda tables: tables.fetch("c", 9, 999, "first")], *store.clocks)
+    refused, (fetched, *_) = store.database.commit([append(1), lambda tables: tables.fetch("c", 9, 999, "first")], *store.clocks)
     assert (type(refused), attempts(fetched), reserve_bytes(store)) == (DiskFull, [(1, 1)], 0)
 
 

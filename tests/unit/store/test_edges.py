@@ -54,7 +54,7 @@ def test_consumer_at_its_limit_is_not_woken_by_messages_that_it_cannot_get(opene
     store.append(b"due", delay_s=1)
     store.fetch_all()
     store.now += 2
-    assert store.ask(lambda tables: tables.fetch("c", 1, 99, "first")) == ([], 28)
+    assert store.ask(lambda tables: tables.fetch("c", 1, 99, "first"))[:2] == ([], 28)
 
 
 def test_dead_messages_beyond_the_bytes_of_a_settle_come_with_the_next_fetch(opened, monkeypatch):

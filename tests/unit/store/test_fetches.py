@@ -20,7 +20,7 @@ class Functions:
         if not is_slow:
             self.may_end.set()
 
-    async def fetch(self, request):
+    async def fetch(self, request, worker):
         self.taken = number = self.taken + 1
         self.has_begun.set()
         await self.may_end.wait()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, TooLarge, Unavailable
-from majula.store.engine import Contents, Work
+from majula.store.engine import Contents, HeldBack, Work
 from majula.store.health import APPENDS, StoreHealth
 from majula.store.operations import MOST_CONSUMERS, ConsumerLine
 from majula.store.settings import StoreSettings
@@ -155,6 +155,14 @@ def test_consumer_is_judged_by_its_own_limit_and_by_the_messages_that_are_due(un
     assert codes(health, 5) == expected
 
 
+def test_worker_is_named_once_when_it_has_been_failing_for_ten_seconds():
+    health = health_of()
+    held_back = (HeldBack("c", "ann at home", 40, 10), HeldBack("c", "ann at home", 40, 12), HeldBack("c", "bob at home", 9, 9.9))
+    health.measured(Contents(held_back=held_back), 0)
+    (text,) = texts(health, 0)
+    assert text.startswith("the worker 'ann at home' of the consumer c has failed 40 times in a row")
+
+
 def test_loss_is_a_finding_for_ten_minutes():
     health = health_of(kind="log")
     health.measured(Contents(unread_deleted=1_200, unread_deleted_ago_s=100), 1_000)
@@ -176,7 +184,7 @@ def test_loss_names_the_limits_that_can_delete_messages(settings, cause):
     assert texts(health, 0) == [f"unread messages were deleted for {cause} (1 so far)"]
 
 
-@pytest.mark.parametrize(("engine", "reason"), [("nats", "10 of its messages (max_ack_pending)"), ("sqlite", "1,000 of its")])
+@pytest.mark.parametrize(("engine", "reason"), [("nats", "10 of its messages (max_ack_pending)"), ("sqlite", "its workers hold")])
 def test_stalled_consumer_is_explained_by_the_limit_of_its_engine(engine, reason):
     health = health_of(engine=engine)
     contents = Contents(last_sequence=11, consumers=(ConsumerLine("workers", 11, 10, most_unsettled=10),))

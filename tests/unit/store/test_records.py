@@ -207,7 +207,7 @@ def test_message_that_fits_no_answer_is_shown_with_its_size_in_place_of_its_cont
 
 
 def test_dead_letter_has_the_headers_of_its_job_without_those_that_would_mislead_its_revival():
-    forged = {"h": "v", "Majula-Id": "forged", "Majula-Part": "1/2", FOR: "other"}
+    forged = {"h": "v", "Majula-Id": "forged", "Majula-Part": "1/2", "Majula-Worker": "forged", FOR: "other"}
     letter = dead_letter("c", Delivery(4, 3, "", Record("t", RAW, b"1", forged), cause_of_death="broken"))
     assert letter.headers == {
         "h": "v",
@@ -224,8 +224,14 @@ def test_dead_letter_keeps_the_start_of_a_long_error(is_short, characters):
     assert dead_letter("c", delivery, is_short=is_short).headers["Majula-Error"] == "é" * characters
 
 
+@pytest.mark.parametrize(("is_short", "characters"), [(False, 60), (True, 16)])
+def test_dead_letter_names_its_last_worker(is_short, characters):
+    delivery = Delivery(1, 1, "", Record("t", RAW, b"1"), last_worker="é" * 60)
+    assert dead_letter("c", delivery, is_short=is_short).headers["Majula-Worker"] == "é" * characters
+
+
 def test_revived_job_without_headers_has_none():
-    letter = dead_letter("c", Delivery(1, 1, "", Record("t", RAW, b"1")))
+    letter = dead_letter("c", Delivery(1, 1, "", Record("t", RAW, b"1"), last_worker="ann at home"))
     assert revived(Delivery(1, 0, "", record_of(letter, 1_000)), is_log=False).headers is None
 
 

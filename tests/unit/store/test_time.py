@@ -35,7 +35,7 @@ def test_delayed_messages_come_when_they_are_due_in_that_order_and_once(opened):
     found = store.fetch()
     assert data(found) == [b"a", b"b"]
     store.settle(found)
-    assert store.ask(lambda tables: tables.fetch("c", 1, 1, "first")) == ([], pytest.approx(0.1, abs=1e-3))
+    assert store.ask(lambda tables: tables.fetch("c", 1, 1, "first")).due_in_s == pytest.approx(0.1, abs=1e-3)
     store.restart(15)
     store.append(b"c")
     found = store.fetch()
