@@ -32,7 +32,8 @@ class StoredMessage(msgspec.Struct, frozen=True):
     due_at: In the result of `peek`, the time at which its retry, or else its delay, is due. Otherwise it is 0.
     alone: Whether two of its workers fell silent, so that it may have killed them. `consume` runs no other message beside it.
     failures: The number of its earlier deliveries that count against the store's `attempts`.
-    is_last_attempt: Whether a failure now makes it a dead letter. It is always false from a node of version 0.3.
+    is_last_attempt: Whether a failure now makes it a dead letter, unless the store holds the worker back by then. It is always
+        false from a node of version 0.3.
     source_node: The node whose program or `forward` has appended it. The mesh proves it, and no sender can set it. It is empty
         for a captured message, and for one that a node of version 0.3 has stored.
     source_stored_at: The time at which the forwarding store got it, by the clock of that node. It is 0 if the message was not

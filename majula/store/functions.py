@@ -175,7 +175,7 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
         worker should run no other beside it.
     due_at: In a `peek`, the time at which its retry, or else its delay, is due. Otherwise it is 0.
     failures: The number of earlier deliveries that count as failed. A node of version 0.3 does not report it.
-    is_last_attempt: Whether a `retry` would make the message a dead letter.
+    is_last_attempt: Whether a `retry` would make the message a dead letter, unless the store holds the worker back by then.
     source_node: The node whose program or `forward` appended the message, as proven by the mesh. It is empty if that node is
         unknown.
     source_stored_at: The time at which the forwarding store got the message, by the clock of that node. It is 0 if the message

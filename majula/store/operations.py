@@ -236,7 +236,8 @@ class ConsumerLine(msgspec.Struct, frozen=True):
     backlog: The number of messages that the consumer has not finished.
     unsettled: The number of messages in the backlog that it has fetched.
     oldest_s: The age of the oldest message in the backlog, in seconds. It is 0 if the backlog is empty.
-    most_unsettled: The number of unsettled messages at which the consumer gets no new ones.
+    most_unsettled: The number of unsettled messages at which the consumer's workers get no new ones. On SQLite, a further
+        worker raises it.
     """
 
     name: str

@@ -23,6 +23,7 @@ from majula.store.attempts import SILENT
 from majula.store.engine import Record
 from majula.store.nats_attempts import MOST_UNEXPLAINED
 from majula.store.settings import StoreSettings
+from majula.store.worker_ids import WorkerId
 from majula.testing import Node
 from majula.wire.headers import RAW
 from tests.actors.jetstream_rig import connection_to
@@ -170,6 +171,15 @@ async def test_last_error_is_returned_at_whichever_node_and_stays_until_the_lett
         assert await settle(other, dead, "retry") == []
         dead = await fetch(other)
         assert shape(dead) == [(1, 2, "last")]
+
+
+async def test_dead_job_names_no_worker_if_its_last_delivery_went_through_another_node(start_node):
+    first, second = await start_node(attempts=2), await start_node(attempts=2)
+    await first.append(jobs(1))
+    held = await first.fetch("c", limit=1, limit_bytes=1 << 20, wait_s=PATIENCE_S, start="first", worker=WorkerId(1, "ann"))
+    await settle(first, held, "retry")
+    (dead,) = await settle(first, await take(second, 1), "retry")
+    assert dead.last_worker == ""
 
 
 async def test_dead_beyond_the_bytes_of_a_settle_come_with_the_next_fetch(start_node, monkeypatch):

@@ -51,6 +51,7 @@ async def test_dead_letters_are_shown_as_text_and_retried_and_a_store_is_purged_
     await console.row("Messages", "25").wait_for()
     for column in ("last_error", "payload"):
         assert await console.cells("Messages", column).first.inner_text() == MARKUP
+    assert await console.cells("Messages", "worker").first.inner_text() == f"{client.client_id} at {client.node_id}"
     assert (await console.cells("Messages", "stored").first.inner_text()).startswith("20")
     await console.press(console.panel("Messages"), "Next")
     letter = await console.row("Messages", "27").locator(".column-id").inner_text()

@@ -17,7 +17,7 @@ from kombu import Consumer, Exchange, Producer, Queue
 from kombu.common import Broadcast
 from kombu.exceptions import ChannelError, OperationalError
 
-from majula.celery import broker, mailboxes
+from majula.celery import broker, intake, mailboxes
 from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, PermissionDenied, TooLarge
 from majula.testing import SyncNode, free_ports
 from tests.cluster.adapters.celery_rig import Application
@@ -395,3 +395,14 @@ def test_an_acknowledgement_of_several_messages_is_refused_and_settles_none(app,
     with Reader(app, "celery") as reader, pytest.raises(NotImplementedError, match="each message by itself"):
         reader.next().ack(multiple=True)
     assert states(client, "celery") == ["waiting"]
+
+
+def test_leases_of_more_tasks_than_fit_one_call_are_all_renewed(app, monkeypatch):
+    renewed = set()
+    monkeypatch.setattr(intake, "_MOST_SETTLED", 2)
+    monkeypatch.setattr(intake, "_RENEWAL_S", 0.05)
+    monkeypatch.setattr(intake.Leases, "_send", lambda _, __, jobs: renewed.update(job.sequence for job in jobs))
+    send(app, 1, 2, 3)
+    with Reader(app, "celery", prefetch=3):
+        block_until(lambda: len(renewed) == 3)
+        monkeypatch.undo()

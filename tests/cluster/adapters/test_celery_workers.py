@@ -7,6 +7,7 @@ import urllib.request
 import pytest
 from celery import chord, group
 
+from majula.store.operations import MOST_UNSETTLED
 from majula.testing import free_ports
 from tests.cluster.adapters.celery_rig import Application
 from tests.patience import PATIENCE_S, block_until
@@ -38,6 +39,25 @@ def test_each_pool_runs_routed_delayed_and_retried_tasks_and_answers_by_rpc(appl
     assert application.ledger() == ["third time by slow.jobs", "late"]
     assert not [store for store in client.stores().stores if store.name.startswith(application.prefix) and store.messages]
     assert "Traceback" not in worker.output and "unsupported" not in worker.output
+
+
+@pytest.mark.parametrize("end", ["killed", "deployed"])
+def test_successor_of_a_worker_with_all_the_leases_it_may_hold_gets_tasks_at_once(application, node, client, end):
+    store = client.create_store(f"{application.prefix}-celery", ack_s=3_600)
+    app = application.sender(node)
+    for _ in range(MOST_UNSETTLED):
+        app.send_task("hold", ["gate"])
+    old = application.worker(node, "--pool=threads", "--prefetch-multiplier=600", name="old")
+    block_until(lambda: store.peek(MOST_UNSETTLED, only="running"))
+    application.until_noted("gate begun")
+    app.send_task("note", ["new"])
+    if end == "killed":
+        old.kill()
+    else:
+        old.process.terminate()  # it waits for its running tasks
+    application.worker(node, "--pool=threads", name="new")
+    application.until_noted("new")
+    assert "gate again" not in application.ledger()
 
 
 def test_a_database_keeps_the_results_of_chords_and_rpc_refuses_them(application, node):

@@ -82,9 +82,10 @@ async def test_failed_job_is_seen_with_its_error_and_goes_back_as_it_was_appende
     for given in (name, f"{name}-dead"):
         (letter,) = await fail(client, name, 1, error=f"OSError: {ESCAPES}")
         head, row = (await command(nodes[1], "store", "peek", f"{name}-dead")).stdout.splitlines()
-        assert head.split() == ["sequence", "stored", "from", "topic", "id", "consumer", "attempts", "error", "payload"]
+        assert head.split() == ["sequence", "stored", "from", "topic", "id", "consumer", "attempts", "worker", "error", "payload"]
         assert row.startswith(f"{letter.sequence} ")
-        assert r"mail   id\x1b[2J\nsecond line  c         1         OSError: \x1b[2J\nsecond line" in row
+        worker = f"{client.client_id} at {client.node_id}"
+        assert rf"mail   id\x1b[2J\nsecond line  c         1         {worker}  OSError: \x1b[2J\nsecond line" in row
         done = await command(nodes[1], "store", "retry", given, "--node", "n1")
         assert (done.exit_code, done.stdout) == (0, f"moved 1 dead letter back to {name}\n")
         assert await contents(client.store(f"{name}-dead")) == []

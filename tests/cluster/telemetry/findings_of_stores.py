@@ -136,7 +136,7 @@ async def worker_loses_its_database(stage):
 
     await jobs.consume("workers", lambda _: None)
     await (await stage.watched.connect(client_id="mailer-2")).store("jobs").consume("workers", work, backoff_s=0.1)
-    stage.keep_doing(partial(jobs.append, "job"))
+    stage.keep_doing(partial(jobs.append, "job", 1))
     yield
     has_database = False
     yield
