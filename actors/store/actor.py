@@ -45,7 +45,7 @@ from majula.store.engine import Contents, Delivery, Engine
 from majula.store.log_pages import ScanAnswer
 from majula.store.operations import AcceptLossAnswer, AcceptLossRequest, FetchRequest, NewMessage, StoreLine, Verb
 from majula.store.settings import StoreRoleSettings
-from majula.store.worker_ids import ADDRESS_HEADER, identify
+from majula.store.worker_ids import identify
 from majula.wire.headers import JSON, RAW
 from majula.wire.mistakes import explain_error
 from majula.wire.values import Encoded
@@ -215,7 +215,7 @@ class StoreActor(MajulaActor):
         request = msgspec.structs.replace(request, wait_s=min(request.wait_s, max(0.0, call.remaining_s - _ANSWER_S)))
         if request.scan is not None:
             return await self._scan(request.scan, request.wait_s)
-        worker = identify(request.worker, call.source, call.source_node, call.headers.get(ADDRESS_HEADER, ""))
+        worker = identify(request.worker, call.source, call.source_node, call.headers.get(declared.ADDRESS_HEADER, ""))
         return await self._fetches.fetch(request, call.headers.get(declared.FETCH_HEADER, ""), worker)
 
     async def _scan(self, scan: declared.Scan, wait_s: float) -> ScanAnswer:

@@ -15,7 +15,6 @@ from majula.api.http.rpc import call_function
 from majula.errors import NoProvider
 from majula.gateway.transport import GatewayContext
 from majula.store import operations as declared
-from majula.store.worker_ids import ADDRESS_HEADER
 from majula.wire.headers import JSON, Call
 from majula.wire.values import encode_value
 
@@ -29,7 +28,7 @@ async def append(context: GatewayContext, http: web.Request, request: declared.S
 async def fetch(context: GatewayContext, http: web.Request, request: declared.StoreFetchRequest) -> web.StreamResponse:
     """Serve `POST /majula/v1/stores/{name}/fetch`."""
     arguments = declared.FetchRequest(request.consumer, request.limit, request.wait_s, request.start, request.worker)
-    headers = {ADDRESS_HEADER: http.remote} if http.remote else None  # each request has another client id
+    headers = {declared.ADDRESS_HEADER: http.remote} if http.remote else None  # each request has another client id
     return json_answer(await _call(context, http, request, "fetch", arguments, wait_s=request.wait_s, headers=headers))
 
 

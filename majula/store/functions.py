@@ -117,6 +117,8 @@ class AppendAnswer(msgspec.Struct, frozen=True):
 
 FETCH_HEADER: Final = "majula-fetch"
 """A header of a worker's fetch: its number, and that of the last one that was answered. Older stores would refuse a field."""
+ADDRESS_HEADER: Final = "majula-address"
+"""A header of a fetch that has come by the REST API: the address of the HTTP client."""
 
 
 class Scan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

@@ -27,6 +27,7 @@ from majula.errors import (
 )
 from majula.findings import Finding
 from majula.operations import END, ClientName, Operation
+from majula.store.functions import ADDRESS_HEADER as ADDRESS_HEADER
 from majula.store.functions import DUPLICATES_S as DUPLICATES_S
 from majula.store.functions import ERROR_CHARACTERS as ERROR_CHARACTERS
 from majula.store.functions import FETCH_HEADER as FETCH_HEADER

@@ -8,9 +8,6 @@ from zlib import crc32
 
 import msgspec
 
-ADDRESS_HEADER: Final = "majula-address"
-"""A header of a fetch that has come by the REST API: the address of the HTTP client."""
-
 # A gateway makes a new client id for each HTTP request: `http-RANDOM`, or such as `ann.RANDOM` if the token demands that.
 _RANDOM_PART: Final = re.compile(r"(^http-|\.)[0-9a-f]{12}(?![^.])")
 _ADDRESS: Final = re.compile(r"[0-9A-Fa-f.:]{1,45}")

@@ -3,7 +3,8 @@
 A worker that fails each job at once is always free. It would take all retries, and use up the attempts of good jobs. But a
 failure does not say whether the worker or the job is at fault, so the store compares workers:
 
-- A worker is *failing* after a *streak* of three `retry` verdicts without a `done`.
+- A worker is *failing* after a *streak* of three `retry` verdicts without a `done`. A healthy worker may meet three bad jobs and
+  then a long good one, so it is not failing while a job runs much longer than those failures took.
 - It is *held back* while a better worker is *present*. A worker is better if it has succeeded since that streak began, or is not
   failing itself. Two failing workers cannot each be better than the other, so some present worker is never held back.
 
@@ -52,6 +53,8 @@ RESTART_S: Final = 600.0
 REPORTED_S: Final = 120.0
 """A worker is reported for so long after its last failure. In an idle queue, it gets no job by which to clear itself."""
 
+_VERDICT_S: Final = 1.0  # for the way of a job to its worker, and of the verdict back
+
 
 class Allowance(msgspec.Struct, frozen=True, gc=False):
     """What one fetch may take."""
@@ -75,18 +78,36 @@ class _Worker(msgspec.Struct, eq=False, gc=False):
     came_at: float
     seen_at: float
     """The time of its last fetch or verdict."""
+    delivered_at: float
     expected_until: float = -inf
     """It is present until then, also without a lease."""
     idle_until: float = -inf
     """The end of its open fetch, if that takes any message."""
     succeeded_at: float = -inf
     failures: int = 0
-    """Its failures since its last success. The next three fields describe them."""
+    """Its failures since its last success. The other fields belong to that streak."""
     first_failed_at: float = inf
     last_failed_at: float = -inf
     last_failed_job: int = 0
+    slowest_failure_s: float = 0.0
+    """The longest time from the latest delivery to a failure."""
     trial_at: float = inf
     pause_s: float = FIRST_PAUSE_S
+
+    def note_failures(self, sequences: Sequence[int], now: float) -> None:
+        if not self.failures:
+            self.first_failed_at = now
+            self.slowest_failure_s = 0.0
+            self.pause_s = FIRST_PAUSE_S
+            self.trial_at = now + FIRST_PAUSE_S
+        self.failures += len(sequences)
+        self.last_failed_at = now
+        self.last_failed_job = sequences[-1]
+        self.slowest_failure_s = max(self.slowest_failure_s, now - self.delivered_at)
+
+    def outlasts_failures(self, now: float) -> bool:
+        """Whether it has got a job since its last failure, and would have failed that by now if it were sick."""
+        return self.delivered_at > self.last_failed_at and now > self.delivered_at + 2 * self.slowest_failure_s + _VERDICT_S
 
 
 class _Streak(NamedTuple):
@@ -144,6 +165,7 @@ class Workers:
     def delivered(self, number: int, allowance: Allowance, now: float) -> None:
         """Note that a fetch with this allowance has taken messages."""
         worker = self._workers[number]
+        worker.delivered_at = now
         if allowance.is_held_back and now >= worker.trial_at:
             worker.pause_s = min(2 * worker.pause_s, MAX_PAUSE_S)
             worker.trial_at = now + worker.pause_s
@@ -183,20 +205,11 @@ class Workers:
         excused = {sequence for sequence, lease in leases.items() if lease.is_excused}
         for number, sequences in jobs.items():
             worker = self._see(self._id_of(number), now)
-            self._extend_streak(worker, sequences, now)
+            worker.note_failures(sequences, now)
             # A worker may have taken hundreds of jobs before its first verdict.
             if self._better_than(worker, now):
                 excused.update(sequences)
         return excused
-
-    def _extend_streak(self, worker: _Worker, sequences: Sequence[int], now: float) -> None:
-        if not worker.failures:
-            worker.first_failed_at = now
-            worker.pause_s = FIRST_PAUSE_S
-            worker.trial_at = now + FIRST_PAUSE_S
-        worker.failures += len(sequences)
-        worker.last_failed_at = now
-        worker.last_failed_job = sequences[-1]
 
     # --- the comparison
 
@@ -206,29 +219,29 @@ class Workers:
         if not recent:
             return
         present = self._present(now)
-        sound = [worker for worker in present if not self._is_failing(worker)]
+        sound = [worker for worker in present if not self._is_failing(worker, now)]
         for worker in recent:
-            if worker not in present or not self._is_failing(worker):
+            if worker not in present or not self._is_failing(worker, now):
                 continue
             streak = self._streak(worker)
-            if any(self._is_better(other, worker, streak) for other in sound):
+            if any(self._is_better(other, worker, streak, now) for other in sound):
                 yield HeldBack(consumer, worker.id.label, streak.failures, worker.last_failed_at - streak.began_at)
 
     def _better_than(self, worker: _Worker, now: float) -> dict[_Worker, float]:
         """The workers for which this one is held back, and until when each is present."""
-        if not self._is_failing(worker) or len(self._workers) == 1:
+        if not self._is_failing(worker, now) or len(self._workers) == 1:
             return {}
         streak = self._streak(worker)
-        return {other: until for other, until in self._present(now).items() if self._is_better(other, worker, streak)}
+        return {other: until for other, until in self._present(now).items() if self._is_better(other, worker, streak, now)}
 
-    def _is_better(self, other: _Worker, worker: _Worker, streak: _Streak) -> bool:
+    def _is_better(self, other: _Worker, worker: _Worker, streak: _Streak, now: float) -> bool:
         if other.succeeded_at > streak.began_at:
             return True
         # If both have just failed the same job, the job is at fault. It then gets exactly its `attempts`.
-        return other.last_failed_job != worker.last_failed_job and not self._is_failing(other)
+        return other.last_failed_job != worker.last_failed_job and not self._is_failing(other, now)
 
-    def _is_failing(self, worker: _Worker) -> bool:
-        if not worker.failures:
+    def _is_failing(self, worker: _Worker, now: float) -> bool:
+        if not worker.failures or worker.outlasts_failures(now):
             return False
         return worker.failures >= self._failing_streak or self._streak(worker).failures >= self._failing_streak
 
@@ -263,7 +276,7 @@ class Workers:
         return WorkerId(number, self._progress.labels.get(number, ""))
 
     def _see(self, id: WorkerId, now: float) -> _Worker:
-        worker = self._workers.pop(id.number, None) or _Worker(id, came_at=now, seen_at=now)
+        worker = self._workers.pop(id.number, None) or _Worker(id, came_at=now, seen_at=now, delivered_at=now)
         worker.seen_at = now
         worker.expected_until = max(worker.expected_until, now + GRACE_S)
         if len(self._workers) >= MAX_WORKERS:

@@ -242,7 +242,7 @@ export interface StoredMessage<T = any> {
   readonly attempt: number;
   /** Its earlier failures, which count against the store's `attempts`. At an older node: all earlier deliveries. */
   readonly failures: number;
-  /** A failure now makes it a dead letter. Always false at an older node. */
+  /** A failure now makes it a dead letter, unless the store holds the worker back by then. Always false at an older node. */
   readonly isLastAttempt: boolean;
   /** When it was appended. */
   readonly storedAt: Date;

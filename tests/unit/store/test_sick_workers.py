@@ -58,6 +58,16 @@ def test_healthy_worker_that_meets_bad_jobs_does_not_release_the_sick_one(open_s
     assert (sick.dead, sorted(healthy.dead)) == ([], bad)
 
 
+def test_healthy_worker_whose_first_jobs_are_bad_does_not_release_the_sick_one_for_long(open_store):
+    store = open_store()
+    healthy = Worker(store, "healthy", job_s=60)
+    sick = Worker(store, "sick", is_sick=True)
+    bad = store.append(*[BAD] * 4)
+    store.append(*[GOOD] * 12)
+    finish([healthy, sick])
+    assert sorted(sick.dead + healthy.dead) == bad
+
+
 @pytest.mark.parametrize("count", [1, 2, 3])
 def test_healthy_workers_bury_a_run_of_bad_jobs_without_delay(open_store, count):
     store = open_store()

@@ -120,6 +120,20 @@ def test_failing_worker_is_better_only_if_it_has_succeeded_since_the_streak_bega
     assert (is_held_back(ann), is_held_back(bob)) == (has_succeeded_since, False)
 
 
+@pytest.mark.parametrize("failure_s", [0, 5])
+def test_worker_is_not_failing_while_a_job_outlasts_its_failures(store, ann, bob, failure_s):
+    job = hold(bob)
+    store.now += failure_s
+    bob.settle(job, "retry", 3_600)
+    fail(bob)
+    hold(bob)
+    fail(ann)
+    store.now += 2 * failure_s + 0.75
+    assert not is_held_back(ann)
+    store.now += 0.5
+    assert is_held_back(ann)
+
+
 def test_job_that_fails_at_two_workers_gets_exactly_its_attempts(store, ann, bob):
     store.append(b"bad")
     dead = [worker.settle(worker.fetch(), "retry") for worker in (ann, bob, ann, bob, ann)]
@@ -256,7 +270,8 @@ def test_trials_are_single_jobs_after_growing_pauses(open_store):
     for _ in range(6):
         pauses.append(ann.ask().due_in_s)
         store.now += pauses[-1]
-        (_trial,) = ann.fetch()
+        (trial,) = ann.fetch()
+        ann.settle([trial], "retry")
     assert pauses == [1, 2, 4, 8, 8, 8]
 
 
