@@ -139,7 +139,6 @@ class Workers:
         if len(self._progress.leases) + limit > MOST_UNSETTLED:  # else no worker can reach its limit
             ends = self._progress.lease_ends_of(id.number, now)
             if len(ends) >= MOST_UNSETTLED:  # its fetch can take nothing, so that does not make it present
-                self.end_wait(id.number)
                 return Allowance(0, changes_at=min(ends))
             limit = min(limit, MOST_UNSETTLED - len(ends))
         worker = self._see(id, now)
@@ -251,7 +250,7 @@ class Workers:
         A program has a new name after each restart. So until a new worker succeeds, it continues the streaks that broke off
         before it came.
         """
-        if worker.succeeded_at > -inf:
+        if worker.succeeded_at > -inf:  # the search would find nothing
             return _Streak(worker.failures, worker.first_failed_at)
         since = max(self._newcomer_succeeded_at, worker.came_at - RESTART_S)
         lives = [other for other in self._workers.values() if other.failures and since < other.last_failed_at < worker.came_at]

@@ -122,6 +122,10 @@ def test_failing_worker_is_better_only_if_it_has_succeeded_since_the_streak_bega
 
 @pytest.mark.parametrize("failure_s", [0, 5])
 def test_worker_is_not_failing_while_a_job_outlasts_its_failures(store, ann, bob, failure_s):
+    of_former_streak = hold(bob)
+    store.now += 20
+    bob.settle(of_former_streak, "retry", 3_600)
+    succeed(bob)
     job = hold(bob)
     store.now += failure_s
     bob.settle(job, "retry", 3_600)
@@ -138,6 +142,16 @@ def test_job_that_fails_at_two_workers_gets_exactly_its_attempts(store, ann, bob
     store.append(b"bad")
     dead = [worker.settle(worker.fetch(), "retry") for worker in (ann, bob, ann, bob, ann)]
     assert list(map(len, dead)) == [0, 0, 0, 0, 1]
+
+
+def test_job_that_has_failed_before_a_success_does_not_excuse_the_next_worker(store, ann, bob):
+    job = hold(bob)
+    bob.settle(job, "retry", 1)
+    succeed(bob)
+    fail(ann, 2)
+    store.now += 1
+    ann.settle(ann.fetch(), "retry", 3_600)
+    assert is_held_back(ann)
 
 
 def test_workers_of_other_consumers_are_not_compared(open_store):
@@ -169,6 +183,14 @@ def test_worker_is_present_between_its_verdict_and_its_next_fetch(store, ann, bo
     assert is_held_back(ann)
 
 
+def test_fetch_that_has_got_a_job_is_no_longer_open(store, ann, bob):
+    fail(ann)
+    bob.ask(wait_s=10)
+    succeed(bob)
+    store.now += GRACE_S
+    assert not is_held_back(ann)
+
+
 def test_worker_that_ends_its_fetch_has_left(ann, bob):
     fail(ann)
     bob.ask(wait_s=10)
@@ -196,6 +218,16 @@ def test_new_worker_continues_a_streak_that_has_broken_off(store, ann, bob, betw
     assert not is_held_back(restarted)
     fail(restarted, 1)
     assert is_held_back(restarted) == expected
+
+
+def test_streak_is_reported_across_restarts_whatever_older_workers_do(store, ann, bob):
+    succeed(bob)
+    fail(ann, 2)
+    store.now += 20
+    succeed(bob)
+    restarted = Worker(store, "ann-2")
+    fail(restarted, 1)
+    assert store.contents().held_back == (HeldBack("c", "ann-2 at home", 3, pytest.approx(20, abs=0.1)),)
 
 
 def test_new_worker_does_not_continue_the_streak_of_one_that_fails_on(ann, bob):
@@ -260,6 +292,22 @@ def test_new_job_is_left_to_an_idle_worker_that_has_succeeded(store, ann, bob, h
     assert len(ann.fetch(1)) == has_succeeded
 
 
+def test_new_job_waits_for_an_idle_worker_only_until_its_fetch_ends(store, ann, bob):
+    fail(ann)
+    succeed(bob)
+    bob.ask(wait_s=0.5)
+    assert ann.ask() == ([], 0.5, True)
+
+
+def test_new_job_is_not_left_to_a_worker_that_is_held_back_too(store, ann, bob):
+    hold(Worker(store, "cid"))
+    fail(ann)
+    succeed(bob)
+    fail(bob)
+    bob.ask(wait_s=10)
+    assert hold(ann)
+
+
 def test_trials_are_single_jobs_after_growing_pauses(open_store):
     store = open_store(ack_s=600)
     ann = Worker(store, "ann")
@@ -273,6 +321,11 @@ def test_trials_are_single_jobs_after_growing_pauses(open_store):
         (trial,) = ann.fetch()
         ann.settle([trial], "retry")
     assert pauses == [1, 2, 4, 8, 8, 8]
+    succeed(ann)
+    ann.settle(ann.fetch(), "retry")
+    store.now += ann.ask().due_in_s
+    ann.settle(ann.fetch(), "retry")
+    assert ann.ask().due_in_s == 2
 
 
 def test_trial_leaves_a_retry_to_the_others_for_a_second(store, ann, bob):
@@ -306,6 +359,14 @@ def test_worker_is_reported_while_it_is_present_has_failed_lately_and_another_is
     fail(ann, 1)
     fail(bob)
     assert (is_held_back(ann), store.contents().held_back) == (True, ())
+
+
+def test_worker_that_has_moved_is_reported_at_its_new_node(ann, bob):
+    hold(bob)
+    fail(ann)
+    ann.id = identify("ann", "ann", "vps")
+    ann.fetch()
+    assert [held.label for held in ann.store.contents().held_back] == ["ann at vps"]
 
 
 def test_dead_job_names_its_last_worker_also_when_its_burial_is_repeated(open_store):
