@@ -17,7 +17,7 @@ Only the holders of the leases are stored. After a restart of the store, each st
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import Final, NamedTuple
 
@@ -79,8 +79,8 @@ class _Worker(msgspec.Struct, eq=False, gc=False):
     seen_at: float
     """The time of its last fetch or verdict."""
     delivered_at: float
-    expected_until: float = -inf
-    """It is present until then, also without a lease."""
+    in_touch_until: float = -inf
+    """The end of its open fetch, or else `seen_at`. It is -inf after the worker has left."""
     idle_until: float = -inf
     """The end of its open fetch, if that takes any message."""
     succeeded_at: float = -inf
@@ -93,6 +93,14 @@ class _Worker(msgspec.Struct, eq=False, gc=False):
     """The longest time from the latest delivery to a failure."""
     trial_at: float = inf
     pause_s: float = FIRST_PAUSE_S
+
+    def present_until(self, lease_ends: Mapping[int, float], *, beside: _Worker) -> float:
+        """Until when it is present without a further request, in a comparison with another worker."""
+        busy_s = MAX_BUSY_S if self.succeeded_at > -inf else MAX_FIRST_BUSY_S
+        busy_until = min(lease_ends.get(self.id.number, -inf), self.seen_at + busy_s)
+        if self.in_touch_until < beside.came_at:  # programs that run one after another are each alone
+            return busy_until
+        return max(busy_until, self.in_touch_until + GRACE_S)
 
     def note_failures(self, sequences: Sequence[int], now: float) -> None:
         if not self.failures:
@@ -143,7 +151,7 @@ class Workers:
             limit = min(limit, MOST_UNSETTLED - len(ends))
         worker = self._see(id, now)
         worker.id = id  # it may have moved to another node
-        worker.expected_until = now + GRACE_S
+        worker.in_touch_until = now
         worker.idle_until = -inf
         better = self._better_than(worker, now)
         if not better:
@@ -175,14 +183,14 @@ class Workers:
         if is_at_limit:
             return
         worker = self._workers[number]
-        worker.expected_until = until + GRACE_S
+        worker.in_touch_until = until
         if not allowance.is_held_back:
             worker.idle_until = until
 
     def end_wait(self, number: int) -> None:
         """Note that an open fetch has ended early, because its worker has stopped or died."""
         if worker := self._workers.get(number):
-            worker.expected_until = worker.idle_until = -inf
+            worker.in_touch_until = worker.idle_until = -inf
 
     # --- verdicts
 
@@ -214,24 +222,30 @@ class Workers:
 
     def held_back(self, consumer: str, now: float) -> Iterator[HeldBack]:
         """The present workers that have failed lately, and are held back for a worker that is not failing."""
-        recent = [worker for worker in self._workers.values() if worker.failures and now < worker.last_failed_at + REPORTED_S]
-        if not recent:
+        recent = [worker for worker in self._workers.values() if now < worker.last_failed_at + REPORTED_S]
+        failing = [worker for worker in recent if self._is_failing(worker, now)]
+        if not failing:
             return
-        present = self._present(now)
-        sound = [worker for worker in present if not self._is_failing(worker, now)]
-        for worker in recent:
-            if worker not in present or not self._is_failing(worker, now):
-                continue
-            streak = self._streak(worker)
-            if any(self._is_better(other, worker, streak, now) for other in sound):
+        lease_ends = self._progress.lease_ends(now)
+        sound = [worker for worker in self._workers.values() if not self._is_failing(worker, now)]
+        for worker in failing:
+            is_present = worker.present_until(lease_ends, beside=worker) > now
+            if is_present and self._select_better(sound, worker, lease_ends, now):
+                streak = self._streak(worker)
                 yield HeldBack(consumer, worker.id.label, streak.failures, worker.last_failed_at - streak.began_at)
 
     def _better_than(self, worker: _Worker, now: float) -> dict[_Worker, float]:
         """The workers for which this one is held back, and until when each is present."""
         if not self._is_failing(worker, now) or len(self._workers) == 1:
             return {}
+        return self._select_better(self._workers.values(), worker, self._progress.lease_ends(now), now)
+
+    def _select_better(
+        self, others: Iterable[_Worker], worker: _Worker, lease_ends: Mapping[int, float], now: float
+    ) -> dict[_Worker, float]:
         streak = self._streak(worker)
-        return {other: until for other, until in self._present(now).items() if self._is_better(other, worker, streak, now)}
+        ends = {other: other.present_until(lease_ends, beside=worker) for other in others}
+        return {other: until for other, until in ends.items() if until > now and self._is_better(other, worker, streak, now)}
 
     def _is_better(self, other: _Worker, worker: _Worker, streak: _Streak, now: float) -> bool:
         if other.succeeded_at > streak.began_at:
@@ -257,18 +271,6 @@ class Workers:
         lives.append(worker)
         return _Streak(sum(life.failures for life in lives), min(life.first_failed_at for life in lives))
 
-    def _present(self, now: float) -> dict[_Worker, float]:
-        """The workers that are present, and until when each is without a further request."""
-        lease_ends = self._progress.lease_ends(now)
-        present = {}
-        for number, worker in self._workers.items():
-            busy_s = MAX_BUSY_S if worker.succeeded_at > -inf else MAX_FIRST_BUSY_S
-            busy_until = min(lease_ends.get(number, -inf), worker.seen_at + busy_s)
-            until = max(worker.expected_until, busy_until)
-            if until > now:
-                present[worker] = until
-        return present
-
     # --- the table
 
     def _id_of(self, number: int) -> WorkerId:
@@ -277,7 +279,7 @@ class Workers:
     def _see(self, id: WorkerId, now: float) -> _Worker:
         worker = self._workers.pop(id.number, None) or _Worker(id, came_at=now, seen_at=now, delivered_at=now)
         worker.seen_at = now
-        worker.expected_until = max(worker.expected_until, now + GRACE_S)
+        worker.in_touch_until = max(worker.in_touch_until, now)
         if len(self._workers) >= MAX_WORKERS:
             # The restarts of a sick worker must not push out a healthy one that is busy.
             del self._workers[min(self._workers, key=lambda number: number in self._progress.labels)]

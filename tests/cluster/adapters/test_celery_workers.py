@@ -43,12 +43,12 @@ def test_each_pool_runs_routed_delayed_and_retried_tasks_and_answers_by_rpc(appl
 
 @pytest.mark.parametrize("end", ["killed", "deployed"])
 def test_successor_of_a_worker_with_all_the_leases_it_may_hold_gets_tasks_at_once(application, node, client, end):
-    store = client.create_store(f"{application.prefix}-celery", ack_s=3_600)
+    client.create_store(f"{application.prefix}-celery", ack_s=3_600)
     app = application.sender(node)
     for _ in range(MOST_UNSETTLED):
         app.send_task("hold", ["gate"])
     old = application.worker(node, "--pool=threads", "--prefetch-multiplier=600", name="old")
-    block_until(lambda: store.peek(MOST_UNSETTLED, only="running"))
+    block_until(lambda: old.output.count(" received") == MOST_UNSETTLED)  # it would hand back those on their way
     application.until_noted("gate begun")
     app.send_task("note", ["new"])
     if end == "killed":

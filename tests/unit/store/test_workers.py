@@ -145,6 +145,7 @@ def test_job_that_fails_at_two_workers_gets_exactly_its_attempts(store, ann, bob
 
 
 def test_job_that_has_failed_before_a_success_does_not_excuse_the_next_worker(store, ann, bob):
+    ann.fetch()
     job = hold(bob)
     bob.settle(job, "retry", 1)
     succeed(bob)
@@ -191,6 +192,12 @@ def test_fetch_that_has_got_a_job_is_no_longer_open(store, ann, bob):
     assert not is_held_back(ann)
 
 
+def test_worker_that_has_finished_before_another_came_is_not_present_for_it(ann, bob):
+    succeed(bob)
+    fail(ann)
+    assert not is_held_back(ann)
+
+
 def test_worker_that_ends_its_fetch_has_left(ann, bob):
     fail(ann)
     bob.ask(wait_s=10)
@@ -225,6 +232,7 @@ def test_streak_is_reported_across_restarts_whatever_older_workers_do(store, ann
     fail(ann, 2)
     store.now += 20
     succeed(bob)
+    hold(bob)
     restarted = Worker(store, "ann-2")
     fail(restarted, 1)
     assert store.contents().held_back == (HeldBack("c", "ann-2 at home", 3, pytest.approx(20, abs=0.1)),)
