@@ -1714,7 +1714,10 @@ interface ConsumerLine {
   readonly unsettled: number;
   /** The age of the oldest message in the backlog, in seconds. It is 0 if the backlog is empty. */
   readonly oldest_s: number;
-  /** The number of unsettled messages at which the consumer gets no new ones. */
+  /**
+   * The number of unsettled messages at which the consumer's workers get no new ones. On SQLite, a further worker
+   * raises it.
+   */
   readonly most_unsettled: number;
 }
 /** The result of a deletion. */
