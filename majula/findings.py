@@ -519,8 +519,8 @@ QUEUE_UNATTENDED: Final = _declare(
 WORKER_HELD_BACK: Final = _declare(
     "worker_held_back",
     "warning",
-    "For ten seconds or more, a worker has failed all its jobs while another one succeeds. The store holds it back.",
-    "Read the log of that worker, and repair or stop it. Its next success ends the finding.",
+    "For ten seconds or more, a worker has failed all its jobs while another one has not. The store holds it back.",
+    "Read the log of that worker, and repair or stop it. The finding ends with its next success, or two minutes after its last failure.",
 )
 DEAD_LETTERS: Final = _declare(
     "dead_letters",
