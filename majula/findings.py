@@ -520,7 +520,7 @@ WORKER_HELD_BACK: Final = _declare(
     "worker_held_back",
     "warning",
     "For ten seconds or more, a worker has failed all its jobs while another one has not. The store holds it back.",
-    "Read the log of that worker, and repair or stop it. The finding ends with its next success, or two minutes after its last failure.",
+    "Read the log of that worker, and repair or stop it. This ends with its next success, or two minutes after a failure.",
 )
 DEAD_LETTERS: Final = _declare(
     "dead_letters",

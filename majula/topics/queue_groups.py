@@ -10,7 +10,7 @@ in the same way. So messages stay on the publisher's node, and go to a neighbour
 queues to their gateways are full.
 
 The origin does not know whether a member reads. A stuck member keeps its gateway's share, unless that gateway has other members.
-Even then, it gets messages until its socket's buffers are full. Those are lost with it, and no message moves on to another member.
+Even then, it gets messages until its socket's buffers are full. No message moves on from it to another member.
 """
 
 from __future__ import annotations

@@ -111,7 +111,8 @@ class Service:
         """Make a call, wait for its end, and return `ok` or the code of its error."""
         caller = caller or self.caller
         number = self.start(arguments, caller=caller, **fields)
-        for tenths in itertools.count():
+        tenths = 0
+        while True:
             if answers := caller.headers():
                 (answer,) = answers
                 return "ok" if answer.fault is None else answer.fault.code
@@ -119,6 +120,7 @@ class Service:
                 caller.send(Cancel(number))
                 return "cancelled"
             self.wait(0.1)
+            tenths += 1
 
     def calls(self, count, arguments=b"", **options):
         """Make calls one after the other, with pauses of 0.1 s, and count their outcomes."""
