@@ -176,6 +176,14 @@ def test_worker_is_held_back_for_as_long_as_the_better_one_is_present(store, ann
     assert not is_held_back(ann)
 
 
+def test_worker_is_held_back_until_the_last_of_the_better_ones_has_left(store, ann, bob):
+    fail(ann)
+    bob.ask(wait_s=10)
+    Worker(store, "eve").ask(wait_s=20)
+    store.now += 5
+    assert ann.ask().due_in_s == pytest.approx(15 + GRACE_S, abs=1e-3)
+
+
 def test_worker_is_present_between_its_verdict_and_its_next_fetch(store, ann, bob):
     job = hold(bob)
     fail(ann)
@@ -440,6 +448,13 @@ def test_worker_at_its_limit_leaves_lapsed_leases_to_others(store, ann, bob):
     assert ann.ask(wait_s=60) == ([], 9, True)
     ann.settle(held[:1], "postpone", 3_600)
     assert attempts(ann.fetch()) == [(1, 2)]
+
+
+def test_lapsed_leases_do_not_count_against_the_limit_of_their_worker(store, ann):
+    store.append(*[b"job"] * MOST_UNSETTLED)
+    ann.fetch_all()
+    store.now += 31
+    assert attempts(ann.fetch(1)) == [(1, 2)]
 
 
 def test_fetches_of_a_worker_at_its_limit_are_no_sign_that_it_works(open_store):

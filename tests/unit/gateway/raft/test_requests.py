@@ -524,3 +524,9 @@ def test_call_of_put_without_a_provider_is_told_to_name_raft() -> None:
     result, _ = caller.only()
     assert isinstance(result, Result) and result.fault is not None
     assert result.fault.message.endswith("name the provider 'raft'")
+
+
+@pytest.mark.parametrize(("provider", "names"), [("", ["delete", "get", "put"]), ("raft", ["delete", "get", "put"]), ("p", [])])
+def test_functions_of_the_groups_are_listed_unless_another_provider_is_asked_for(provider: str, names: list[str]) -> None:
+    services = Cluster()["a"].switches[0].calls.listing.list_services(provider=provider)
+    assert [service.name for service in services if service.provider == "raft"] == names

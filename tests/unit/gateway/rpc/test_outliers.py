@@ -326,6 +326,13 @@ def test_call_goes_to_it_if_the_sound_copy_has_no_reader(places):
     assert service.calls_of_sick(3) == 3
 
 
+def test_call_goes_to_a_sound_copy_behind_one_without_a_reader():
+    service = Service(raises, (NEAR, FAR))
+    service.calls(5)
+    Copy(service.mesh, "third", NEAR, works).session.has_reader = False
+    assert service.calls(3) == {"ok": 3}
+
+
 # --- a caller at fault
 
 
