@@ -185,7 +185,7 @@ PROVIDER_HELD_BACK: Final = _declare(
     "provider_held_back",
     "warning",
     "For ten seconds or more, a provider of this node has failed its calls or has been silent. Other providers get its calls.",
-    "Read the log of that program, and repair or restart it. `majula clients` shows where it is connected from.",
+    "Read the log of that program, and repair or restart it. This ends with its next success, or 30 s after the last call.",
 )
 NEXT_START_FAILS: Final = _declare(
     "next_start_fails",

@@ -13,17 +13,17 @@ gateways that have a choice, before they begin (see `ranking`). `majula.rpc.stre
 A failure begins or lengthens a streak only if the call had a choice. A provider that does not answer the ping is *silent*. It is
 then held back for all its functions, and gets further pings instead of trials.
 
-Once a second, the reasons go into the table `registrations`. They are for people, and no gateway routes by them.
+Once a second, the reasons go into the table `registrations`. They are for people, and a hint for gateways that many decline.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from majula.errors import DeadlineExceeded, InternalError, RemoteError, Unavailable
+from majula.errors import DeadlineExceeded, InternalError, Overloaded, RemoteError, Unavailable
 from majula.findings import PROVIDER_HELD_BACK, Finding
 from majula.gateway.egress import Endpoint
 from majula.gateway.rpc.abandoned_streams import has_more, stream_id
@@ -32,14 +32,15 @@ from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.rpc.pending import PendingCall
 from majula.rpc.services import Services
-from majula.rpc.streaks import Streak
+from majula.rpc.streaks import UNANSWERED_S, Streak
 from majula.wire.calls import HOLD, MAY_DECLINE, OPEN, PULL, stream_verb
-from majula.wire.headers import Call, Fault, Result
+from majula.wire.headers import NAME_BYTES, Call, Fault, Result
 from majula.wire.reserved import is_reserved
 
 # All other codes are refusals: of the arguments, or for the provider's load.
 _FAILURE_CODES: Final = frozenset({RemoteError.code, InternalError.code, Unavailable.code, DeadlineExceeded.code})
 _NO_ANSWER: Final = "its calls get no answer in time"
+_ONE_CALLER: Final = ", all of them from one caller"
 _SILENT: Final = "it does not answer pings"
 
 # The caller's gateway has the same deadline, and its CANCEL may come first. So one that comes this late stands for the deadline.
@@ -74,11 +75,11 @@ class Outliers:
         announce: sets an entry in this gateway's part of `registrations`.
 
     Attributes:
-        streaks: the streaks by provider and function. It is usually empty, and results then need not be reported here.
+        streaks: the streaks by provider. It is usually empty, and results then need not be reported here.
     """
 
     def __init__(self, services: Services, *, limits: GatewayLimits, announce: Callable[[str, bytes], None]) -> None:
-        self.streaks: dict[_Offer, Streak] = {}
+        self.streaks: dict[Session, Streak] = {}
         self._services = services
         self._limits = limits
         self._announce = announce
@@ -90,37 +91,52 @@ class Outliers:
 
     def passes_over(self, provider: Session, function: str, caller: str, now: float) -> bool:
         """Return whether a call that has a choice should go to another provider, because this one keeps failing."""
-        streak = self.streaks.get((provider, function))
-        return streak is not None and streak.passes_over(caller, now)
+        streak = self.streaks.get(provider)
+        return streak is not None and streak.passes_over(function, caller, now)
+
+    def has_failed(self, provider: Session, function: str) -> bool:
+        """Return whether the function is part of a streak, so that `passes_over` and `started` must hear of its calls."""
+        streak = self.streaks.get(provider)
+        return streak is not None and function in streak.functions
 
     def started(self, call: _OpenCall, now: float) -> None:
         """Note that a call was sent to its provider."""
-        streak = self._streak_of(call)
-        if streak is not None and self._had_choice(call):
-            streak.begin_call(call.id, caller_of(call.origin, call.context.header), now)
+        header: Call = call.context.header
+        if isinstance(call.target, Session) and self.has_failed(call.target, header.function) and self._had_choice(call):
+            self.streaks[call.target].begin_call(call.id, header.function, caller_of(call.origin, header), now)
 
     # --- the ends of calls
 
+    def succeeded(self, provider: Session, function: str, now: float) -> None:
+        """Note that a provider with a streak has answered a call with a result, or has completed a stream."""
+        streak = self.streaks[provider]
+        streak.note_answer(function, now)
+        if function in streak.functions:
+            del self.streaks[provider]
+
     def answered(self, call: _OpenCall, result: Result, body: bytes, now: float) -> None:
-        """Note the provider's answer to a call."""
+        """Note any answer of a provider."""
         provider = _judged_provider(call)
         if provider is None:
             return
-        if result.fault is not None and result.fault.code in _FAILURE_CODES:
-            self._add_failure(provider, call, _reason_of(result.fault), now)
+        fault = result.fault
+        if fault is not None and fault.code in _FAILURE_CODES:
+            self._add_failure(provider, call, _reason_of(fault), now)
 
-        streak = self._streak_of(call)
+        streak = self.streaks.get(provider)
         if streak is None:
             return
-        streak.note_answer()
         header: Call = call.context.header
         verb = stream_verb(header.headers)
-        if result.fault is not None:
-            streak.add_undecided(call.id, now)
+        if fault is not None:
+            streak.note_answer(header.function, now)
+            streak.add_undecided(call.id, now, was_full=fault.code == Overloaded.code)
         elif not verb or not has_more(stream_id(header), result.encoding, body):
-            del self.streaks[provider, header.function]
+            self.succeeded(provider, header.function, now)
         elif verb == OPEN:
-            streak.add_first_batch(now)
+            streak.add_first_batch(header.function, now)
+        else:
+            streak.note_answer(header.function, now)
 
     def expired(self, call: _OpenCall, now: float) -> None:
         """Note that a call has reached its deadline."""
@@ -138,12 +154,14 @@ class Outliers:
         if call.deadline - now <= min(_LATE_SHARE * timeout_s, _MAX_LATE_S):
             self._add_unanswered(provider, call, now)
             return
-        if not self._limits.provider_failures or not self._had_choice(call):
+        if not self._counts(call):
             return
-
-        streak = self._begin_streak(provider, header.function)
         began_at = call.deadline - timeout_s
-        if streak.note_cancel(began_at, now):
+        if stream_verb(header.headers) == PULL and now < began_at + UNANSWERED_S:
+            return  # The reader has closed a stream that flows.
+
+        streak = self.streaks.setdefault(provider, Streak())
+        if streak.note_cancel(header.function, began_at, now):
             self._add_unanswered(provider, call, now)
         else:
             streak.add_undecided(call.id, now)
@@ -151,30 +169,26 @@ class Outliers:
     def _add_unanswered(self, provider: Session, call: _OpenCall, now: float) -> None:
         self._add_failure(provider, call, _NO_ANSWER, now)
         # A client of the Go API need not answer pings, so its silence would never end.
-        answers_pings = provider.askable is not None and provider.surface != "seed"
-        if answers_pings and self._limits.provider_failures:
+        if provider.askable is not None and provider.surface != "seed":
             self._silences.setdefault(provider, _Silence(now))
 
     def _add_failure(self, provider: Session, call: _OpenCall, reason: str, now: float) -> None:
         self._failures[provider] += 1
-        limit = self._limits.provider_failures
+        if self._counts(call):
+            header: Call = call.context.header
+            caller = caller_of(call.origin, header)
+            streak = self.streaks.setdefault(provider, Streak())
+            streak.add_failure(call.id, header.function, caller, reason, now, limit=self._limits.provider_failures)
+
+    def _counts(self, call: _OpenCall) -> bool:
+        """Return whether a failure of this call counts against its provider."""
         header: Call = call.context.header
+        if not self._limits.provider_failures:
+            return False
         # A pull names its provider, but the opening of its stream may have had a choice.
-        is_pull_of_rival = stream_verb(header.headers) == PULL and self._has_rivals(header.function)
-        if limit and (self._had_choice(call) or is_pull_of_rival):
-            streak = self._begin_streak(provider, header.function)
-            streak.add_failure(call.id, caller_of(call.origin, header), reason, now, limit=limit)
-
-    def _begin_streak(self, provider: Session, function: str) -> Streak:
-        """Return the provider's streak, which begins now if it has none."""
-        if (provider, function) not in self.streaks:
-            self.streaks[provider, function] = Streak()
-        return self.streaks[provider, function]
-
-    def _streak_of(self, call: _OpenCall) -> Streak | None:
-        if not isinstance(call.target, Session):
-            return None
-        return self.streaks.get((call.target, call.context.header.function))
+        if stream_verb(header.headers) == PULL:
+            return self._has_rivals(header.function)
+        return self._had_choice(call)
 
     def _had_choice(self, call: _OpenCall) -> bool:
         header: Call = call.context.header
@@ -194,30 +208,28 @@ class Outliers:
             if is_enabled and _is_still_quiet(provider, silence):
                 _lengthen(provider, silence)
             else:
-                self._end_silence(provider)
+                # Its streak stays. A handler that blocks the event loop would otherwise be cleared each time that it returns.
+                del self._silences[provider]
+                provider.is_silent = False
 
-        for (provider, function), streak in list(self.streaks.items()):
-            if not is_enabled or function not in provider.functions or now >= streak.ends_at:
-                del self.streaks[provider, function]
+        for provider, streak in list(self.streaks.items()):
+            streak.keep_only(provider.functions)
+            if not is_enabled or streak.is_over(now):
+                del self.streaks[provider]
         self._announce_reasons(now)
 
     def end(self, provider: Session) -> None:
         """Forget the failures of a client that is gone. The next tick forgets the rest."""
         self._failures.pop(provider, None)
 
-    def _end_silence(self, provider: Session) -> None:
-        del self._silences[provider]
-        if provider.is_silent:
-            provider.is_silent = False
-            # Its calls failed because it was frozen, and that is over.
-            for function in provider.functions:
-                self.streaks.pop((provider, function), None)
-
     def _announce_reasons(self, now: float) -> None:
         reasons: dict[_Offer, str] = {}
-        for offer, streak in self.streaks.items():
+        for provider, streak in self.streaks.items():
             if now >= streak.held_at + _ANNOUNCED_AFTER_S and streak.was_passed_over(now):
-                reasons[offer] = streak.reason
+                reason = streak.reason
+                if streak.only_caller is not None:
+                    reason += _ONE_CALLER
+                reasons.update({(provider, function): reason for function in streak.functions})
         for provider in self._silences:
             if provider.is_silent:
                 functions = filter(self._has_rivals, provider.functions)
@@ -235,45 +247,52 @@ class Outliers:
 
     def findings(self, now: float) -> Iterator[Finding]:
         """Yield a finding for each provider that stays held back."""
-        lasting: defaultdict[Session, list[str]] = defaultdict(list)
-        for provider, function in self._held_back():
-            if self._has_lasted(provider, function, now):
-                lasting[provider].append(function)
-        for provider, functions in lasting.items():
-            named = repr(functions[0])
+        for provider, functions in self._held_back().items():
+            if not self._has_lasted(provider, now):
+                continue
+            first = min(functions)
+            named = repr(first)
             if len(functions) > 1:
                 named += f" and {len(functions) - 1} more"
-            reason = self._announced[provider, functions[0]]
-            text = f"the provider {provider.client_id!r} is held back for {named}, because {reason}"
+            text = f"the provider {provider.client_id!r} is held back for {named}, because {self._announced[provider, first]}"
+            if not provider.is_silent and (caller := self.streaks[provider].only_caller):
+                text += f" ({caller}). If that caller fails at other providers too, the fault is its own"
             yield PROVIDER_HELD_BACK(text, subject=provider.client_id)
 
     def statistics(self) -> dict[str, int]:
-        figures = {"providers_held_back": len({provider for provider, _ in self._held_back()})}
+        figures = {"providers_held_back": len(self._held_back())}
         for provider, failures in self._failures.most_common(_MAX_SERIES):
             figures[f"provider_failures_total|{provider.client_id}"] = failures
         return figures
 
-    def _held_back(self) -> list[_Offer]:
-        """Return the announced offers whose calls go to a sound provider. If all providers fail, none of them ranks lower."""
+    def _held_back(self) -> dict[Session, list[str]]:
+        """Return the announced functions that have a sound provider too. If all providers fail, none of them ranks lower."""
         functions = {function for _, function in self._announced}
         covered = {function for function in functions if self._services.has_sound_provider(function)}
-        return [(provider, function) for provider, function in self._announced if provider.is_open and function in covered]
+        held_back: dict[Session, list[str]] = {}
+        for provider, function in self._announced:
+            if provider.is_open and function in covered:
+                held_back.setdefault(provider, []).append(function)
+        return held_back
 
-    def _has_lasted(self, provider: Session, function: str, now: float) -> bool:
+    def _has_lasted(self, provider: Session, now: float) -> bool:
         if provider.is_silent:
             return now >= self._silences[provider].began_at + _FINDING_AFTER_S
-        streak = self.streaks.get((provider, function))
-        return streak is not None and streak.trials > 0 and now >= streak.held_at + _FINDING_AFTER_S
+        streak = self.streaks.get(provider)
+        return streak is not None and streak.is_confirmed and now >= streak.held_at + _FINDING_AFTER_S
 
 
 def caller_of(origin: Endpoint, header: Call) -> str:
-    """Return a name that the calls of one program share."""
-    if not isinstance(origin, Session):
-        return f"{header.source}\n{origin.node}"
-    if origin.is_claimed:
-        return origin.client_id
-    # Each plain HTTP request has a client id of its own.
-    return f"\n{origin.who}\n{origin.identity.address}"
+    """Return a name that the calls of one program share. It is also shown to people."""
+    # Each plain HTTP request has a client id of its own, and only its own gateway knows more about its sender.
+    if isinstance(origin, Session):
+        if origin.is_claimed:
+            return repr(origin.client_id)
+        return f"HTTP requests from {origin.identity.address or 'this machine'} {origin.who}".rstrip()
+    name = repr(header.source[:NAME_BYTES])
+    if header.source.startswith("http-"):
+        name = "HTTP requests"
+    return f"{name} at {origin.node or origin.role}"
 
 
 def _judged_provider(call: _OpenCall) -> Session | None:

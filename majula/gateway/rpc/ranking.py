@@ -36,6 +36,8 @@ _DEMOTED_S = 1.0
 _MAX_DEMOTED = 1_024
 # Each provider that is asked again costs the call a round trip, and hundreds can lose their readers together.
 _MAX_ASKED_AGAIN = 2
+# Hundreds can also fail together. After so many have declined, the table says which others to leave out for the rest of a second.
+_MAX_DECLINES = 3
 
 
 class _Declined(NamedTuple):
@@ -100,6 +102,16 @@ class Ranking:
         declined = self.declined.get((caller_of(origin, header), header.function))
         return () if declined is None else declined.keys
 
+    def may_decline(self, service: Service, origin: Endpoint, header: Call, busy: Collection[str]) -> bool:
+        """Return whether the chosen provider may send a call on to the others. busy: the keys of those that have done so."""
+        if _key(service) in self.full or _key(service) in busy:
+            return False
+        declined = self.declined_for(origin, header)
+        if _is_known_to_fail(service, declined):
+            return False  # It is the call's last resort.
+        # The table is a second or two behind, and meanwhile a call must not visit every provider.
+        return min(len(declined), len(busy)) < _MAX_DECLINES
+
     def pick(
         self,
         providers: Providers,
@@ -130,7 +142,7 @@ class Ranking:
                 )
             if service is None or self._mesh.is_stalled(service.node):
                 service = self._pick_by_rank(providers, header, tried, readerless, is_sound)
-            if service is not None and self._is_within_reach(service, readerless):
+            if service is not None and self._is_within_reach(service):
                 return service
 
         if is_plain:
@@ -172,13 +184,13 @@ class Ranking:
             target = self._target(service)
             if isinstance(target, Session):
                 return not self._outliers.passes_over(target, service.function, caller, now)
-            return _key(service) not in declined
+            return not _is_known_to_fail(service, declined)
 
         return is_sound
 
-    def _is_within_reach(self, service: Service, readerless: Collection[str]) -> bool:
+    def _is_within_reach(self, service: Service) -> bool:
         """Return whether the provider would get a call now, as far as this gateway knows."""
-        if _key(service) in readerless or _key(service) in self._readerless:
+        if _key(service) in self._readerless:
             return False
         return self._is_ready(service) and not self._mesh.is_stalled(service.node)
 
@@ -249,6 +261,13 @@ class Ranking:
 
 def _key(service: Service) -> str:
     return provider_key(service.provider, service.node)
+
+
+def _is_known_to_fail(service: Service, declined: Collection[str]) -> bool:
+    """Return whether a provider of another gateway is not worth asking, after those with these keys have declined."""
+    if _key(service) in declined:
+        return True
+    return len(declined) >= _MAX_DECLINES and bool(service.failing)
 
 
 def _demote(demoted: OrderedDict[str, float], key: str, now: float) -> None:

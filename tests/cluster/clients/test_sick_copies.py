@@ -140,7 +140,7 @@ async def provider_is_sick(mesh, sickness, healthy_node, reason):
     await provider.register(function, sick, sync=True)
     async with Traffic(caller, function) as traffic:
         await traffic.check_that_few_fail()
-        assert await held_back(await mesh.client("b"), function) == {provider.client_id: reason}
+        assert await held_back(await mesh.client("b"), function) == {provider.client_id: f"{reason}, all of them from one caller"}
         recovered.set()
         await traffic.until_shared()
         await until(lambda: held_back(caller, function), lambda found: not found)
@@ -291,7 +291,7 @@ async def test_command_line_and_metrics_name_the_copy(mesh):
         page = await until(metrics, lambda page: f'provider="{sick.client_id}"' in page)
     head, *lines = printed.splitlines()
     assert head.lower().endswith("held back")
-    assert [sick.client_id in line for line in lines] == [line.endswith("fail with ZeroDivisionError") for line in lines]
+    assert [sick.client_id in line for line in lines] == ["fail with ZeroDivisionError" in line for line in lines]
     assert "\nmajula_gateway_provider_failures_total{" in page
 
 

@@ -25,7 +25,8 @@ PLACES = {
 }
 each_place = pytest.mark.parametrize("places", PLACES.values(), ids=PLACES)
 RAISED = Fault("remote_error", "password=secret", "OSError")
-RAISES = "its calls fail with OSError"
+OF_ONE = ", all of them from one caller"
+RAISES = f"its calls fail with OSError{OF_ONE}"
 
 
 def works(call, arguments):
@@ -189,7 +190,7 @@ def test_success_between_failures_keeps_a_copy_in_use(places):
 def test_other_codes_of_a_failure_count_too(code):
     service = Service(refuses_with(code))
     assert service.calls(20) == {code: 3, "ok": 17}
-    assert service.held_back() == {"sick": f"its calls fail with {code}"}
+    assert service.held_back() == {"sick": f"its calls fail with {code}{OF_ONE}"}
 
 
 @pytest.mark.parametrize("code", ["invalid_request", "too_large", "overloaded", "out_of_stock"])
@@ -220,6 +221,43 @@ def test_copy_is_held_back_only_for_the_function_that_fails():
     service.calls(10)
     assert service.calls_of_sick(4, function="g") == 2
     assert service.calls_of_sick(4) == 0
+
+
+@each_place
+def test_copy_that_fails_in_many_functions_gets_no_more_trials_for_that(places):
+    service = Service(raises, places)
+    functions = [f"f{number}" for number in range(10)]
+    for copy, function in itertools.product(service.copies, functions):
+        copy.client.send(Register(0, function))
+    failures = [service.calls_of_sick(1, function=function) for function in 50 * functions]
+    assert sum(failures[50:]) <= 4
+
+
+def test_success_of_another_function_does_not_clear_the_one_that_fails():
+    service = Service(lambda call, arguments: RAISED if call.function == "f" else b"result")
+    service.sick.client.send(Register(0, "g"))
+    outcomes = [(service.call(), service.call(function="g")) for _ in range(10)]
+    assert outcomes.count(("remote_error", "ok")) == 3
+
+
+def test_call_visits_few_of_many_copies_that_all_fail():
+    service = Service(raises, (FAR, FAR))
+    service.sound.handler = raises
+    service.copies += [Copy(service.mesh, f"p{number}", FAR, raises) for number in range(30)]
+    visits = []
+    for _ in range(300):
+        before = total(service.mesh, "a", "calls_repeated_total")
+        assert service.calls(1) == {"remote_error": 1}
+        visits.append(total(service.mesh, "a", "calls_repeated_total") - before)
+    assert max(visits) == 3
+    assert sum(visits[-100:]) <= 33
+
+
+def test_sound_copy_is_found_among_many_that_fail():
+    service = Service(raises, (FAR, FAR))
+    service.copies += [Copy(service.mesh, f"p{number}", FAR, raises) for number in range(8)]
+    service.calls(300)
+    assert service.calls(200)["ok"] >= 185
 
 
 def test_other_gateway_is_asked_once_a_second():
@@ -368,6 +406,15 @@ def test_plain_requests_of_one_address_count_as_one_caller():
     assert service.calls_of_sick(1, caller=request(5, "127.0.0.3")) == 1
 
 
+def test_plain_requests_of_another_node_count_as_one_caller():
+    service = Service(works, (FAR, FAR))
+    for number in range(10):
+        service.call(b"bad", caller=service.mesh["a"].client(f"http-{number}", is_claimed=False))
+    before = total(service.mesh, "a", "calls_repeated_total")
+    assert service.calls(2) == {"ok": 2}
+    assert total(service.mesh, "a", "calls_repeated_total") == before
+
+
 def test_callers_of_the_same_name_at_two_nodes_are_two_callers():
     service = Service(works, (BESIDE, BESIDE))
     service.calls(10, b"bad")
@@ -390,7 +437,7 @@ def test_copy_whose_handlers_hang_gets_three_calls_and_then_only_trials(places):
     service = Service(hangs, places)
     assert service.calls(15, timeout_ms=500) == {"deadline_exceeded": 3, "ok": 12}
     assert service.calls(100, timeout_ms=500) == {"deadline_exceeded": 2, "ok": 98}
-    assert service.held_back() == {"sick": "its calls get no answer in time"}
+    assert service.held_back() == {"sick": f"its calls get no answer in time{OF_ONE}"}
 
 
 @each_place
@@ -455,15 +502,17 @@ def test_frozen_copy_gets_pings_instead_of_trials_and_is_back_with_its_answer(pl
     assert service.calls_of_sick(4) >= 2
 
 
-def test_answer_to_a_ping_also_ends_the_streak_of_the_freeze():
-    service = Service(works)
+@each_place
+def test_copy_whose_handler_blocks_its_loop_is_not_cleared_each_time_it_wakes(places):
+    service = Service(raises, places)
     service.sick.is_frozen = True
-    for _ in range(5):
-        service.start(timeout_ms=100)
-    service.wait(2)
-    service.sick.heard_at = service.sick.node.now
-    service.wait(1)
-    assert service.sick.client.switch.calls.outliers.streaks == {}
+    for _ in range(12):
+        for _ in range(50):
+            service.start(timeout_ms=1_000)
+            service.wait(0.1)
+        service.sick.heard_at = service.sick.node.now
+    assert len(service.sick.calls) <= 18
+    assert service.findings()
 
 
 @each_place
@@ -550,6 +599,17 @@ def test_stream_that_fails_after_its_first_batch_is_a_failure(places, handler):
     assert read_streams(service, 100) <= 2
 
 
+@pytest.mark.parametrize(("cancel_after_s", "streams_of_sick"), [(4, 3), (1, 5)], ids=["hangs", "closed early"])
+def test_cancelled_pull_counts_if_it_has_waited_for_seconds(cancel_after_s, streams_of_sick):
+    service = Service(streams(then=hangs))
+    for _ in range(5):
+        before = len(service.sick.calls)
+        service.call(headers={STREAM: "open id 60000"})
+        if len(service.sick.calls) > before:
+            service.call(provider="sick", timeout_ms=60_000, headers={STREAM: "pull id"}, cancel_after_s=cancel_after_s)
+    assert len(service.sick.calls) == 2 * streams_of_sick
+
+
 def test_batches_in_the_middle_of_a_stream_are_no_success():
     turns = itertools.cycle([lambda call: batch(call, more=True), lambda call: RAISED])
     service = Service(streams(then=lambda call, arguments: next(turns)(call)))
@@ -612,8 +672,24 @@ def test_copy_is_listed_as_held_back_at_all_gateways_and_later_has_a_finding(pla
     service.calls(20)
     assert (service.held_back(), service.findings()) == ({"sick": RAISES}, [])
     service.calls(100)
-    assert service.findings() == [f"the provider 'sick' is held back for 'f', because {RAISES}"]
+    (finding,) = service.findings()
+    assert finding.startswith(f"the provider 'sick' is held back for 'f', because {RAISES} ('caller'")
     assert service.figures() == {"providers_held_back": 1, "provider_failures_total|sick": len(service.sick.calls)}
+
+
+def test_reason_says_nothing_of_callers_if_several_have_failed():
+    service = Service(raises)
+    service.call(caller=service.mesh["a"].client("other"))
+    service.calls(130)
+    assert service.findings() == ["the provider 'sick' is held back for 'f', because its calls fail with OSError"]
+
+
+def test_copy_whose_threads_all_hang_has_a_finding():
+    service = Service(hangs)
+    service.calls(3, timeout_ms=500)
+    service.sick.handler = refuses_with("overloaded", BUSY)
+    assert service.calls(600) == {"ok": 600}
+    assert len(service.findings()) == 1
 
 
 def test_copy_that_has_had_no_trial_has_no_finding():
@@ -623,10 +699,10 @@ def test_copy_that_has_had_no_trial_has_no_finding():
     assert (service.held_back(), service.findings()) == ({"sick": RAISES}, [])
 
 
-def test_copy_is_not_named_a_minute_after_the_last_call_but_stays_held_back():
+def test_copy_is_not_named_long_after_the_last_call_but_stays_held_back():
     service = Service(raises)
     service.calls(150)
-    service.wait(61)
+    service.wait(31)
     assert (service.held_back(), service.findings()) == ({}, [])
     assert service.calls_of_sick(5) == 1
 
