@@ -36,6 +36,8 @@ _STALLED_S: Final = 10.0
 _WAITING_BYTES: Final = budget(64 << 20)
 _WAITING_REQUESTS: Final = 16_384
 _MAX_SEARCHES: Final = 2  # for a topic or for failing jobs in one commit, which appends share
+# A restricted fetch rests for so long for each other one. Together they then ask about 200 times a second, however many they are.
+_REST_S: Final = 0.005
 
 
 @asynccontextmanager
@@ -84,6 +86,8 @@ class SqliteEngine:
         self._written = asyncio.Event()
         """Set and replaced after each commit that has changed something, and when a worker leaves."""
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._restricted = 0
+        """How many open fetches wait beside their lines."""
         self._busy_since: float | None = None
         """When the present commit was scheduled; None: no commit is under way."""
         self._salvages = 0
@@ -224,7 +228,7 @@ class SqliteEngine:
             while not fetched.deliveries and not self._is_over(deadline, worker_calls):
                 # The idle workers of a consumer wait in line, so that a message wakes one of them. A restricted worker waits
                 # beside the line, because at its head it would keep messages from the others.
-                line = nullcontext() if fetched.is_restricted else self._turn(consumer, deadline, worker_calls)
+                line = self._beside_line() if fetched.is_restricted else self._turn(consumer, deadline, worker_calls)
                 with suppress(TimeoutError):
                     async with line:
                         fetched = await self._keep_asking(ask, fetched, deadline, worker_calls)
@@ -247,6 +251,14 @@ class SqliteEngine:
         finally:
             turn.release()
 
+    @asynccontextmanager
+    async def _beside_line(self) -> AsyncIterator[None]:
+        self._restricted += 1
+        try:
+            yield
+        finally:
+            self._restricted -= 1
+
     async def _keep_asking(
         self, ask: Callable[[], Awaitable[Fetched]], fetched: Fetched, deadline: float, worker_calls: asyncio.Event | None
     ) -> Fetched:
@@ -259,6 +271,8 @@ class SqliteEngine:
                 break
             with suppress(TimeoutError):
                 async with _until(min(deadline, self._loop.time() + fetched.due_in_s), worker_calls):
+                    if was_restricted and self._restricted > 1:  # else each commit would wake them all
+                        await asyncio.sleep(_REST_S * (self._restricted - 1))
                     await written.wait()
         return fetched
 

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from majula.actors.store import sqlite
 from majula.actors.store.sqlite import SqliteEngine
 from majula.store import workers
 from majula.store.engine import HeldBack, Record
@@ -533,6 +534,35 @@ async def test_worker_that_is_held_back_at_the_head_of_the_line_keeps_no_retry_f
     allowances.clear()
     await line.until_idle()
     assert (allowances, sick.done()) == ([], False)
+
+
+async def test_commits_do_not_wake_each_worker_that_is_held_back(line, allowances, monkeypatch):
+    monkeypatch.setattr(sqlite, "_REST_S", 3_600, raising=False)
+    await line.fetch("healthy", limit=4)
+    names = [f"sick-{number}" for number in range(5)]
+    for name in names:
+        await line.engine.append([Record("t", 0, b"job")] * 3)
+        await line.settle(await line.fetch(name, limit=3), "retry", 3_600)
+    calls = asyncio.Event()
+    fetches = [line.fetch(name, wait_s=3_600, calls=calls) for name in names]
+    await line.until_idle()
+    allowances.clear()
+    await line.engine.append([Record("t", 0, b"job", delay_s=3_600)])
+    await line.until_idle()
+    assert allowances == []
+    calls.set()
+    assert await asyncio.wait_for(asyncio.gather(*fetches), PATIENCE_S) == [[]] * 5
+
+
+async def test_workers_that_are_held_back_get_the_jobs_that_came_during_their_rest(line):
+    await line.fetch("healthy", limit=4)
+    for name in ("ann", "bob"):
+        await line.engine.append([Record("t", 0, b"job")] * 3)
+        await line.settle(await line.fetch(name, limit=3), "retry", 3_600)
+    fetches = [line.fetch(name, wait_s=3_600) for name in ("ann", "bob")]
+    await line.until_idle()
+    await line.engine.append([Record("t", 0, b"job")] * 2)
+    assert all(await asyncio.wait_for(asyncio.gather(*fetches), PATIENCE_S))
 
 
 @pytest.mark.parametrize("end", ["drains", "dies"])
