@@ -13,6 +13,9 @@ from majula.store.worker_ids import WorkerId
 MAX_LEASES: Final = 4_000
 """The leases of all workers of a consumer. Each fetch scans them, and each commit writes them."""
 
+SHORT_ERROR_BYTES: Final = 100
+"""With errors of this length, `MAX_LEASES` leases take less than a quarter of the reserve of a full disk."""
+
 IN_PLACE: Final = 0.0
 """The `due_at` of a message that was handed back, and keeps its place before all others. Every version delivers it first."""
 
@@ -74,6 +77,16 @@ class Progress(msgspec.Struct, array_like=True):
     def with_worker(self, attempts: Attempts, worker: int) -> Attempts:
         """The attempts of a message that is given up, with the label of its worker. Its burial may outlast the label here."""
         return msgspec.structs.replace(attempts, worker=attempts.worker or self.labels.get(worker, ""))
+
+    def shorten_errors(self) -> None:
+        """Cut the errors of the messages that are given up, so that the leases fit into the reserve of a full disk."""
+        for sequence, lease in self.leases.items():
+            if isinstance(lease.history, int):
+                continue
+            error = lease.history.error.encode()
+            if len(error) > SHORT_ERROR_BYTES:
+                short = error[:SHORT_ERROR_BYTES].decode(errors="ignore")  # the cut may split a character
+                self.leases[sequence] = msgspec.structs.replace(lease, history=lease.history.given_up(short))
 
     def holders(self) -> set[int]:
         """The numbers of the workers that have leases, also lapsed ones."""

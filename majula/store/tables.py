@@ -279,7 +279,7 @@ class Tables:
         return self._workers[consumer]
 
     def _max_leases(self) -> int:
-        """On a full disk, retries stay among the leases with their errors, and all must fit into the reserve."""
+        """On a full disk, retries stay among the leases, and all must fit into the reserve."""
         return MOST_UNSETTLED if self._file.is_full else MAX_LEASES
 
     def _free_leases(self, progress: Progress) -> int:
@@ -779,6 +779,8 @@ class Tables:
             if value is None:
                 self._run("DELETE FROM about WHERE name = ?", (name,))
                 continue
+            if self._file.is_full and isinstance(value, Progress):
+                value.shorten_errors()
             _, data, crc = row = about_row(name, value)
             # REPLACE would also write the page of the index.
             if not self._run("UPDATE about SET data = ?, crc = ? WHERE name = ?", (data, crc, name)).rowcount:

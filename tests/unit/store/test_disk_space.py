@@ -12,8 +12,10 @@ from majula.errors import DiskFull, NotFound, Unavailable
 from majula.store import file
 from majula.store.engine import Record
 from majula.store.operations import MOST_UNSETTLED
+from majula.store.progress import MAX_LEASES
 from majula.store.tables import Tables
 from majula.system import files
+from tests.unit.store.crew import Worker
 from tests.unit.store.rig import attempts, drain, fail_next_write, rows_of
 
 MIB = 1 << 20
@@ -195,6 +197,19 @@ def test_retries_from_before_and_since_the_disk_was_full_come_once_in_the_order_
     store.append(b"new")
     store.now += 4
     assert [one.sequence for one in store.fetch(4)] == [3, 2, 5, 4]
+
+
+@pytest.mark.parametrize("character", ["e", "€"])
+def test_all_leases_fit_into_the_reserve_when_they_are_given_up_with_long_errors(open_store, disk, character):
+    store = open_store()
+    store.append(*[b"job"] * MAX_LEASES)
+    held = [Worker(store, f"w{number}").fetch_all() for number in range(MAX_LEASES // MOST_UNSETTLED)]
+    use_up(disk, store)
+    for jobs in held:
+        dead = store.settle(jobs, "give_up", error=character * 1_000)
+        assert dead[0].cause_of_death == character * 1_000
+    ((size_bytes,),) = rows_of(store, "SELECT length(data) FROM about WHERE name = 'c'")
+    assert size_bytes < RESERVE // 4
 
 
 def test_jobs_that_are_handed_back_on_a_full_disk_keep_their_place(open_store, disk):
