@@ -41,7 +41,7 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     error: str = ""
     """Why the message is given up; empty: it is not."""
     postponed: int = 0
-    """Deliveries that their workers returned without a failure."""
+    """Deliveries that their workers returned without a failure, or whose end is blamed on the worker."""
     returns: tuple[int, ...] = ()
     """The numbers of the latest deliveries that their workers returned."""
     worker: str = ""
@@ -79,6 +79,10 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         if self.stage == OUT:  # its last worker fell silent, perhaps because of another message
             excused += 1
         return Attempts(self.count + 1, stage, excused, "", self.postponed, self.returns, worker)
+
+    def pardoned(self) -> Attempts:
+        """The attempts of a suspect whose last silence is blamed on its worker. It stays a suspect."""
+        return replace(self, stage=ALONE, postponed=self.postponed + 1)
 
     def announced(self, *, is_alone: bool) -> Attempts:
         """The attempts after the worker has said whether it runs the message alone now."""

@@ -348,6 +348,9 @@ class Tables:
             self._stop_waiting(consumer, sequence, sequence)
         is_worker = not self._is_forwarder(consumer)  # an outage is no fault of a message
         cause = former.attempts.cause_of_death(self._settings.attempts if is_worker else 0)
+        if former.attempts.stage != WAITING and self._workers_of(consumer).fell_silent(sequence, former, self._now):
+            former = replace(former, history=former.attempts.pardoned())
+            cause = ""
         due_at = self._now + self._settings.ack_s
         if cause:  # it keeps its turn, so that a repeated burial has the same `life`
             history = progress.with_worker(former.attempts.given_up(cause), former.worker)

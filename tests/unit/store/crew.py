@@ -46,6 +46,10 @@ class Worker:
     def take(self):
         if free := self.concurrency - len(self.running):
             for job in self.ask(free, _WAIT_S).deliveries:
+                if job.cause_of_death:  # the store buries it, and no worker sees it
+                    self.settle([job], "drop")
+                    self.dead.append(job.sequence)
+                    continue
                 self.runs[job.sequence] += 1
                 self.running.append((job, self.store.now + (0.0 if self._fails(job) else self.job_s)))
 
@@ -68,6 +72,39 @@ class Worker:
             assert fetched(job, self.store.settings.attempts).is_last_attempt
             self.settle(dead, "drop")
             self.dead.append(job.sequence)
+
+
+class Program:
+    """A worker that its supervisor restarts after 2 s, under a new name. A job `poison` kills it, or any job if it crashes."""
+
+    def __init__(self, store, client_id, *, crashes=False, job_s=0.0):
+        self.store = store
+        self.client_id = client_id
+        self.crashes = crashes
+        self.job_s = job_s
+        self.deaths = 0
+        self.done = []
+        self.dead = []
+        self._start(store.now)
+
+    def _start(self, at):
+        self.starts_at = at
+        self.life = Worker(self.store, self.client_id, job_s=self.job_s)
+        self.life.id = identify(f"{self.client_id}-{self.deaths}", self.client_id, "home")
+        self.life.done = self.done
+        self.life.dead = self.dead
+
+    def take(self):
+        if self.store.now < self.starts_at:
+            return
+        self.life.take()
+        if any(self.crashes or job.record.data == b"poison" for job, _ in self.life.running):
+            self.life.leave()
+            self.deaths += 1
+            self._start(self.store.now + 2)
+
+    def report(self):
+        self.life.report()
 
 
 def work(workers, *, for_s=inf, until=lambda: False):

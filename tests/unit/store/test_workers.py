@@ -15,7 +15,7 @@ from majula.store.settings import StoreSettings
 from majula.store.worker_ids import identify
 from majula.store.workers import GRACE_S, REPORTED_S, RESTART_S
 from tests.patience import PATIENCE_S
-from tests.unit.store.crew import Worker
+from tests.unit.store.crew import Worker, work
 from tests.unit.store.rig import attempts
 
 
@@ -63,8 +63,8 @@ def bob(store):
 # --- who is held back
 
 
-@pytest.mark.parametrize(("limit", "failures"), [(0, 3), (1, 2), (2, 2), (3, 3)])
-def test_worker_is_held_back_from_its_third_failure_or_from_its_second_if_jobs_have_few_attempts(open_store, limit, failures):
+@pytest.mark.parametrize(("limit", "failures"), [(0, 3), (1, 2), (2, 3), (3, 3)])
+def test_worker_is_held_back_from_its_third_failure_or_from_its_second_at_a_last_attempt(open_store, limit, failures):
     store = open_store(attempts=limit)
     ann = Worker(store, "ann")
     hold(Worker(store, "bob"))
@@ -376,6 +376,14 @@ def test_worker_is_reported_while_it_is_present_has_failed_lately_and_another_is
     fail(ann, 1)
     fail(bob)
     assert (is_held_back(ann), store.contents().held_back) == (True, ())
+
+
+@pytest.mark.parametrize("jobs", [1, 2, 3])
+def test_worker_is_reported_only_for_failures_of_three_different_jobs(store, ann, bob, jobs):
+    hold(bob)
+    store.append(*[b"bad"] * jobs)
+    work([ann], for_s=20)
+    assert (is_held_back(ann), len(store.contents().held_back)) == (True, jobs // 3)
 
 
 def test_worker_that_has_moved_is_reported_at_its_new_node(ann, bob):
