@@ -519,7 +519,8 @@ QUEUE_UNATTENDED: Final = _declare(
 WORKER_HELD_BACK: Final = _declare(
     "worker_held_back",
     "warning",
-    "For ten seconds or more, a worker has failed all its jobs while another one has not. The store holds it back.",
+    "For ten seconds or more, a worker has failed or crashed on all its jobs, three different ones at least, while another one "
+    "has not. The store holds it back.",
     "Read the log of that worker, and repair or stop it. This ends with its next success, or two minutes after a failure.",
 )
 DEAD_LETTERS: Final = _declare(

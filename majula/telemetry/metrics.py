@@ -183,7 +183,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "delivered_total": _count("Messages that consumers have fetched."),
         "redelivered_total": _count("Fetched messages that had been fetched before."),
         "dead_letters_total": _count("Messages that have become dead letters."),
-        "workers_held_back": Metric("Workers that are held back, because they keep failing while another one does not."),
+        "workers_held_back": Metric("Workers that are held back, because they keep failing on different jobs."),
         "captured_total": _count("Publications that were stored."),
         "capture_lost_total": _count("Publications that matched `capture` and could not be stored."),
         "capture_gaps_total": _count("Notices of a loss between nodes, which may have included captured topics."),
