@@ -9,6 +9,7 @@ import pytest
 from majula.errors import DeadlineExceeded
 from majula.raft.operations import LIST, GroupsRequest
 from majula.testing import Node
+from majula.wire.deadlines import TICK_S
 from tests.cluster.rigs.mesh_rig import LINE, PATIENT, MeshRig
 from tests.cluster.rigs.store_rig import command
 from tests.cluster.rigs.transports import WAYS, attached
@@ -37,6 +38,9 @@ async def test_call_that_has_failed_does_not_begin_when_the_line_returns(tmp_pat
         mesh.relays[second_link].freeze()
         with pytest.raises(DeadlineExceeded):
             await caller.call("open_door", {"name": "late"}, timeout_s=3)
+        # The age of a call is known only to a tick of the stamps, and the answer to CLOCK can overtake the call's CANCEL.
+        with pytest.raises(DeadlineExceeded):
+            await caller.tokens(node="c", timeout_s=4 * TICK_S)
         mesh.relays[second_link].flow()
 
         await caller.call("open_door", {"name": "after"})
