@@ -16,12 +16,13 @@ import pytest_asyncio
 
 import majula
 from majula.auth.operations import AuditEntry
+from majula.errors import NoSuchNode
 from majula.operations import all_operations
 from majula.testing import Node
 from majula.testing.processes import free_ports
 from tests.cluster.rigs.pair import linked
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -59,6 +60,9 @@ async def nodes() -> AsyncIterator[dict[str, Node]]:
     async with linked(*nodes.values()):
         for name, node in nodes.items():
             (node.folder / "share" / "report").write_text(name)
+        # The router reports a node before the transfer actor has the path to it.
+        other = await nodes["n2"].connect()
+        await until(lambda: other.list_files("n1"), ignoring=NoSuchNode)
         yield nodes
 
 
