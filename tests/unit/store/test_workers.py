@@ -588,3 +588,21 @@ async def test_open_fetch_is_released_when_the_better_worker_leaves(line, allowa
         healthy.cancel()
     await line.until_idle()
     assert (sick.done(), allowances[-1].is_held_back) == (False, False)
+
+
+def test_single_attempt_is_not_repeated_only_because_its_worker_is_new(open_store):
+    store = open_store(attempts=1)
+    bob = Worker(store, "bob")
+    succeed(bob)
+    hold(bob)
+    ann = Worker(store, "ann")
+    assert len(ann.settle(hold(ann), "retry")) == 1
+
+
+def test_jobs_of_an_earlier_streak_do_not_get_a_worker_reported(store, ann, bob):
+    fail(ann)
+    succeed(ann)
+    hold(bob)
+    store.append(b"bad")
+    work([ann], for_s=20)
+    assert (is_held_back(ann), store.contents().held_back) == (True, ())

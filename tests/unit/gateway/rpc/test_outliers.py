@@ -535,6 +535,22 @@ def test_failing_copy_ranks_before_a_frozen_one(places):
     assert service.calls(30, timeout_ms=2_000) == {"remote_error": 30}
 
 
+def test_call_rather_waits_at_a_busy_copy_than_at_a_frozen_one():
+    service = Service(works)
+    service.sick.is_frozen = True
+    service.call(timeout_ms=100)
+    service.wait(2)
+    service.sound.handler = lambda call, arguments: Fault("overloaded", "", BUSY) if call.node else b"result"
+    assert service.calls(3) == {"ok": 3}
+
+
+def test_result_between_two_cancels_keeps_them_from_counting():
+    answers = itertools.cycle([None, b"result"])
+    service = Service(lambda call, arguments: next(answers))
+    service.calls(40, cancel_after_s=0.5)
+    assert service.figures() == {"providers_held_back": 0}
+
+
 def test_copy_is_silent_only_after_a_tick_has_passed_since_its_ping():
     service = Service(works)
     service.sick.is_frozen = True
