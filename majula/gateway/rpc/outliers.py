@@ -13,7 +13,8 @@ gateways that have a choice, before they begin (see `ranking`). `majula.rpc.stre
 A failure begins or lengthens a streak only if the call had a choice. A provider that does not answer the ping is *silent*. It is
 then held back for all its functions, and gets further pings instead of trials.
 
-Once a second, the reasons go into the table `registrations`. They are for people, and a hint for gateways that many decline.
+Once a second, the reasons go into the table `registrations`. People read them in the list of services. Other gateways use them
+only to skip some declines when many providers fail together.
 """
 
 from __future__ import annotations
