@@ -6,7 +6,7 @@ import asyncio
 import json
 import shutil
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from contextlib import ExitStack, closing
 
 import pytest
@@ -19,6 +19,7 @@ from majula.identity.invites import read_invitation
 from majula.runner.exits import BAD_CONFIG, NOT_READY, NodeExit
 from majula.testing import free_ports
 from tests.cluster.rigs.homes import JOIN, Home, public_address
+from tests.patience import block_until
 from tests.releases import release_tree
 
 
@@ -62,9 +63,24 @@ class Mesh:
         self.invite = ask(self.vps, "invite", node_id="home").invitation
         self.home = self.new_home()
         join(self.home, self.invite)
+        self.until_reachable("home")
 
     def new_home(self) -> Home:
         return self._stack.enter_context(closing(Home(self._folders.mktemp("m"))))
+
+    def links_to(self, member: str) -> set[float]:
+        """Return the times at which the server's open links to a member began."""
+        return {link.since for link in ask(self.vps, "links") if (link.peer, link.state) == (member, "up")}
+
+    def until_reachable(self, member: str, *, former_links: Set[float] = frozenset()) -> None:
+        """Wait until the server reaches a member by a new link. A move does not wait for a member that is offline."""
+
+        def is_reachable() -> bool:
+            if not self.links_to(member) - former_links:
+                return False
+            return any(line.node == member and line.is_reachable for line in ask(self.vps, "nodes"))
+
+        block_until(is_reachable)
 
     def move(self, address: str, capsys: pytest.CaptureFixture[str], code: int = 0) -> str:
         capsys.readouterr()
@@ -111,6 +127,7 @@ def test_member_stays_while_the_new_address_does_not_lead_to_the_server(mesh: Me
     # The server listens on 127.0.0.1 only, so 127.0.0.2 is a name that leads elsewhere.
     ask(mesh.vps, "change_config", {"public": {"bind": "127.0.0.1"}})
     command(mesh.vps, "restart")
+    mesh.until_reachable("home")
     said = mesh.move(address.replace("127.0.0.1", "127.0.0.2"), capsys, NOT_READY)
     assert "not home: it does not reach the address" in said
     assert f"open invites: {mesh.first}, {before[0]}" in said and "config apply" not in said
@@ -133,7 +150,9 @@ def test_address_that_the_owner_has_written_stays_and_a_file_that_cannot_be_chan
     home, new = mesh.home, public_address()
     own = f"127.1:{dialed(home)[0].rpartition(':')[2]}"  # another spelling of loopback
     link = f"127.1:{int(own.rpartition(':')[2]) + 1}"
+    former_links = mesh.links_to("home")
     ask(home, "change_config", {"channels": {"public": {"remote_addr": link}}})
+    mesh.until_reachable("home", former_links=former_links)
     text = home.file.read_bytes()
     home.file.write_bytes(text + b"no_such_key: 1\n")
     assert "not home: it cannot store the address" in mesh.move(new, capsys, NOT_READY)
@@ -150,6 +169,7 @@ def test_member_of_the_last_release_stays_linked_and_follows_after_its_upgrade(m
     before, new = read_invitation(invite).address, public_address()
     mesh.move(new, capsys)
     old.run(f"{JOIN} --compact", invite)  # the invite was open during the move
+    mesh.until_reachable("old")
     said = mesh.move(new, capsys, NOT_READY)
     assert "not old: its version is too old" in said
     assert dialed(old) == (before, before)
@@ -157,6 +177,7 @@ def test_member_of_the_last_release_stays_linked_and_follows_after_its_upgrade(m
     assert "not old: it is offline" in mesh.move(new, capsys)
     del old.variables["PYTHONPATH"]
     command(old, "up")
+    mesh.until_reachable("old")
     assert "have the address: old\n" in mesh.move(new, capsys)
     assert dialed(old) == (new, new)
 
