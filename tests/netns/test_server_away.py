@@ -23,7 +23,7 @@ ADDRESSES = f"{HOME}/.local/share/majula/peer_addresses.json"
 PROVIDER = """
 import majula.sync
 with majula.sync.connect() as client:
-    client.register("greet", lambda: "hello")
+    client.register("greet", lambda: "hello", sync=True)
     news = client.subscribe("news", sync=True)
     print("ready", flush=True)
     print(next(news).payload, flush=True)
