@@ -16,9 +16,10 @@ from click.testing import CliRunner
 import majula
 from majula.api.cli import exits
 from majula.api.cli.main import main
-from majula.errors import Cancelled, Conflict, InvalidRequest, NotFound, PermissionDenied
+from majula.errors import Cancelled, Conflict, InvalidRequest, NoSuchNode, NotFound, PermissionDenied
 from tests.cluster.rigs.mesh_rig import PAIR, PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
+from tests.patience import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -51,6 +52,9 @@ async def mesh(tmp_path_factory, near, far):
     (far / "note").write_text("far")
     more = {name: f"files: [{{path: '{path}', write: true}}]" for name, path in (("a", near), ("b", far))}
     async with GuardedMesh(tmp_path_factory.mktemp("files"), gateways=2, relays=PAIR, more={"*": PATIENT, **more}) as mesh:
+        # The transfer actor may read the path from the router after the first request from a gateway.
+        client = await mesh.client("a")
+        await until(lambda: client.list_files("b"), ignoring=NoSuchNode)
         yield mesh
 
 

@@ -8,7 +8,7 @@ from majula.errors import DeadlineExceeded, NoSuchNode
 from majula.messages import link
 from majula.routing import effects, listing
 from majula.routing.announcements import LINKS
-from majula.routing.forwarding import FORWARDING, decode_hop
+from majula.routing.forwarding import FORWARDING, FORWARDING_LINKS, decode_hop
 from majula.routing.link_state import Load
 from majula.routing.operations import PingAnswer, TraceAnswer, TraceHop
 from majula.routing.reach import AWAY_S
@@ -179,6 +179,15 @@ def test_nodes_that_come_go_and_stay_away_are_told() -> None:
     made.run(6.0 + AWAY_S + 2.0)
     assert happened(heard) == [("node.joined", "n1"), ("node.unreachable", "n1"), ("node.left", "n1")]
     assert core(made.nodes["n0"]).origins.get("n1") is None
+
+
+def test_all_roles_get_the_path_to_a_new_node_at_once_and_gateways_last() -> None:
+    made = world((0, 1))
+    heard = listen(made.nodes["n0"])
+    made.join("n1", "n2", 0.001)
+    made.run(made.now + 2.0)
+    flushed = [order.table for order in heard if isinstance(order, effects.Flush)]
+    assert flushed[:2] == [FORWARDING_LINKS, FORWARDING]
 
 
 def test_link_that_ended_long_before_is_not_why_a_node_is_away_now() -> None:
