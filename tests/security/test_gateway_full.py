@@ -34,7 +34,8 @@ class Clients(ExitStack):
 
     async def send(self, data, *, shakes_hands=True):
         reader, writer = await asyncio.open_connection("127.0.0.1", self.guarded.port, ssl=self.context if shakes_hands else None)
-        self.callback(writer.transport.abort)
+        # The callback keeps the writer. Since Python 3.11.5, one that is collected closes its connection.
+        self.callback(lambda: writer.transport.abort())
         writer.write(data)
         return reader, writer
 
