@@ -11,6 +11,7 @@ import pytest
 import majula
 from majula.errors import Conflict
 from tests.cluster.rigs.node_clients import GUARD_S, running_node
+from tests.patience import until
 
 pytestmark = pytest.mark.compact
 
@@ -23,8 +24,15 @@ async def test_a15_label_of_a_plain_request_is_no_id_that_another_token_has_at_a
         heard: asyncio.Queue[majula.PrivateMessage] = asyncio.Queue()
         bob = await clients.connect(client_id="bob")
         bob.on_message(heard.put_nowait)
+
+        async def status_of_a_stranger() -> int:
+            url = f"http://{second}/majula/pub/ann?topic=unheard&msg=x"
+            async with web.get(url, headers={"Authorization": f"Bearer {other}"}) as answer:
+                return answer.status
+
         async with majula.connect(f"ws://{first}/majula/ws", client_id="ann", token=mine):
-            await (await clients.connect(1)).send("ann")  # delivered: the other gateway has heard of the id
+            # The other gateway hears of the id a moment after its holder is welcomed.
+            await until(status_of_a_stranger, lambda status: status == 409)
             for gateway in (first, second):
                 for token, status in ((other, 409), (mine, 200)):
                     url = f"http://{gateway}/majula/send/ann?target_node=&target_client=bob&msg=x"
