@@ -16,6 +16,7 @@ from majula.proxy.entries import ProxyTarget
 from majula.proxy.operations import MAP, UNMAP, MappedPath
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.proxy_rig import Service
+from tests.patience import until
 from tests.signing import signed
 
 GROUP, STORE = "orders", "journal"
@@ -58,6 +59,8 @@ async def retained_values(pair, name):
     await subscription.receive()
     await pair.near.publish(f"r.{name}", b"", retain=True, ack=True)
     await subscription.unsubscribe()
+    # If the near node ends before it has announced the removal, the far one rightly keeps the value.
+    await until(lambda: pair.far.topics(f"r.{name}"), lambda answer: not answer.topics)
 
 
 def double(number: int) -> int:
