@@ -309,6 +309,17 @@ def test_new_job_is_left_to_an_idle_worker_that_has_succeeded(store, ann, bob, h
     assert len(ann.fetch(1)) == has_succeeded
 
 
+def test_new_job_is_left_to_an_idle_worker_also_beside_a_busy_one(store, ann, bob):
+    cid = Worker(store, "cid")
+    fail(ann)
+    succeed(bob)
+    succeed(cid)
+    hold(cid)
+    bob.ask(wait_s=10)
+    store.append(b"job")
+    assert ann.fetch(1) == []
+
+
 def test_new_job_waits_for_an_idle_worker_only_until_its_fetch_ends(store, ann, bob):
     fail(ann)
     succeed(bob)
@@ -343,6 +354,15 @@ def test_trials_are_single_jobs_after_growing_pauses(open_store):
     store.now += ann.ask().due_in_s
     ann.settle(ann.fetch(), "retry")
     assert ann.ask().due_in_s == 2
+
+
+def test_jobs_of_a_lone_worker_are_no_trials(store, ann, bob):
+    fail(ann)
+    store.now += 2
+    fail(ann, 1)
+    hold(bob)
+    store.append(b"first", b"second")
+    assert len(ann.fetch()) == 1
 
 
 def test_trial_leaves_a_retry_to_the_others_for_a_second(store, ann, bob):

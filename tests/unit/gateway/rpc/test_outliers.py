@@ -626,6 +626,13 @@ def test_cancelled_pull_counts_if_it_has_waited_for_seconds(cancel_after_s, stre
     assert len(service.sick.calls) == 2 * streams_of_sick
 
 
+def test_readers_that_close_flowing_streams_do_not_count():
+    service = Service(hangs)
+    for _ in range(10):
+        service.call(provider="sick", timeout_ms=60_000, headers={STREAM: "pull id"}, cancel_after_s=1)
+    assert "provider_failures_total|sick" not in service.figures()
+
+
 def test_batches_in_the_middle_of_a_stream_are_no_success():
     turns = itertools.cycle([lambda call: batch(call, more=True), lambda call: RAISED])
     service = Service(streams(then=lambda call, arguments: next(turns)(call)))
