@@ -111,6 +111,24 @@ DISK_NEARLY_FULL: Final = _declare(
     "A disk that the node writes to has less than 5 GiB and less than 10 % free, or less than 1 % of its inodes.",
     "Free up space on that disk, or lower `max_bytes` of stores.",
 )
+MEMORY_SHORT: Final = _declare(
+    "memory_short",
+    "problem",
+    "In the last 10 s, the node was near its mark of memory, and has refused large bodies or ended stalled connections.",
+    "`majula clients` lists the clients with their queues. If the load is normal, give the node more memory.",
+)
+MEMORY_FILLED: Final = _declare(
+    "memory_filled",
+    "problem",
+    "Raft groups and retained values keep the node near its mark of memory, so that ending connections would not help.",
+    "Delete keys or retained values, or give the node more memory.",
+)
+MEMORY_KILLED: Final = _declare(
+    "memory_killed",
+    "warning",
+    "The kernel has killed a process of the node's control group for lack of memory. This ends an hour after the node noticed it.",
+    "Give the node more memory. If it shares the memory with other programs, name its part in `MAJULA_MEMORY_MIB`.",
+)
 DISK_STALLED: Final = _declare(
     "disk_stalled",
     "problem",
@@ -172,7 +190,7 @@ LISTENER_CLOSED: Final = _declare(
 GATEWAY_OVERLOADED: Final = _declare(
     "gateway_overloaded",
     "problem",
-    "A gateway refuses new clients and requests, because its process is above `limits.memory_bytes` or `limits.loop_lag_ms`.",
+    "A gateway refuses new clients and requests, because it is above `limits.loop_lag_ms` or `limits.memory_bytes`.",
     "Lower the load, or raise that limit. `majula clients` lists the clients with their rates and queues.",
 )
 GATEWAY_FULL: Final = _declare(

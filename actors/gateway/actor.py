@@ -24,6 +24,7 @@ from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
 from majula.actors.gateway.periodic import Housekeeping
 from majula.actors.io.loopback import SharedAddresses
+from majula.actors.io.memory_watch import MemoryWatch
 from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.sockets import late_sockets, take_sockets
@@ -37,6 +38,7 @@ from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.mesh.peers import Peer
 from majula.gateway.session import Session
 from majula.gateway.session_changes import CONFIRM_S
+from majula.gateway.session_holdings import session_holdings
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.switch import Switch
 from majula.gateway.transport import Transport
@@ -52,6 +54,7 @@ from majula.routing.presence import PRESENCE
 from majula.routing.readers import READERS, READING, Readers
 from majula.routing.sessions import CLIENTS, SESSIONS
 from majula.rpc.services import REGISTRATIONS, SERVICES
+from majula.shedding import Holding
 from majula.system.process import keep_freed_memory, raise_descriptor_limit
 from majula.tables import Acknowledged, Changed, Effect, Send, TableExchange, Unacknowledged
 from majula.telemetry.health import STARTING
@@ -88,11 +91,11 @@ class GatewayActor(MajulaActor):
         keep_freed_memory()
         self._create_state(config, self.loop.time())
         self._apply_connection_limit()
-        await self._housekeeping.read_container_limit()
         obstacles = await self._find_socket_obstacles()
         self._sockets = await take_sockets(self.run_dir, self._socket_names(), obstacles=obstacles)
         for path in config.transports:
             self._transports.append(_create_transport(path))
+        await self._memory_watch.start(config.limits.memory_bytes)
         self._startup_task = self.spawn(self._start_transports(), name="gateway.serve")
         self._housekeeping.start()
         self._arm_timer()
@@ -145,6 +148,7 @@ class GatewayActor(MajulaActor):
 
         self._actor_requests = ActorRequests(self.switch, config.limits, now)
         self._housekeeping = Housekeeping(self, self.switch, wake=self.wake, now=now)
+        self._memory_watch = MemoryWatch(self, self.switch.load.shedding, holdings=self._holdings, connections=self._connections)
 
         # The running actors of this node. Only gateways and links may send frames.
         self._running_roles: set[Role] = set()
@@ -231,6 +235,7 @@ class GatewayActor(MajulaActor):
         self.settings = config
         self.switch.apply_settings(config)
         self._apply_connection_limit()
+        self._memory_watch.apply_limit(config.limits.memory_bytes)
         self.findings_changed()
         self.switch.tokens.end_signed_sessions(self.loop.time())
         for transport in self._transports:
@@ -256,6 +261,7 @@ class GatewayActor(MajulaActor):
         now = self.loop.time()
         self._carry_out(self._exchange.role_changed(role, address, incarnation, now), now)
         self._admission.role_changed(role, is_running=address is not None)
+        self._memory_watch.roles_changed()
 
         # Any change of a running role means that its actor has ended, even if the registry already lists a successor.
         if role in self._running_roles:
@@ -452,6 +458,7 @@ class GatewayActor(MajulaActor):
 
     async def on_stop(self) -> None:
         self._housekeeping.stop()
+        self._memory_watch.stop()
         budget = self.switch.budget
         for session in list(self.switch.sessions.values()):
             budget.run(partial(self.switch.close, session, Draining("this gateway has stopped")), self.loop.time())
@@ -462,6 +469,16 @@ class GatewayActor(MajulaActor):
         self.switch.log_traffic(None)
         for transport in self._transports:
             await transport.stop()
+
+    # --- memory
+
+    def _holdings(self) -> Iterator[Holding]:
+        yield from session_holdings(self.switch, self.wake)
+        for transport in self._transports:
+            yield from transport.holdings()
+
+    def _connections(self) -> int:
+        return max(self.switch.capacity.connections, len(self.switch.sessions))
 
     # --- status
 
@@ -477,6 +494,7 @@ class GatewayActor(MajulaActor):
 
     def findings(self) -> Iterator[Finding]:
         yield from self.switch.load.findings(self.role)
+        yield from self.switch.load.shedding.findings(self.role, self.loop.time())
         yield from self.switch.capacity.findings(self.role, self.loop.time())
         yield from self.switch.calls.outliers.findings(self.loop.time())
 

@@ -17,10 +17,9 @@ from majula.gateway.load import SAMPLE_S
 from majula.gateway.switch import Switch
 from majula.messages import auth
 from majula.rates import next_tick
-from majula.system.memory import container_bytes
 from majula.system.process import resident_bytes
 
-# Seconds between two reports of used tokens. The container's memory limit is read again at the same interval.
+# Seconds between two reports of used tokens.
 _TOKEN_REPORT_S = 30.0
 # A process that uses less of a core than this cannot be overloaded, so its load is measured only once a second.
 _IDLE_SHARE = 0.05
@@ -87,11 +86,6 @@ class Housekeeping:
         self._timer.cancel()
         self._full_collections.update(0)
 
-    async def read_container_limit(self) -> None:
-        """Tell the switch how much memory the container may use."""
-        # This runs in a thread because reading the files takes 2 ms.
-        self._switch.load.container_bytes = await asyncio.to_thread(container_bytes)
-
     def _on_timer(self, due_at: float) -> None:
         now = self._actor.loop.time()
         lag_s = now - due_at
@@ -104,8 +98,6 @@ class Housekeeping:
             if now >= self._token_report_at:
                 self._token_report_at = now + _TOKEN_REPORT_S
                 self._report_used_tokens()
-                # A container can be resized while it runs.
-                self._actor.spawn(self.read_container_limit(), name="gateway.container")
         except Exception as error:
             # The loop would only log the exception, but it must end the actor.
             self._actor.crash(error)

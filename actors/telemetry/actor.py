@@ -39,7 +39,7 @@ from majula.telemetry import operations
 from majula.telemetry.clients import ClientStatistics
 from majula.telemetry.events import EVENTS
 from majula.telemetry.flight import EventRing, StatisticsHistory, recording, write_recording
-from majula.telemetry.health import OpenFindings, lacking, node_findings
+from majula.telemetry.health import OpenFindings, lacking, node_findings, total
 from majula.telemetry.levels import EVERYBODY, LogLevels
 from majula.telemetry.links import LinkStatistics
 from majula.telemetry.operations import (
@@ -216,9 +216,9 @@ class TelemetryActor(MajulaActor):
 
     def _sample_clients(self, lines: tuple[RoleLine, ...], now: float) -> None:
         """Have the gateways check some clients. Without clients they are not woken, and without traffic seldom."""
-        if len(self._clients) == 0 and _total(lines, roles.GATEWAYS, "clients") == 0:
+        if len(self._clients) == 0 and total(lines, roles.GATEWAYS, "clients") == 0:
             return
-        traffic = _total(lines, roles.GATEWAYS, "received_frames_total") + _total(lines, roles.GATEWAYS, "mesh_received_total")
+        traffic = total(lines, roles.GATEWAYS, "received_frames_total") + total(lines, roles.GATEWAYS, "mesh_received_total")
         if traffic != self._sampled_traffic or now >= self._sampled_at + IDLE_SAMPLE_S:
             self._sampled_traffic = traffic
             self._sampled_at = now
@@ -252,7 +252,7 @@ class TelemetryActor(MajulaActor):
         """Tell the router the load and health of this node, which it announces to the others."""
         by_pid = {pid: cpu_seconds(pid) for pid in {line.pid for line in lines} if pid}
         cpu_s = {line.role: used_s for line in lines if (used_s := by_pid.get(line.pid)) is not None}
-        busy = self._load.measure(lines, cpu_s, clients=_total(lines, roles.ROUTER, "clients"), now=now)
+        busy = self._load.measure(lines, cpu_s, clients=total(lines, roles.ROUTER, "clients"), now=now)
         if busy is not None:
             self.send_role(roles.ROUTER, msgspec.structs.replace(busy, problem=announcement(found, TEXT)))
 
@@ -390,7 +390,7 @@ class TelemetryActor(MajulaActor):
 
     async def _slow_clients(self, lines: tuple[RoleLine, ...]) -> tuple[SlowClient, ...]:
         """Return the slow clients. The clients are fetched only if a gateway counts a slow one."""
-        if _total(lines, roles.GATEWAYS, "slow_clients") == 0:
+        if total(lines, roles.GATEWAYS, "slow_clients") == 0:
             return ()
         # The status must not wait for a gateway that hangs.
         with suppress(TimeoutError):
@@ -467,11 +467,6 @@ class TelemetryActor(MajulaActor):
         self._recordings += 1
         self.event("flight.dumped", file=str(path), reason=reason)
         return str(path)
-
-
-def _total(lines: Iterable[RoleLine], role_prefix: str, figure: str) -> int:
-    """Return the sum of one figure over the roles that begin with this prefix."""
-    return sum(int(line.statistics.get(figure, 0)) for line in lines if line.role.startswith(role_prefix))
 
 
 def _process_use(pid: int) -> ProcessUse | None:

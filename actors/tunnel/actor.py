@@ -17,6 +17,7 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from majula.actors.io.access_file import AccessFile
+from majula.actors.io.memory_watch import MemoryWatch
 from majula.actors.io.streams import LinkedStreams
 from majula.actors.tunnel.acceptor import Acceptor
 from majula.actors.tunnel.checks import ServiceChecks
@@ -128,6 +129,12 @@ class TunnelActor(MajulaActor):
         )
         self._proxy_listeners = ProxyListeners(self, acceptor=acceptor, lock=listen_lock)
 
+        connections = self._connections
+        self._memory_watch = MemoryWatch(
+            self, connections.shedding, holdings=connections.holdings, connections=lambda: connections.socket_count
+        )
+        await self._memory_watch.start(config.memory_bytes)
+
         # These aliases save attribute lookups for each chunk of a stream.
         self._sides = self._connections.sides
         self._time = self.loop.time
@@ -156,6 +163,7 @@ class TunnelActor(MajulaActor):
             self._connections.reset_unexposed(config)
         self._udp.services.apply_settings(config)
         self._visitors.settings = config
+        self._memory_watch.apply_limit(config.memory_bytes)
         self._visitor_log.apply_settings(config.access_log)
 
         # The ports of removed rules must be closed when the change is answered, so only the opening is left to a task.
@@ -171,6 +179,7 @@ class TunnelActor(MajulaActor):
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._streams.role_changed(role, address, incarnation)
+        self._memory_watch.roles_changed()
         self._remote.roles_or_paths_changed(self._streams)
 
     def on_message(self, message: Message, sender: Address) -> None:
@@ -280,12 +289,14 @@ class TunnelActor(MajulaActor):
             "connections": self._connections.socket_count,
             **self._streams.statistics(),
             **self._udp.statistics(),
+            **self._connections.shedding.statistics(),
             "waiting_visitors": self._visitors.waiting,
         }
 
     def findings(self) -> Iterator[Finding]:
         yield from self._visitor_log.findings()
         yield from self._tunnels.findings()
+        yield from self._connections.shedding.findings(self.role, self.loop.time())
 
     # --- stopping
 
@@ -319,6 +330,7 @@ class TunnelActor(MajulaActor):
         try:
             await asyncio.Event().wait()
         finally:
+            self._memory_watch.stop()
             self._listeners.close()
             self._proxy_listeners.close()
             self._udp.services.close()

@@ -1,17 +1,20 @@
 """This part of the tunnel actor keeps track of the open TCP sockets and their streams.
 
-It ends them when a stream fails, when a right is withdrawn, and when the actor stops. Their bytes do not pass through it.
+It ends them when a stream fails, when a right is withdrawn, when memory is short, and when the actor stops. Their bytes do not
+pass through it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import cache, partial
 
 from majula.actors.tunnel.stream_side import StreamSide
 from majula.actors.tunnel.table import TunnelTable
 from majula.actors.tunnel.tcp import ActiveTunnel, TunnelSocket
 from majula.auth.withdrawal import Withdrawals
-from majula.errors import PermissionDenied
+from majula.errors import Overloaded, PermissionDenied
+from majula.shedding import HOLDING_BYTES, Holding, Shedding
 from majula.stream import Stream
 from majula.stream.stream import State
 from majula.tunnel.expose import why_withdrawn
@@ -28,6 +31,7 @@ class TunnelConnections:
         self._tunnels = tunnels
         self._withdrawals = withdrawals
         self._sockets: set[TunnelSocket] = set()
+        self.shedding = Shedding()
 
         self.sides: dict[Stream, StreamSide] = {}
         """The side of each stream that has not closed. Others only read it. The actor keeps an alias, so it is never replaced."""
@@ -131,6 +135,27 @@ class TunnelConnections:
             if sock.partner is not None:
                 sockets.add(sock.partner)
         return sockets
+
+    # --- memory
+
+    def holdings(self) -> Iterator[Holding]:
+        """Yield the connections that hold memory in either direction. A login is left out, as it may be its owner's only way in."""
+        side_of = {side.socket: side for side in self.sides.values()}
+        for sock in self._sockets_in_use():
+            unsent_bytes = sock.unsent_bytes
+            held_bytes = unsent_bytes
+            progress = sock.written_bytes - unsent_bytes
+            side = side_of.get(sock)
+            if side is not None:
+                held_bytes += side.stream.kept_bytes
+                progress += side.stream.outbound.acked
+            if held_bytes >= HOLDING_BYTES and not sock.is_ssh:
+                yield Holding(sock, held_bytes, 0, progress, partial(self._cut_off, sock))
+
+    def _cut_off(self, sock: TunnelSocket, error: Overloaded, now: float) -> None:
+        """Reset both ends. The programs learn no reason, but both nodes report it as a failure of the tunnel."""
+        self.shedding.connections += 1
+        sock.fail(Failure(f"node {self._node_id}: {error.message}", error.code))
 
     # --- stopping
 

@@ -51,6 +51,9 @@ _READ_BYTES = 256 * 1024
 # The loop does not watch a socket that it neither reads nor writes. So often such a socket is asked whether it has broken.
 _WATCH_S = 1.0
 
+# Each end of an SSH connection begins with this (RFC 4253, 4.2).
+_SSH_GREETING = b"SSH-"
+
 # Addresses of a target that are tried, one after the other.
 _MOST_ADDRESSES = 4
 # Not the loop's threads: links dial with those, and each connection of a stranger may ask a resolver that does not answer.
@@ -170,6 +173,7 @@ class TunnelSocket(asyncio.Protocol):
         self.is_for_proxy = False
         """Whether nginx or a gateway of this node has the other end."""
         self.read_bytes = self.written_bytes = 0
+        self._has_read_ssh = self._has_written_ssh = False
 
     @property
     def partner(self) -> TunnelSocket | None:
@@ -180,6 +184,16 @@ class TunnelSocket(asyncio.Protocol):
     def is_over(self) -> bool:
         """Whether it is closed, or about to be."""
         return self._is_over
+
+    @property
+    def unsent_bytes(self) -> int:
+        """The bytes that wait in this process for the program to read."""
+        return self._transport.get_write_buffer_size() if self._transport is not None else 0
+
+    @property
+    def is_ssh(self) -> bool:
+        """Whether both ends speak SSH. A stranger cannot feign that to another kind of service."""
+        return self._has_read_ssh and self._has_written_ssh
 
     async def connect(self, address: str, port: int) -> None:
         """Dial an IP address. If this is cancelled after `opened` was called, `closed` follows.
@@ -222,6 +236,8 @@ class TunnelSocket(asyncio.Protocol):
     def write(self, data: bytes | memoryview) -> bool:
         if self._transport is None or self._is_over or self._transport.is_closing():
             return True  # the other side learns by `reset` that nobody reads
+        if not self.written_bytes:
+            self._has_written_ssh = data[: len(_SSH_GREETING)] == _SSH_GREETING
         self.written_bytes += len(data)
         self._transport.write(data)
         return not self._is_full
@@ -288,6 +304,8 @@ class TunnelSocket(asyncio.Protocol):
         self._opened(self)
 
     def data_received(self, data: bytes) -> None:
+        if not self.read_bytes:
+            self._has_read_ssh = data.startswith(_SSH_GREETING)
         self.read_bytes += len(data)
         if self._other is None:
             # uvloop begins to read after `connection_made`, whatever that says.

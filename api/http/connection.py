@@ -26,15 +26,16 @@ from majula.api.http.parameters import body_limit
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, internal_error, raw_refusal
 from majula.api.http.routes import METRICS_PATH, PROBE_PATHS, is_call_path
 from majula.api.http.rules import Rules, bearer_of, cors_headers, refusal
-from majula.api.http.service_connection import reset
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.api.websocket.handshake import Opening, open_websocket, wants_websocket
-from majula.errors import InvalidRequest, MajulaError
+from majula.errors import InvalidRequest, MajulaError, Overloaded
 from majula.gateway.accounts import ANYBODY, Identity
 from majula.gateway.capacity import full_error
 from majula.gateway.mapped_paths import MappedTarget, forwarded_head
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
+from majula.inbound.layer import reset
+from majula.shedding import HOLDING_BYTES, Holding
 from majula.wire.http_head import Head, RequestReader
 from majula.wire.signed_tokens import is_signed
 
@@ -138,6 +139,8 @@ class HttpConnection(asyncio.Protocol):
         self._progress_at = 0.0
         self._moved_at = 0.0
         self._unsent_bytes = 0
+        self._resumptions = 0  # how often the write buffer was emptied after it had been full
+        self._body_bytes = 0  # what has arrived of the last request's body
         self._ends_at: float | None = None
         self._lingers_until = 0.0
         self._probes = 0  # to be sent; see PROBES
@@ -226,6 +229,7 @@ class HttpConnection(asyncio.Protocol):
         checked: list[bytes] = []  # of one request; passed on together, as each call of the framework is expensive
         while (piece := self._reader.next()) is not None:
             if isinstance(piece, bytes):
+                self._body_bytes += len(piece)
                 checked.append(piece)
                 continue
             if checked:
@@ -268,6 +272,7 @@ class HttpConnection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._moved_at = self._now()
+        self._resumptions += 1
         if self._framework is not None:
             self._framework.resume_writing()
         elif self._mapped is not None:
@@ -315,6 +320,7 @@ class HttpConnection(asyncio.Protocol):
     def _begin(self, head: Head) -> bool:
         """A request begins. Returns whether it is for the framework."""
         self._checked_path, self._begun_path = "", head.path
+        self._body_bytes = 0
         target = mapped_target(self._owner.context, head)
         error = refusal(head, self._owner.rules, is_mapped=target is not None)
         if error is not None:
@@ -459,6 +465,33 @@ class HttpConnection(asyncio.Protocol):
             return
         self._transport.write(raw_refusal(error, cors_headers(self._reader.origin, self._owner.rules)))
         self._linger()
+
+    # --- memory ------------------------------------------------------------------------------------------------------------
+
+    def holding(self) -> Holding | None:
+        """Return the unread response or the incomplete body that this connection holds, unless that is small."""
+        if self._transport is None:
+            return None
+        unsent_bytes = self._transport.get_write_buffer_size()
+        if unsent_bytes >= HOLDING_BYTES:
+            return Holding(self, unsent_bytes, unsent_bytes, self._resumptions, self._cut_off_response)
+        # A mapped request passes its body on, and the body of an answered request is dropped.
+        if self._body_bytes >= HOLDING_BYTES and self._reader.owes_body and self.started > self.finished:
+            return Holding(self, self._body_bytes, 0, self._body_bytes, self._cut_off_body)
+        return None
+
+    def _cut_off_response(self, error: Overloaded, now: float) -> None:
+        """End a connection whose client does not read. No reason can follow a response that has begun."""
+        if self.stream is None or not self.stream.is_over:  # else its session was counted
+            self._owner.context.switch.load.shedding.connections += 1
+        if self.stream is not None:
+            self.stream.finish()
+        if self._transport is not None:
+            reset(self._transport)
+
+    def _cut_off_body(self, error: Overloaded, now: float) -> None:
+        self._owner.context.switch.load.shedding.requests += 1
+        self._refuse_body(error)
 
     # --- time --------------------------------------------------------------------------------------------------------------
 

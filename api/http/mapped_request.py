@@ -14,11 +14,12 @@ import ssl
 from collections.abc import Callable
 from functools import lru_cache
 
-from majula.api.http.service_connection import ServiceReader, connect, reset, until_delivered
+from majula.api.http.service_connection import ServiceReader, connect, until_delivered
 from majula.api.tls import verifying_context
 from majula.errors import DeadlineExceeded, MajulaError, Unavailable
 from majula.gateway.mapped_paths import MappedTarget, may_switch, returned_head
 from majula.gateway.transport import GatewayContext
+from majula.inbound.layer import reset
 from majula.wire.http_head import Head, RequestReader
 
 log = logging.getLogger("majula.http")

@@ -24,6 +24,7 @@ from majula.errors import InvalidRequest, TooLarge, UnsupportedMedia
 from majula.gateway.settings import GatewayLimits
 from majula.operations import PATTERN, Operation
 from majula.proxy import operations as proxy
+from majula.shedding import LARGE_BODY_BYTES, Shedding
 from majula.wire import jsontext, mistakes
 from majula.wire.headers import check_name
 from majula.wire.sizes import package_limit
@@ -34,6 +35,11 @@ _MULTIPART = "multipart/form-data"
 # Programs that make forms encode these characters.
 _JSON_START = re.compile(rb"\s*[{\[]")
 _WINDOW_BITS = {"gzip": 31, "deflate": 15}  # zlib.decompressobj: 31 expects the gzip frame, 15 the zlib one (RFC 9110, 8.4.1)
+# These routes take results and verdicts. They end work that the node holds, so a lack of memory does not stop them.
+_FINISHING_PATHS = ("/{session}/packages", "/settle")
+
+SHEDDING: web.AppKey[Shedding] = web.AppKey("shedding", Shedding)
+"""Decides whether the node has the memory for a large body."""
 
 
 class Parts(msgspec.Struct, frozen=True):
@@ -67,6 +73,7 @@ async def read_parts(request: web.BaseRequest, limits: GatewayLimits) -> Parts:
     Raises:
         InvalidRequest, TooLarge: the body is malformed, or too large after decompression.
         UnsupportedMedia: the body is neither JSON nor a form.
+        Overloaded: the body is large, and the node is short of memory.
     """
     found: dict[str, Any] = {}
     form: list[tuple[str, str]] = []
@@ -146,19 +153,39 @@ def _is_json_type(kind: str) -> bool:
 
 async def read_unpacked_body(request: web.BaseRequest, limits: GatewayLimits) -> bytes:
     """The body without its Content-Encoding. Raises as `read_parts`."""
-    return _unpacked(await read_body(request, limits), request.headers.get(hdrs.CONTENT_ENCODING, ""), limits)
+    sent = await read_body(request, limits)
+    body = _unpacked(sent, request.headers.get(hdrs.CONTENT_ENCODING, ""), limits)
+    if len(body) > LARGE_BODY_BYTES >= len(sent):
+        _check_memory(request, is_new=True)
+    return body
 
 
 async def read_body(request: web.BaseRequest, limits: GatewayLimits) -> bytes:
-    """The body as it was sent. Raises TooLarge."""
+    """The body as it was sent. Raises TooLarge and Overloaded."""
     content = request.content
     body = bytearray()
     while True:
-        body += await content.readany()
-        if len(body) > body_limit(limits):
-            raise _too_large(limits)
+        piece = await content.readany()
+        _check_piece(request, limits, before_bytes=len(body), piece_bytes=len(piece))
+        body += piece
         if content.at_eof():
             return bytes(body)
+
+
+def _check_piece(request: web.BaseRequest, limits: GatewayLimits, *, before_bytes: int, piece_bytes: int) -> None:
+    """Raise TooLarge or Overloaded unless this piece of a body may be added to those before it."""
+    size = before_bytes + piece_bytes
+    if size > body_limit(limits):
+        raise _too_large(limits)
+    if size > LARGE_BODY_BYTES:
+        _check_memory(request, is_new=before_bytes <= LARGE_BODY_BYTES)
+
+
+def _check_memory(request: web.BaseRequest, *, is_new: bool) -> None:
+    assert isinstance(request, web.Request), "an application makes no other requests"
+    resource = request.match_info.route.resource
+    if resource is None or not resource.canonical.endswith(_FINISHING_PATHS):
+        request.app[SHEDDING].check_body(asyncio.get_running_loop().time(), is_new=is_new)
 
 
 def body_limit(limits: GatewayLimits) -> int:
@@ -208,7 +235,7 @@ def _fields(text: bytes) -> list[tuple[str, str]]:
 
 async def _multipart(request: web.BaseRequest, limits: GatewayLimits) -> list[tuple[str, str]]:
     fields: list[tuple[str, str]] = []
-    left = body_limit(limits)
+    read_bytes = 0
     try:
         reader = await request.multipart()
         async for part in reader:
@@ -216,9 +243,8 @@ async def _multipart(request: web.BaseRequest, limits: GatewayLimits) -> list[tu
                 raise InvalidRequest("this form has parts that are no fields")
             value = bytearray()
             while chunk := await part.read_chunk():
-                left -= len(chunk)
-                if left < 0:
-                    raise _too_large(limits)
+                _check_piece(request, limits, before_bytes=read_bytes, piece_bytes=len(chunk))
+                read_bytes += len(chunk)
                 value += chunk
             fields.append((part.name, value.decode()))
     except asyncio.CancelledError:

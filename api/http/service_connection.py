@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
 import ssl
 
-from majula.system.sockets import LINGER_RESET, is_shut, unacknowledged_bytes
+from majula.system.sockets import is_shut, unacknowledged_bytes
 
 _LONGEST_LOOK_S = 0.25
 
@@ -60,11 +59,3 @@ async def until_delivered(client: asyncio.Transport) -> None:
     while not client.is_closing() and (client.get_write_buffer_size() or unacknowledged_bytes(client.get_extra_info("socket"))):
         await asyncio.sleep(wait_s)
         wait_s = min(2 * wait_s, _LONGEST_LOOK_S)
-
-
-def reset(client: asyncio.Transport) -> None:
-    """Close so that the client cannot take a part of a response for the whole."""
-    if not client.is_closing():
-        with contextlib.suppress(OSError):  # it was reset just now
-            client.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
-    client.abort()

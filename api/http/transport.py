@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
 from aiohttp import hdrs, web
@@ -17,6 +17,7 @@ from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
 from majula.api.http.nearest import no_route, wrong_method
 from majula.api.http.pages import API_ROOTS, DOCUMENTATION_PATH, PAGE_FILES
+from majula.api.http.parameters import SHEDDING
 from majula.api.http.request_session import CALL_SUBMITTED, IDENTITY, LONG_POLLS, RequestSession
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, JsonAnswer, error_body, error_headers, internal_error
 from majula.api.http.routes import CERTIFYING, METRICS_PATH, PAGES, PROBE_PATHS, has_effects, is_call_path, is_raw, make_routes
@@ -31,6 +32,7 @@ from majula.gateway.settings import GatewaySettings
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext, run_steps
 from majula.rates import next_tick
+from majula.shedding import Holding
 from majula.system.sockets import Server, stop_listening
 from majula.wire.http_head import Head
 
@@ -94,6 +96,7 @@ class HttpTransport:
         for route in make_routes(context):  # wrapped here once: the framework's `middlewares` add work to each request
             app.add_routes([web.route(route.method, route.path, partial(self._answer, route.handler), **route.kwargs)])
         self._sessions = app[SESSIONS] = Sessions(context)
+        app[SHEDDING] = context.switch.load.shedding
         app[LONG_POLLS] = self._long_polls
         self._calls = app[STARTED_CALLS] = StartedCalls(context)
         app.on_response_prepare.append(self._on_response_prepare)
@@ -183,6 +186,10 @@ class HttpTransport:
             websocket.abort()
         if self._runner is not None:
             await self._runner.cleanup()
+
+    def holdings(self) -> Iterator[Holding]:
+        yield from filter(None, map(HttpConnection.holding, self.connections))
+        yield from filter(None, map(WebSocketConnection.holding, self.websockets))
 
     def statistics(self) -> dict[str, int | float | str]:
         http, sockets = self.tally, self.websocket_tally

@@ -11,14 +11,17 @@ from math import inf
 from typing import Protocol, cast
 
 from majula.api.acceptor import accepted_of
-from majula.errors import ConnectionLost, InternalError, MajulaError, ProtocolError
+from majula.errors import ConnectionLost, InternalError, MajulaError, Overloaded, ProtocolError
 from majula.gateway.accounts import Identity, local
 from majula.gateway.capacity import full_error, local_reserve
 from majula.gateway.probes import session_status
 from majula.gateway.session import ConnectRequest, Session
+from majula.gateway.session_holdings import cut_off
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
+from majula.inbound.layer import reset
 from majula.inbound.meter import meter_of
+from majula.shedding import HOLDING_BYTES, Holding
 from majula.system.files import user_id
 from majula.system.sockets import peer_uid
 from majula.wire.frames import FrameReader, Span, encode_frame, read_header
@@ -90,6 +93,7 @@ class NativeConnection(asyncio.Protocol):
         self._closing_at = inf
         self._last_ping = 0
         self._unsent_bytes = 0
+        self._resumptions = 0  # how often the write buffer was emptied after it had been full
         self.opened_at = self.heard_at = self.moved_at = self._loop.time()
         self._is_asleep = False  # its next check may be as late as its next ping
 
@@ -155,6 +159,7 @@ class NativeConnection(asyncio.Protocol):
         if self._session is not None:
             self._switch.connection_lost(self._session, self._loop.time())
             self._context.wake()
+            self._session = None  # In a cycle with this connection, its outbox would wait for the garbage collector.
 
     def pause_writing(self) -> None:
         self._is_paused = True
@@ -164,6 +169,7 @@ class NativeConnection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._is_paused = False
+        self._resumptions += 1
         if self._session is not None:
             self._switch.writable(self._session)
             self._context.wake()
@@ -276,7 +282,24 @@ class NativeConnection(asyncio.Protocol):
         self._is_over = True
         self._transport.abort()
 
+    def holding(self) -> Holding | None:
+        """Return the unsent bytes and the incomplete frame that this connection holds, unless they are small."""
+        unsent_bytes = self._transport.get_write_buffer_size()
+        held_bytes = unsent_bytes + self._reader.held_bytes
+        if held_bytes < HOLDING_BYTES or self._session is None or self._session.is_needed:
+            return None
+        progress = self._resumptions if unsent_bytes >= HOLDING_BYTES else self._reader.held_bytes
+        return Holding(self, held_bytes, unsent_bytes, progress, self._cut_off)
+
     # --- inside
+
+    def _cut_off(self, error: Overloaded, now: float) -> None:
+        if self._session is not None:
+            cut_off(self._switch, self._context.wake, self._session, error, now)
+        # The reason cannot overtake the bytes that the client has not read.
+        if self.unsent_bytes >= HOLDING_BYTES:
+            self._is_over = True
+            reset(self._transport)
 
     def _write_now(self, frame: bytes) -> bool:
         # A closing transport of winloop raises. That must not reach the client or gateway whose frame this is.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+from collections.abc import Iterator
 from functools import partial
 
 from majula.api.acceptor import Acceptor
@@ -13,6 +14,7 @@ from majula.api.native.connection import NativeConnection
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext, run_steps
+from majula.shedding import Holding
 from majula.system.sockets import Server, stop_listening
 
 # Limits are in seconds, so one check a second is exact enough.
@@ -91,6 +93,9 @@ class NativeTransport:
                     await self._all_closed.wait()
         for connection in list(self._connections):
             connection.abort()
+
+    def holdings(self) -> Iterator[Holding]:
+        return filter(None, map(NativeConnection.holding, self._connections))
 
     def statistics(self) -> dict[str, int | float | str]:
         found: dict[str, int | float | str] = {

@@ -35,9 +35,12 @@ from majula.errors import (
 from majula.gateway.accounts import Identity
 from majula.gateway.probes import session_status
 from majula.gateway.session import ConnectRequest, Session
+from majula.gateway.session_holdings import cut_off
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
+from majula.inbound.layer import reset
 from majula.inbound.meter import meter_of
+from majula.shedding import HOLDING_BYTES, Holding
 from majula.system.sockets import keep_alive, limit_silence
 from majula.wire import websocket
 from majula.wire.frames import Span
@@ -151,6 +154,7 @@ class WebSocketConnection(asyncio.Protocol):
         self._began_at = self.heard_at = self._moved_at = self._now()
         self._pings = 0
         self._unsent_bytes = 0
+        self._resumptions = 0  # how often the write buffer was emptied after it had been full
         self._closing_at: float | None = None
 
     # --- the transport -----------------------------------------------------------------------------------------------------
@@ -184,6 +188,7 @@ class WebSocketConnection(asyncio.Protocol):
         if self._session is not None:
             self._context.switch.connection_lost(self._session, self._now())
             self._context.wake()
+            self._session = None  # In a cycle with this connection, its outbox would wait for the garbage collector.
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -224,6 +229,7 @@ class WebSocketConnection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._is_paused = False
+        self._resumptions += 1
         if self._session is not None and self._session.is_open:
             self._session.outbox.moved(self._now())
             self._context.switch.writable(self._session)
@@ -457,6 +463,28 @@ class WebSocketConnection(asyncio.Protocol):
         events = self._reader.feed(data, self._now())
         if self._transport is not None and any(isinstance(event, Closed) for event in events):
             self._transport.close()
+
+    # --- memory ------------------------------------------------------------------------------------------------------------
+
+    def holding(self) -> Holding | None:
+        """Return the unsent bytes and the incomplete message that this connection holds, unless they are small."""
+        unsent_bytes = self.unsent_bytes
+        held_bytes = unsent_bytes + self._reader.held_bytes
+        if held_bytes < HOLDING_BYTES:
+            return None
+        progress = self._resumptions if unsent_bytes >= HOLDING_BYTES else self._reader.held_bytes
+        return Holding(self, held_bytes, unsent_bytes, progress, self._cut_off)
+
+    def _cut_off(self, error: Overloaded, now: float) -> None:
+        if self._session is not None:
+            cut_off(self._context.switch, self._context.wake, self._session, error, now)
+        else:
+            self._context.switch.load.shedding.connections += 1
+            self._close(close_code(error), error.message)
+        self._reader.discard()
+        # The reason cannot overtake the bytes that the client has not read.
+        if self._transport is not None and self.unsent_bytes >= HOLDING_BYTES:
+            reset(self._transport)
 
     # --- time --------------------------------------------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ messages use the same sockets. Modules in reading order:
 - `local`, `local_endpoint`: messages within a process. `single`: all actors of a node in one process.
 - `inspector`: stacks, tasks, queues and messages of an actor, for operators. `asker`: send messages without being an actor.
 - `sockets`: get listening sockets from the runner. `process`: title and memory of a process. `rundir`: the directory.
+  `heap`: gives the memory of a peak back.
 - `loading`: import the class of an actor. `activity`: whether a silent process imports code or waits for a processor.
 - `address`: names of actors. `frames`, `outbox`: the bytes on a socket, and the bounded queue to a peer; both pure.
 - The packages `forked` and `thespian`: processes and their sockets, and Thespian's side. Only for nodes of several processes.

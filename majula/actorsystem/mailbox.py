@@ -22,6 +22,7 @@ import msgspec
 from majula import roles
 from majula.actorsystem.auditing import AuditTrail
 from majula.actorsystem.early import EarlyBatches
+from majula.actorsystem.heap import HEAP
 from majula.actorsystem.inspector import Inspector, Tap, size_of
 from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.process import describe, set_title
@@ -373,6 +374,7 @@ class ActorMailbox:
     def _pong(self, ping: Ping, sender: Address) -> None:
         self.notice_wake()
         self.report(sender, ping.sequence)
+        HEAP.tend(self.loop.time())
         if self._lost_events:
             is_queued = self.actor.send_role(roles.TELEMETRY, EventsLost(dict(self._lost_events)))
             # If the outbox is still full, the next ping tries again.

@@ -9,7 +9,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from majula.config.schema.node import Limits, NodeConfig
-from majula.config.values import MIB
 from majula.system import memory
 
 S = TypeVar("S", bound=Struct)
@@ -46,8 +45,7 @@ def _fitted_limits(limits: Limits, place: Place, is_given: IsGiven) -> Limits:
     # The gateway's budgets for calls, results and other nodes are multiples of this queue. They must still hold whole messages.
     queue_bytes = max(memory.budget(slow.limit_bytes), min(limits.message_bytes // 2, slow.limit_bytes))
     slow = _with_defaults(slow, (*place, "slow_consumer"), is_given, limit_bytes=queue_bytes)
-    if memory.is_at_most(limits.memory_bytes):
-        limits = _with_defaults(limits, place, is_given, memory_bytes=memory.usable_bytes() * 3 // 4 // MIB * MIB)
+    limits = _with_defaults(limits, place, is_given, memory_bytes=memory.usual_mark_bytes() or limits.memory_bytes)
     return replace(limits, slow_consumer=slow)
 
 

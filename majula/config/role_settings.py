@@ -524,6 +524,7 @@ def _tunnel(config: NodeConfig, boot_epoch: int) -> TunnelSettings:
         total_bytes=tunnel.total_bytes,
         connections=tunnel.connections,
         connect_s=tunnel.connect_s,
+        memory_bytes=config.limits.memory_bytes,
         access_log=_access_log(config),
     )
 

@@ -103,6 +103,11 @@ class Capacity:
         self._scale = _extra_descriptors(descriptors, gateways=gateways) / (gateways * _EXTRA_DESCRIPTORS)
         self._refused_at = -inf
 
+    @property
+    def connections(self) -> int:
+        """The connections that have a place."""
+        return len(self._connections)
+
     def max_spares(self, kind: ListenerKind) -> int:
         """Return how many spare connections a listener may hold."""
         return self._scaled(MAX_SPARES[kind])

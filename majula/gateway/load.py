@@ -1,4 +1,4 @@
-"""Overload protection: the lag of the event loop and the memory of the process, compared with their limits.
+"""Overload protection: the lag of the event loop, the memory of the process and that of the node, compared with their limits.
 
 Beyond a limit the gateway refuses new clients and plain requests by 503 with a time to try again; connected clients continue.
 Otherwise an overloaded gateway would serve everybody late instead of most in time.
@@ -13,6 +13,8 @@ from majula.errors import Overloaded
 from majula.findings import GATEWAY_OVERLOADED, Finding
 from majula.gateway.capacity import Reserve
 from majula.gateway.settings import GatewayLimits
+from majula.shedding import Shedding
+from majula.system.memory import usual_mark_bytes
 
 SAMPLE_S = 0.25
 """Seconds between two measurements."""
@@ -21,8 +23,6 @@ SAMPLE_S = 0.25
 _SAMPLES = 4
 # It accepts clients again below this part of the limit, so that it does not flap.
 _RELIEF = 0.75
-# Part of a container's memory for one gateway. The rest of a node takes 100 MB.
-_OF_CONTAINER = 0.75
 _RETRY_AFTER_S = 2.0
 # Metrics and commands find and remove the cause of an overload. The node's roles serve the clients that are connected already.
 _ALWAYS_ADMITTED: tuple[Reserve, ...] = ("metrics", "command", "role")
@@ -37,8 +37,8 @@ class Load:
 
     def __init__(self, limits: GatewayLimits) -> None:
         self._limits = limits
-        self.container_bytes = 0
-        """The memory limit of the container; 0: none."""
+        self.shedding = Shedding()
+        """The memory of the node, and the steps that come before a refusal of all new clients."""
         self._lags_s: deque[float] = deque(maxlen=_SAMPLES)
         self._memory_bytes = 0
         self._reason = ""
@@ -50,14 +50,14 @@ class Load:
         self._memory_bytes = memory_bytes
         relief = _RELIEF if self._reason else 1.0
         mark_s = self._limits.loop_lag_ms / 1_000.0
-        mark_bytes = self._limits.memory_bytes
-        if self.container_bytes:
-            mark_bytes = min(mark_bytes, int(self.container_bytes * _OF_CONTAINER))
+        limit_bytes = self._limits.memory_bytes
+        if limit_bytes == usual_mark_bytes():
+            limit_bytes = 0  # The default is the mark of the node, near which small requests go on.
         former = self._reason
         # The smallest lag: the loop was late all the time.
         if mark_s and len(self._lags_s) == _SAMPLES and min(self._lags_s) > mark_s * relief:
             self._reason = "loop_lag"
-        elif mark_bytes and memory_bytes > mark_bytes * relief:
+        elif self.shedding.is_exhausted or 0 < limit_bytes * relief < memory_bytes:
             self._reason = "memory"
         else:
             self._reason = ""
@@ -69,7 +69,9 @@ class Load:
         return self._reason
 
     def findings(self, role: str) -> Iterator[Finding]:
-        if self._reason:
+        if self._reason == "memory" and self.shedding.is_exhausted:
+            yield GATEWAY_OVERLOADED(f"{role} refuses new clients: the node is far above its mark of memory")
+        elif self._reason:
             limit = "memory_bytes" if self._reason == "memory" else "loop_lag_ms"
             yield GATEWAY_OVERLOADED(f"{role} refuses new clients: its process has exceeded limits.{limit}")
 
@@ -84,4 +86,6 @@ class Load:
             "loop_lag_ms": round(1_000 * max(self._lags_s, default=0.0), 1),
             "memory_bytes": self._memory_bytes,
             "refused_by_load_total": self._refused,
+            "shed_requests_total": self.shedding.requests,
+            **self.shedding.statistics(),
         }

@@ -256,6 +256,16 @@ class Outbox:
             self.on_taken()
         return taken
 
+    def discard(self) -> int:
+        """Drop all frames of a session that ends, and return how many messages they had. They do not count as taken."""
+        messages = self.messages
+        self._frames = []
+        self._counts.clear()
+        self._backlog.clear()
+        self.bytes = self.messages = self.backlog = 0
+        self._large_until = 0
+        return messages
+
     def moved(self, now: float) -> None:
         """The client has read some of the taken frames."""
         self._moved_at = now

@@ -123,6 +123,7 @@ class Session:
         "is_claimed",
         "is_dirty",
         "is_held",
+        "is_needed",
         "is_open",
         "is_silent",
         "knows_hold",
@@ -167,6 +168,8 @@ class Session:
         self.agent = request.agent
         self.connection = connection
         self.is_claimed = is_claimed
+        self.is_needed = request.reserve in ("command", "role", "metrics")
+        """Whether the owner or the node itself needs this session, so that it is not ended for lack of memory."""
         self.set_identity(request.identity)
         self.former_who = request.identity.who
         """The session's `who` before the last renewal. HTTP requests with that token may still be under way."""

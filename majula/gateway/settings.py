@@ -61,7 +61,8 @@ class GatewayLimits(msgspec.Struct):
     loop_lag_ms: float = 1_000.0
     """The lag of the event loop that, if exceeded for a second, stops new clients from being accepted; 0: no limit."""
     memory_bytes: int = 2 << 30
-    """The memory of the gateway's process above which no new clients are accepted; 0: no limit."""
+    """The memory of the gateway's process above which no new clients are accepted; 0: no limit. The node's mark follows from it
+    too; see `majula.system.memory.mark_bytes`."""
 
 
 class GatewaySettings(msgspec.Struct, frozen=True):

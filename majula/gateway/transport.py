@@ -11,6 +11,7 @@ from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.session import Connection, ConnectRequest, Session
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.turn_budget import Step
+from majula.shedding import Holding
 
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
@@ -88,6 +89,9 @@ class Transport(Protocol):
 
     async def stop(self) -> None:
         """Close all connections."""
+
+    def holdings(self) -> Iterable[Holding]:
+        """Return the connections that hold `HOLDING_BYTES` or more beside their outbox, and may be ended for lack of memory."""
 
     def statistics(self) -> dict[str, int | float | str]:
         """The figures of this transport in `status`."""

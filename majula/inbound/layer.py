@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import socket
 from typing import Any, cast
+
+from majula.system.sockets import LINGER_RESET
 
 
 class Layer(asyncio.Transport):
@@ -42,3 +46,11 @@ class Layer(asyncio.Transport):
 
     def abort(self) -> None:
         self._below.abort()
+
+
+def reset(transport: asyncio.Transport) -> None:
+    """Close by a reset. The peer cannot take a part of its data for the whole then, and the kernel frees its buffers at once."""
+    if not transport.is_closing():
+        with contextlib.suppress(OSError):  # it was reset just now
+            transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+    transport.abort()

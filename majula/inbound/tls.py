@@ -15,6 +15,8 @@ from typing import Any, cast
 from majula.inbound.layer import Layer
 
 _RECORD_BYTES = 16_384
+# A buffer of OpenSSL stays as large as its largest content, for the life of its connection. So large writes pass it in pieces.
+_PIECE_BYTES = 65_536
 
 
 class TlsLayer(Layer, asyncio.Protocol):
@@ -91,6 +93,11 @@ class TlsLayer(Layer, asyncio.Protocol):
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if not data or self.is_closing():
+            return
+        if len(data) > _PIECE_BYTES:
+            view = memoryview(data)
+            for at in range(0, len(view), _PIECE_BYTES):
+                self.write(view[at : at + _PIECE_BYTES])
             return
         try:
             self._tls.write(data)

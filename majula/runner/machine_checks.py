@@ -1,12 +1,14 @@
-"""What can be wrong with the machine of a node: disks, directories, keys, stored files, the installed version. All functions
-block, and none writes."""
+"""What can be wrong with the machine of a node: disks, directories, keys, stored files, memory, the installed version. All
+functions block, and none writes."""
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,12 +21,14 @@ from majula.inventory import find_losses
 from majula.messages.config import WatchedPaths
 from majula.runner.control import NAME as CONTROL_SOCKET
 from majula.runner.stored_files import damaged_files, describe_lost_file
-from majula.system import files
+from majula.system import files, memory
 
 # A disk is low if it is below both limits: the share suits small disks, the size large ones.
 _FULL_SHARE, _FULL_BYTES = 0.01, 1 << 20
 _LOW_SHARE, _LOW_BYTES = 0.1, 5 << 30
 _LOW_INODES: Final = 0.01
+
+_KILL_FINDING_S: Final = 3_600.0
 
 _OWN_KEYS: Final = ("identity.key", "authority/authority.key")
 _ACME_KEYS: Final = ("acme/*/account.key", "acme/*/*.pem")
@@ -124,6 +128,32 @@ def stored_files(data_dir: Path, node_id: str) -> Iterator[Finding]:
         yield from map(findings.FILE_DAMAGED, damaged_files(data_dir, node_id))
     except OSError as error:
         yield findings.DATA_DIR_UNUSABLE(f"a folder of the data directory {data_dir} cannot be listed: {error.strerror}")
+
+
+class MemoryKills:
+    """Notices the processes of the node's control group that the kernel kills for lack of memory.
+
+    Args:
+        is_successor: this process replaces one that was killed.
+        root: the root of the file system; tests give another.
+    """
+
+    def __init__(self, *, is_successor: bool, root: Path = Path("/")) -> None:
+        self._counter = memory.kill_counter(root)
+        self._noticed_at = -inf
+        # A group without a limit is often a whole login, whose earlier kills say nothing about this node.
+        self._kills = 0
+        if not is_successor and not memory.is_contained(root):
+            self._kills = memory.read_count(self._counter, "oom_kill")
+
+    def findings(self, clock: Callable[[], float] = time.monotonic) -> Iterator[Finding]:
+        kills = memory.read_count(self._counter, "oom_kill")
+        if kills > self._kills:
+            self._kills = kills
+            self._noticed_at = clock()
+        if clock() - self._noticed_at < _KILL_FINDING_S:
+            processes = "a process" if self._kills == 1 else f"{self._kills} processes"
+            yield findings.MEMORY_KILLED(f"the kernel has killed {processes} of the node's control group for lack of memory")
 
 
 class Installation(NamedTuple):

@@ -37,6 +37,7 @@ class MachineWatch:
         report: gets the findings every few seconds, and at each change.
         modules: that a start of the node imports.
         secret_files: the files with secrets, as `LoadedConfig` lists them.
+        is_successor: this process replaces one that was killed.
     """
 
     def __init__(
@@ -45,12 +46,15 @@ class MachineWatch:
         report: Callable[[tuple[Finding, ...]], None],
         modules: Sequence[str] = (),
         secret_files: tuple[str, ...] = (),
+        *,
+        is_successor: bool = False,
     ) -> None:
         self.paths = watched_paths(config, secret_files)
         """The paths to check, by the configuration in force."""
         self._data_dir, self._run_dir = Path(config.data_dir), Path(config.run_dir)
         self._running = checks.installation()._replace(version=majula.__version__)
         self._next_start = StartCheck(partial(try_imports, sys.executable, modules), installed_paths())
+        self._kills = checks.MemoryKills(is_successor=is_successor)
         self._send = report
         self._mounted: set[str] = set()
         self._ticking: asyncio.TimerHandle | None = None
@@ -79,6 +83,7 @@ class MachineWatch:
         yield from checks.disks(self.paths.disks)
         yield from checks.keys(self._data_dir, self.paths)
         yield from checks.lost_files(self._data_dir)
+        yield from self._kills.findings()
         if not self._next_start.problem:  # else the advice to restart would keep the node down
             yield from checks.version(self._running, checks.installation())
 

@@ -40,6 +40,7 @@ from majula.runner.reloading import ConfigReloader
 from majula.runner.status import State, StatusBoard, find_program, summary
 from majula.runner.telemetry_reports import TelemetryReports
 from majula.runner.tree import Tree, TreeCallbacks, TreeEnded
+from majula.system.node_memory import set_main_process
 from majula.system.process import has_terminal, new_loop, raise_descriptor_limit
 from majula.telemetry.events import Level, level_of
 
@@ -58,9 +59,12 @@ class Node(ABC):
         plan: made from it.
         pid: the process that holds its locks. started_at: `time.monotonic()` of that one's start.
         is_terminal: whether the log goes to one.
+        is_successor: whether this process replaces one that was killed.
     """
 
-    def __init__(self, loaded: LoadedConfig, plan: Plan, *, pid: int, started_at: float, is_terminal: bool) -> None:
+    def __init__(
+        self, loaded: LoadedConfig, plan: Plan, *, pid: int, started_at: float, is_terminal: bool, is_successor: bool = False
+    ) -> None:
         self._config, self._source, self._plan = loaded.config, loaded.source, plan
         self._loaded = loaded
         self._file = "" if loaded.path is None else os.path.realpath(loaded.path)
@@ -86,8 +90,10 @@ class Node(ABC):
         self._reloader = ConfigReloader(drain_s=self._config.drain_s, send=self._send)
         self._had_terminal = has_terminal()
         self._reports = TelemetryReports(self._config, began_at=self._started_at, send=self._send)
+        set_main_process(self._pid)
+        modules = imported_at_start(self._config, plan)
         self._machine = MachineWatch(
-            self._config, self._reports.set_findings, imported_at_start(self._config, plan), loaded.secret_files
+            self._config, self._reports.set_findings, modules, loaded.secret_files, is_successor=is_successor
         )
         self._program = find_program()
         self._board = StatusBoard(self._config, plan.listeners, self._machine, began_at=self._started_at)

@@ -153,7 +153,14 @@ class SingleNode(Node):
         loaded = read_node_config(state.start.text, state.start.name, surroundings_at_start(state.start, state.node_id))
         path = Path(state.config_path) if state.config_path else None
         loaded = dataclasses.replace(loaded, path=path, located_warnings=tuple(map(ConfigProblem, state.warnings)))
-        super().__init__(loaded, state.plan, pid=watchdog.pid, started_at=state.started_at, is_terminal=state.is_terminal)
+        super().__init__(
+            loaded,
+            state.plan,
+            pid=watchdog.pid,
+            started_at=state.started_at,
+            is_terminal=state.is_terminal,
+            is_successor=watchdog.reason.endswith("SIGKILL"),
+        )
         self._watchdog, self._restart_state = watchdog, state
         self._trees = state.trees
         self._is_ready = state.was_ready

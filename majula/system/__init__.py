@@ -5,6 +5,7 @@ or `windows`. `posix` has what the first two share.
 
 - `process`: this process: its event loop, memory, limits and signals.
 - `memory`: how much memory this process may use, and the budgets of buffers that follow from it.
+  `node_memory`: how much the processes of a node use together.
 - `files`: private files, atomic writes, locks, the user, and the usual folders.
 - `run_dirs`: whether a run directory is private.
 - `folders`: access to the files below a folder, which no name can leave.

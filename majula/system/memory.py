@@ -17,6 +17,7 @@ VARIABLE: Final = "MAJULA_MEMORY_MIB"
 # The system reports a little less than a machine is sold with, and not the same at each boot. Steps give both the same budgets.
 _HALVING_BYTES: Final = (2 << 30, 1 << 30, 512 << 20, 256 << 20)
 _MIB: Final = re.compile("[1-9][0-9]{0,8}")
+_HIGHEST_MARK_BYTES: Final = 1 << 40  # the highest value of `limits.memory_bytes`
 _NO_LIMIT_BYTES: Final = 1 << 62  # version 1 of the control groups writes 2^63 less a page
 
 
@@ -45,6 +46,27 @@ def budget(usual: int) -> int:
     return usual >> sum(map(is_at_most, _HALVING_BYTES))
 
 
+def usual_mark_bytes() -> int:
+    """Return the default of `limits.memory_bytes`: three quarters of the memory in whole MiB, or 0 if that is unknown.
+
+    The rest is for the kernel, the system's programs, the code of the node, and what arrives between two measurements.
+    """
+    return min(usable_bytes() * 3 // 4 >> 20 << 20, _HIGHEST_MARK_BYTES)
+
+
+def mark_bytes(limit_bytes: int, container_bytes: int) -> int:
+    """Return the mark below which the node keeps its memory, or 0 if there is none.
+
+    Args:
+        limit_bytes: `limits.memory_bytes`. A value above the default raises the mark, and 0 removes it.
+        container_bytes: the present limit of the control group, or 0.
+    """
+    if not limit_bytes or not usable_bytes():
+        return 0
+    mark = max(usual_mark_bytes(), limit_bytes)
+    return min(mark, container_bytes * 3 // 4) if container_bytes else mark
+
+
 @cache
 def _measured_bytes() -> int:
     return min(filter(None, (machine_bytes(), container_bytes())), default=0)
@@ -62,7 +84,7 @@ def machine_bytes(root: Path = Path("/")) -> int:
         return int(psutil.virtual_memory().total)
     else:
         # LXC shows a container's share only in this file, and a hardened unit of systemd hides the file.
-        sizes = [int(kib) << 10 for kib in re.findall(r"^MemTotal: *([0-9]+) kB", _text(root / "proc/meminfo"), re.MULTILINE)]
+        sizes = [int(kib) << 10 for kib in re.findall(r"^MemTotal: *([0-9]+) kB", read_text(root / "proc/meminfo"), re.MULTILINE)]
         with suppress(OSError, ValueError):
             sizes.append(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"))
         return min((size for size in sizes if size > 0), default=0)
@@ -80,22 +102,49 @@ def container_bytes(root: Path = Path("/")) -> int:
         limits: list[str] = []
         for folder in _group_folders(root):
             # Above `memory.high` the kernel does not kill a process, but slows it until it is of no use.
-            limits += [_text(folder / name).strip() for name in ("memory.max", "memory.high", "memory.limit_in_bytes")]
+            limits += [read_text(folder / name).strip() for name in ("memory.max", "memory.high", "memory.limit_in_bytes")]
             # Version 1 also tells the limit of outer groups that a container does not see.
-            limits += re.findall(r"^hierarchical_memory_limit ([0-9]+)", _text(folder / "memory.stat"), re.MULTILINE)
+            limits += re.findall(r"^hierarchical_memory_limit ([0-9]+)", read_text(folder / "memory.stat"), re.MULTILINE)
         return min((int(limit) for limit in limits if limit.isdecimal() and 0 < int(limit) < _NO_LIMIT_BYTES), default=0)
+
+
+def is_contained(root: Path = Path("/")) -> bool:
+    """Return whether the limit of a control group is what bounds this process."""
+    return 0 < container_bytes(root) <= usable_bytes()
+
+
+def socket_counter(root: Path = Path("/")) -> Path | None:
+    """Return the file whose `sock` is the memory of this group's sockets, if the group has a limit. Only version 2 counts it."""
+    return _own_file(root, "memory.stat") if is_contained(root) else None
+
+
+def kill_counter(root: Path = Path("/")) -> Path | None:
+    """Return the file whose `oom_kill` counts the processes of this group that the kernel has killed for lack of memory."""
+    return _own_file(root, "memory.events") or _own_file(root, "memory.oom_control")  # version 2, or version 1
+
+
+def read_count(counter: Path | None, name: str) -> int:
+    """Return a figure of such a file, or 0 if there is none."""
+    found = counter and re.search(rf"^{name} ([0-9]+)", read_text(counter), re.MULTILINE)
+    return int(found[1]) if found else 0
+
+
+def _own_file(root: Path, name: str) -> Path | None:
+    """Return this file of the innermost of this process's control groups that has it."""
+    files = [folder / name for folder in _group_folders(root) if os.path.exists(folder / name)]
+    return max(files, key=lambda file: len(file.parts), default=None)
 
 
 def _group_folders(root: Path) -> Iterator[Path]:
     """The folders of this process's control groups for memory, and of the outer groups that are mounted."""
     groups: dict[str, PurePosixPath] = {}
-    for controllers, path in re.findall(r"^[0-9]+:([^:\n]*):(.*)", _text(root / "proc/self/cgroup"), re.MULTILINE):
+    for controllers, path in re.findall(r"^[0-9]+:([^:\n]*):(.*)", read_text(root / "proc/self/cgroup"), re.MULTILINE):
         if not controllers:  # the line of version 2 names none (cgroups(7))
             groups["cgroup2"] = PurePosixPath(path)
         elif "memory" in controllers.split(","):
             groups["cgroup"] = PurePosixPath(path)
     # "36 25 0:31 /part /sys/fs/cgroup rw - cgroup2 cgroup rw": `part` of the tree of groups is mounted there (proc(5)).
-    mounts = re.findall(r"^\S+ \S+ \S+ (\S+) (\S+) .* - (\S+) \S* (\S+)", _text(root / "proc/self/mountinfo"), re.MULTILINE)
+    mounts = re.findall(r"^\S+ \S+ \S+ (\S+) (\S+) .* - (\S+) \S* (\S+)", read_text(root / "proc/self/mountinfo"), re.MULTILINE)
     for part, point, kind, options in mounts:
         if kind not in groups or (kind == "cgroup" and "memory" not in options.split(",")):
             continue
@@ -112,9 +161,10 @@ def _unescaped(field: str) -> str:
     return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field)
 
 
-def _text(path: Path) -> str:
-    """Empty if the file cannot be read. The names of mounts may have any bytes."""
+def read_text(path: Path | str) -> str:
+    """Return a file of the kernel, or nothing if it cannot be read. The names of mounts and processes may have any bytes."""
     try:
-        return os.fsdecode(path.read_bytes())
+        with open(path, "rb", buffering=0) as file:
+            return os.fsdecode(file.read())
     except OSError:
         return ""

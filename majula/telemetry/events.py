@@ -276,6 +276,16 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "The log level of a role was changed.",
         {"changed_role": "the role", "level": "the new level", "who": "who changed it"},
     ),
+    "memory.shed": EventType(
+        "warning",
+        "The node is near its mark of memory, and the role has ended stalled connections.",
+        {
+            "used_bytes": "the memory of the node",
+            "mark_bytes": "its mark",
+            "freed_bytes": "what those connections held",
+            "repeated": "further occurrences since the last report (reports come once a minute at most)",
+        },
+    ),
     "nats.connected": EventType("info", "The bridge is connected to NATS.", {"server": "its address"}),
     "nats.disconnected": EventType(
         "warning",

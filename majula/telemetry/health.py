@@ -10,12 +10,16 @@ from typing import Final
 
 from majula import findings, roles
 from majula.findings import Finding
+from majula.shedding import SHORT
 from majula.telemetry.operations import RoleLine
 
 # A role has missed several pings of its supervisor by then.
 _SILENT_S: Final = 2.5
 _WARM_UP_S: Final = 2.0
 _ABSENCES: Final = (findings.ROLE_DOWN.name, findings.ROLE_QUARANTINED.name, findings.ROLE_SILENT.name)
+
+# The memory of a key or a retained value beside its bytes.
+_ENTRY_BYTES: Final = 400
 
 STARTING: Final = "the start of its roles"
 """What a node lacks to be ready, while nothing more is known."""
@@ -36,7 +40,7 @@ def node_findings(state: str, lines: Sequence[RoleLine], of_machine: Iterable[Fi
     elif all(line.supervisor != roles.ROOT_SUPERVISOR for line in lines):
         of_tree.append(_silence(roles.ROOT_SUPERVISOR))
     of_roles = (finding for line in lines for finding in line.findings)
-    return tuple(sorted(dict.fromkeys((*of_tree, *of_machine, *of_roles)), key=findings.rank))
+    return tuple(sorted(dict.fromkeys((*of_tree, *of_machine, *_filled_memory(lines), *of_roles)), key=findings.rank))
 
 
 def _absence(line: RoleLine) -> Iterator[Finding]:
@@ -47,6 +51,33 @@ def _absence(line: RoleLine) -> Iterator[Finding]:
         yield code(f"{line.role} is {line.state}", role=line.role)
     elif line.silent_s > _SILENT_S:
         yield _silence(line.role)
+
+
+def _filled_memory(lines: Sequence[RoleLine]) -> Iterator[Finding]:
+    """Yield a finding if the node is short of memory without what its connections hold, and its data is the cause."""
+    gateways = [
+        line.statistics for line in lines if line.role.startswith(roles.GATEWAYS) and line.statistics.get("memory_mark_bytes")
+    ]
+    if not gateways:
+        return
+    used_bytes = int(gateways[0]["node_memory_bytes"])
+    mark_bytes = min(int(figures["memory_mark_bytes"]) for figures in gateways)
+    if used_bytes - total(lines, "", "held_bytes") < SHORT * mark_bytes:
+        return
+
+    raft_bytes = total(lines, roles.RAFT_GROUPS, "bytes") + _ENTRY_BYTES * total(lines, roles.RAFT_GROUPS, "keys")
+    # The topic manager and each gateway have a copy.
+    retained_bytes = total(lines, roles.TOPIC_MANAGER, "retained_bytes") * (1 + len(gateways))
+    retained_bytes += 2 * _ENTRY_BYTES * total(lines, roles.GATEWAYS, "retained")
+    if 3 * (raft_bytes + retained_bytes) >= used_bytes:
+        data = f"Raft groups take about {raft_bytes >> 20} MiB and retained values {retained_bytes >> 20} MiB"
+        text = f"the node uses {used_bytes >> 20} MiB, and its mark is {mark_bytes >> 20} MiB: {data}"
+        yield findings.MEMORY_FILLED(text, role=roles.RUNNER)
+
+
+def total(lines: Iterable[RoleLine], role_prefix: str, figure: str) -> int:
+    """Return the sum of one figure over the roles that begin with this prefix."""
+    return sum(int(line.statistics.get(figure, 0)) for line in lines if line.role.startswith(role_prefix))
 
 
 def _silence(role: str) -> Finding:

@@ -68,6 +68,13 @@ _STREAMS: Final[Mapping[str, Metric]] = {
     "refused_batches_total": _count("Batches that could not be passed to a link."),
 }
 
+_SHEDDING: Final[Mapping[str, Metric]] = {
+    "node_memory_bytes": Metric("Memory of all processes of the node, with shared pages once and without the page cache."),
+    "memory_mark_bytes": Metric("The mark below which the node keeps that memory; 0 if there is none."),
+    "held_bytes": Metric("Bytes that the role could free by ending connections; 0 below half of the mark."),
+    "shed_connections_total": _count("Connections that were ended for lack of memory."),
+}
+
 METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
     "routing": {
         "clients": Metric("Clients of the node whose id is claimed."),
@@ -266,6 +273,8 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "inboxes": Metric("Clients for which this gateway keeps the order of private messages."),
         "loop_lag_ms": Metric("Delay of the gateway's event loop at the last measurement, in milliseconds."),
         "memory_bytes": Metric("Resident memory of the gateway, measured by itself."),
+        **_SHEDDING,
+        "shed_requests_total": _count("Requests with a large body that were refused or ended for lack of memory."),
         "private_expired_total": _count("Private messages that were not delivered in time."),
         "private_flows": Metric("Flows of private messages from clients of this gateway."),
         "private_given_total": _count("Private messages that were delivered to clients of this gateway."),
@@ -361,6 +370,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "udp_services": Metric("Sockets to UDP services, for clients at other nodes."),
         "datagrams_lost_total": _count("Datagrams that this node has dropped."),
         "malformed_datagrams_total": _count("Malformed frames of UDP tunnels."),
+        **_SHEDDING,
         **_STREAMS,
     },
     "transfer": {

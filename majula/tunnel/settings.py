@@ -87,6 +87,7 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
     window_bytes: most unacknowledged bytes of a stream. total_bytes: most unacknowledged bytes of all streams.
     connections: most connections at the same time, accepted and dialled; also the most clients of UDP services.
     connect_s: longest time until a target accepts.
+    memory_bytes: `limits.memory_bytes`, from which the node's mark follows.
     """
 
     node_id: str
@@ -101,6 +102,7 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
     connections: int = 10_000
     connect_s: float = 10.0
     access_log: AccessLogSettings | None = None
+    memory_bytes: int = 0
 
     @property
     def stream_limits(self) -> StreamLimits:

@@ -169,6 +169,13 @@ class WebSocketReader:
         """Whether a message is incomplete."""
         return bool(self._parts or self._message_opcode)
 
+    def discard(self) -> None:
+        """Free an incomplete message. Later bytes have no meaning then, and give no events."""
+        self._finished = True
+        self._parts.clear()
+        self._fragments.clear()
+        self._parts_bytes = self._fragments_bytes = 0
+
     def feed(self, data: bytes, now: float) -> list[Event]:
         """Take bytes of the socket, and return the events in them. After `Closed` or a `Violation` there are no more."""
         if self._finished:

@@ -169,12 +169,13 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     memory_bytes: Annotated[
         int,
         meta(
-            "Maximum memory use of a gateway's process. Above it, or above three quarters of the container's limit, the"
-            " gateway refuses new clients and requests with status 503. With 0, it never refuses them because of memory.",
+            "The default is the mark below which the whole node keeps its memory. Any other value is also the maximum for a"
+            " gateway's process, above which it refuses new clients and requests with status 503. A higher value raises the mark,"
+            " up to three quarters of a container's limit. With 0, nothing is refused or ended because of memory.",
             "size",
             ge=0,
             le=1_024 * GIB,
-            shown=by_memory("2 GiB"),
+            shown="three quarters of the memory",
         ),
     ] = 2 * GIB
     slow_consumer: Annotated[SlowConsumer, meta("Limits of the queue to a client that reads slowly.", applies="to_new")] = (

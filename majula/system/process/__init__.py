@@ -17,6 +17,7 @@ if sys.platform == "linux":
     from majula.system.process.linux import (
         LogDescriptor,
         age_s,
+        anonymous_bytes,
         become,
         cpu_seconds,
         end_with_parent,
@@ -32,6 +33,7 @@ else:
     from majula.system.process.other import (
         LogDescriptor,
         age_s,
+        anonymous_bytes,
         become,
         cpu_seconds,
         end_with_parent,
@@ -75,6 +77,7 @@ __all__ = [
     "STOP_SIGNALS",
     "LogDescriptor",
     "age_s",
+    "anonymous_bytes",
     "become",
     "catch_interrupt",
     "cpu_seconds",

@@ -134,6 +134,16 @@ def resident_bytes(pid: int = 0) -> int:
         return 0
 
 
+def anonymous_bytes(pid: int = 0) -> int:
+    """Like `resident_bytes`, but without the pages of files, which the kernel can drop."""
+    try:
+        with open(f"/proc/{pid or 'self'}/statm", "rb", buffering=0) as file:
+            _, resident, of_files, *_ = file.read(256).split()
+    except (OSError, ValueError):
+        return 0
+    return (int(resident) - int(of_files)) * mmap.PAGESIZE
+
+
 def cpu_seconds(pid: int) -> float | None:
     """Processor time of all threads of a process; None: it has ended. It takes a tenth of the time of reading /proc."""
     clock = ctypes.c_int()

@@ -48,6 +48,11 @@ def resident_bytes(pid: int = 0) -> int:
         return 0
 
 
+def anonymous_bytes(pid: int = 0) -> int:
+    """Return the resident memory: these systems do not tell cheaply how much of it belongs to files."""
+    return resident_bytes(pid)
+
+
 def cpu_seconds(pid: int) -> float | None:
     import psutil  # noqa: PLC0415
 

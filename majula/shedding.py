@@ -1,0 +1,148 @@
+"""What a gateway or the tunnel actor gives up when the memory of the node nears its mark.
+
+    8/10 of the mark    large new bodies are refused
+    9/10                connections are ended that hold memory and have stalled for 2 s, the longest stalled first
+    the mark            also those that have stalled for 1/4 s; large bodies under way are refused
+    11/10               also those that move; if that is not enough, new clients are refused
+
+The memory is measured, for all processes of the node together. Each role applies these steps to its own connections. So the
+roles need not agree on an order: the longest stalled connections of all of them go at an earlier step than the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from math import inf
+from typing import Final, NamedTuple
+
+from majula.errors import Overloaded
+from majula.findings import MEMORY_SHORT, Finding
+
+LARGE_BODY_BYTES: Final = 64 << 10
+"""A body of this size or less is never refused for memory."""
+HOLDING_BYTES: Final = 32 << 10
+"""A connection that holds less is never ended for memory. It would free little more than a new one takes."""
+
+# Shares of the mark.
+WATCHING: Final = 0.5
+SHORT: Final = 0.8
+EXHAUSTED: Final = 1.1
+_SPARED = 1 / 16
+_PATIENCES_S = ((EXHAUSTED, 0.0), (1.0, 0.25), (0.9, 2.0))
+
+# A peak can be over before anybody reads the status. The finding stays this long, which also keeps it from flapping.
+_FINDING_S = 10.0
+_RETRY_AFTER_S = 2.0
+
+
+class Holding(NamedTuple):
+    """What a connection or a session holds at this moment."""
+
+    owner: object
+    held_bytes: int
+    """The memory that its end would free."""
+    unsent_bytes: int
+    """The bytes in its write buffer. If they become less, its peer reads."""
+    progress: int
+    """A number that changes with any other progress of the peer."""
+    cut_off: Callable[[Overloaded, float], None]
+    """Ends it at this time, and tells the peer the reason where that is possible."""
+
+
+class _Stall(NamedTuple):
+    began_at: float
+    unsent_bytes: int
+    progress: int
+
+
+class Shedding:
+    """The memory of the node as one role sees it, and what that role has shed."""
+
+    def __init__(self) -> None:
+        self.mark_bytes = 0
+        """The mark of the node. With 0, nothing is shed."""
+        self.used_bytes = 0
+        """The memory of the node at the last measurement."""
+        self.measure: Callable[[], int] = lambda: self.used_bytes
+        """Returns the memory of the node now. The actor sets it."""
+        self.is_exhausted = False
+        """Whether the node is far above its mark, and this role has nothing left to end."""
+        self.connections = 0
+        """The connections that were ended. Their owners count them, because a session and its connection are one."""
+        self.requests = 0
+        """The requests that were refused or ended."""
+        self._held_bytes = 0
+        self._stalls: dict[int, _Stall] = {}  # by the `id` of the owner, so that no entry keeps its memory
+        self._shed_at = -inf
+
+    def is_above(self, share: float) -> bool:
+        """Return whether the last measurement has reached this share of the mark."""
+        return 0 < self.mark_bytes * share <= self.used_bytes
+
+    def check_body(self, now: float, *, is_new: bool) -> None:
+        """Raise Overloaded if the node has no room for a large body, or for the rest of one.
+
+        This measures anew. Hundreds of bodies can be completed in one turn of the loop, and each is then copied several times.
+        """
+        if not self.mark_bytes:
+            return
+        self.used_bytes = self.measure()
+        if self.is_above(SHORT if is_new else 1.0):
+            self.requests += 1
+            self._shed_at = now
+            raise _shortage("it takes no large bodies at the moment; try again")
+
+    def shed(self, holdings: Iterable[Holding], now: float) -> int:
+        """Note which holdings have stalled, and end as many as the last measurement asks for. Return the bytes they held."""
+        stalled = self._rank(holdings, now)
+        self._held_bytes = sum(holding.held_bytes for _, holding in stalled)
+        patience_s = next((patience_s for share, patience_s in _PATIENCES_S if self.is_above(share)), inf)
+
+        # If connections hold little, the memory is elsewhere. Their end would not cure that, and would hit the healthy ones.
+        excess_bytes = min(self.used_bytes - self.mark_bytes * SHORT, self._held_bytes - self.mark_bytes * _SPARED)
+        freed_bytes = 0
+        for stalled_s, holding in stalled:
+            if freed_bytes >= excess_bytes or stalled_s < patience_s:
+                break
+            holding.cut_off(_shortage("it has ended this connection, which had stalled"), now)
+            freed_bytes += holding.held_bytes
+            self._shed_at = now
+
+        if not self.is_above(1.0):
+            self.is_exhausted = False
+        elif self.is_above(EXHAUSTED) and not freed_bytes:
+            self.is_exhausted = True
+        return freed_bytes
+
+    def _rank(self, holdings: Iterable[Holding], now: float) -> list[tuple[float, Holding]]:
+        """Return the holdings with the seconds for which each has stalled, the longest first and then the largest."""
+        former_stalls = self._stalls
+        self._stalls = {}
+        stalled = []
+        for holding in holdings:
+            former = former_stalls.get(id(holding.owner))
+            began_at = now
+            if former is not None and holding.progress == former.progress and holding.unsent_bytes >= former.unsent_bytes:
+                began_at = former.began_at
+            self._stalls[id(holding.owner)] = _Stall(began_at, holding.unsent_bytes, holding.progress)
+            stalled.append((now - began_at, holding))
+        stalled.sort(key=lambda entry: (entry[0], entry[1].held_bytes), reverse=True)
+        return stalled
+
+    def findings(self, role: str, now: float) -> Iterator[Finding]:
+        """Yield the finding of a role that sheds, or has just done so."""
+        if now - self._shed_at < _FINDING_S:
+            use = f"the node uses {self.used_bytes >> 20} MiB, and its mark is {self.mark_bytes >> 20} MiB"
+            yield MEMORY_SHORT(f"{role} refuses large bodies or ends stalled connections for lack of memory: {use}")
+
+    def statistics(self) -> dict[str, int]:
+        return {
+            "node_memory_bytes": self.used_bytes,
+            "memory_mark_bytes": self.mark_bytes,
+            "held_bytes": self._held_bytes,
+            "shed_connections_total": self.connections,
+        }
+
+
+def _shortage(consequence: str) -> Overloaded:
+    return Overloaded(f"the node is short of memory: {consequence}", retry_after_s=_RETRY_AFTER_S, reason="memory")
