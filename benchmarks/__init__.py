@@ -42,6 +42,6 @@ Read in this order:
 - `idlelink`    the bytes that an idle link sends; `readings/` those of a device with sparse readings, beside Mosquitto.
 - `sleep`       how soon links return after a suspend; run it as `python -m benchmarks.sleep`.
 - `compact`     what `processes: compact` and `single` save on an idle linked node, and their speed.
-- `memory`      whether a node grows under a mixed `load`; `idle` what an unused node costs.
+- `growth`      whether a node grows under a mixed `load`; `idle` what an unused node costs.
 - `tests/`      the tests of these modules, and those that run `routine`, `jobs`, `history` and `crowd`.
 """

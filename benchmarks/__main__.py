@@ -19,12 +19,12 @@ from benchmarks import (
     election,
     failover,
     fleet,
+    growth,
     idle,
     idlelink,
     javascript,
     jetstream,
     kcp,
-    memory,
     mesh,
     nats,
     path,
@@ -62,7 +62,7 @@ _QUESTIONS = {
     "fleet": fleet,
     "compact": compact,
     "path": path,
-    "memory": memory,
+    "growth": growth,
     "calls": calls,
     "slow": slow,
     "slownode": slownode,
@@ -136,8 +136,8 @@ def render(file: Path) -> str:
             return kcp.render(msgspec.json.decode(text, type=kcp.KcpRun))
         case "path":
             return path.render(msgspec.json.decode(text, type=path.PathRun))
-        case "memory":
-            return memory.render(msgspec.json.decode(text, type=memory.MemoryRun))
+        case "growth":
+            return growth.render(msgspec.json.decode(text, type=growth.GrowthRun))
         case "calls":
             return calls.render(msgspec.json.decode(text, type=calls.CallsRun))
         case "slow":

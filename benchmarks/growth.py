@@ -1,4 +1,4 @@
-"""Does a node grow under load? `python -m benchmarks memory`: PSS of all processes, minute 10 over minute 2."""
+"""Does a node grow under load? `python -m benchmarks growth`: PSS of all processes, minute 10 over minute 2."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ class Sample(msgspec.Struct, frozen=True):
     cores: float
 
 
-class MemoryRun(msgspec.Struct, kw_only=True):
-    """One run of `python -m benchmarks memory`. `moved`: what the load had done by its end."""
+class GrowthRun(msgspec.Struct, kw_only=True):
+    """One run of `python -m benchmarks growth`. `moved`: what the load had done by its end."""
 
-    benchmark: str = "memory"
+    benchmark: str = "growth"
     machine: machine.Machine
     began: str
     early_s: float
@@ -46,8 +46,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> None:
     early = arguments.minutes / 5 if arguments.early is None else arguments.early
-    record = MemoryRun(machine=machine.describe(), began=report.now(), early_s=early * 60, late_s=arguments.minutes * 60)
-    path = arguments.out or report.RESULTS / f"memory-{record.began}.json"
+    record = GrowthRun(machine=machine.describe(), began=report.now(), early_s=early * 60, late_s=arguments.minutes * 60)
+    path = arguments.out or report.RESULTS / f"growth-{record.began}.json"
     try:
         with Scope(pinned_cores=arguments.pin) as scope:
             _watch(record, scope, arguments.every)
@@ -56,7 +56,7 @@ def run(arguments: argparse.Namespace) -> None:
         print(f"\n{render(record)}\nRecord: {path}", flush=True)
 
 
-def _watch(record: MemoryRun, scope: Scope, every_s: float) -> None:
+def _watch(record: GrowthRun, scope: Scope, every_s: float) -> None:
     started = node.start(scope)
     load = Load(native=started.unix, websocket=started.websocket, port=started.port, seconds=record.late_s)
     worker = scope.worker(python("benchmarks.load", msgspec.json.encode(load).decode()), name="load")
@@ -87,7 +87,7 @@ def pss_at(samples: list[Sample], at_s: float) -> float | None:
     return statistics.median(sample.pss_mb for sample in nearest) if nearest else None
 
 
-def growth_percent(record: MemoryRun) -> float | None:
+def growth_percent(record: GrowthRun) -> float | None:
     """How much more PSS there is late than early; None when the load did not last."""
     early, late = pss_at(record.samples, record.early_s), pss_at(record.samples, record.late_s)
     if early is None or late is None or record.moved is None:
@@ -95,7 +95,7 @@ def growth_percent(record: MemoryRun) -> float | None:
     return (late / early - 1) * 100
 
 
-def render(record: MemoryRun) -> str:
+def render(record: GrowthRun) -> str:
     lines = []
     for name, at_s in (("early", record.early_s), ("late", record.late_s)):
         pss_mb = pss_at(record.samples, at_s)

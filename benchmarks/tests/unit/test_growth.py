@@ -1,16 +1,16 @@
-"""Growth is told from samples of the memory benchmark."""
+"""Growth is told from samples of the benchmark `growth`."""
 
 from __future__ import annotations
 
 import pytest
 
+from benchmarks.growth import GrowthRun, Sample, growth_percent
 from benchmarks.load import Moved
-from benchmarks.memory import MemoryRun, Sample, growth_percent
 from benchmarks.tests.unit.tables import MACHINE
 
 
-def record(samples: list[Sample], *, moved: Moved | None) -> MemoryRun:
-    return MemoryRun(machine=MACHINE, began="", early_s=100.0, late_s=200.0, samples=samples, moved=moved)
+def record(samples: list[Sample], *, moved: Moved | None) -> GrowthRun:
+    return GrowthRun(machine=MACHINE, began="", early_s=100.0, late_s=200.0, samples=samples, moved=moved)
 
 
 def test_growth_compares_the_medians_around_both_times() -> None:
