@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import http.client
+import re
 import subprocess
 import sys
 import time
+from collections import Counter
 from pathlib import Path
 
 import majula
@@ -37,6 +39,8 @@ limits:
   node_messages_per_s: 10000000
   node_bytes_per_s: 60000000000
 """
+
+_SHED_SAMPLE = re.compile(r"^(\w*_shed_\w*)(?:\{.*\})? (\S+)", re.MULTILINE)
 
 COMPACT, SINGLE = "processes: compact\n", "processes: single\n"
 
@@ -131,6 +135,14 @@ def is_ready(port: int, *, path: str = "/majula/health", timeout_s: float = 1.0)
         connection.request("GET", path)
         return connection.getresponse().status == http.client.OK
     return False
+
+
+def shed_counts(metrics: str) -> dict[str, int]:
+    """What a node has shed for lack of memory, from the text of its metrics: the sum of each metric that is not 0."""
+    counts: Counter[str] = Counter()
+    for name, value in _SHED_SAMPLE.findall(metrics):
+        counts[name] += round(float(value))
+    return dict(+counts)
 
 
 def free_port() -> int:

@@ -1,7 +1,8 @@
 """Does a gateway carry a crowd? `python -m benchmarks crowd`: 5,000 WebSocket clients, beside nats-server.
 
 Each client has a personal and a shared topic, at one of two linked servers. No role may restart, all must get in and stay,
-no message may be missing, and the health check must answer within a second. The command exits with 1 if a must is missed.
+no message may be missing, nothing may be shed for lack of memory, and the health check must answer within a second.
+The command exits with 1 if a must is missed.
 The musts apply to clients that ask for BATCH; `unbatched` shows the default layout with clients that do not.
 The scene `arrival` needs a cgroup, and so usually root.
 In the scene `follow`, 2,000 plain clients follow one room of a log. It is played once, at the first layout of `--servers`.

@@ -125,6 +125,11 @@ class Scene:
         far_cpu_s = self._far_meter.read().server_s
         await asyncio.sleep(_LINGER_S)
         counts = await self._read()
+        shed = 0
+        try:
+            shed = await self._pair.count_shed()
+        except majula.MajulaError as error:
+            failure = failure or f"the metrics could not be read: {error}"
         active_s = max(max(count.subscribed_at, count.received_at) for count in counts) - self._began_at
         return Outcome(
             tally=tally(counts, self._owed_to(counts)),
@@ -135,6 +140,7 @@ class Scene:
             crowd_cpu_s=reading.partner_s,
             others_cores=max(0.0, reading.others_cores - far_cpu_s / reading.wall_s),
             deaths=self._pair.new_deaths(),
+            shed=shed,
             health_s=max(self._probe.times_s, default=None),
             health_failures=self._probe.failures,
             kb_each=self._kb_each,

@@ -75,6 +75,10 @@ class Pair(ABC):
         self._known_deaths.update(deaths)
         return deaths
 
+    async def count_shed(self) -> int:
+        """The connections and requests that both servers have shed for lack of memory since they started."""
+        return 0
+
     async def until_linked(self) -> None:
         """Wait until the far server has learned a new subscription of the near one, and so the earlier ones."""
         topic = f"probe.{secrets.token_hex(4)}"
@@ -140,6 +144,13 @@ class MajulaPair(Pair):
 
     def connect(self, server: int) -> contextlib.AbstractAsyncContextManager[Any]:
         return majula.connect(self._nodes[server].unix, timeout_s=_START_S)
+
+    async def count_shed(self) -> int:
+        shed = 0
+        for server in (NEAR, FAR):
+            async with self.connect(server) as client:
+                shed += sum(node.shed_counts(await client.metrics()).values())
+        return shed
 
     def payload(self, message: object) -> object:
         return message

@@ -55,6 +55,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         cpu_s: of all processes of the crowd's server. far_cpu_s: of the other server.
         crowd_cpu_s: of the clients. others_cores: of the rest of the machine.
         deaths: the log's line for each role of both nodes that has ended unexpectedly.
+        shed: connections and requests that both nodes have shed for lack of memory, by their metrics.
         health_s: the slowest health check. health_failures: those that were not answered with 200.
         kb_each: growth of the server's memory (PSS) for each client.
         idle_percent: CPU above that of a node without clients, in percent of a core.
@@ -68,6 +69,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     crowd_cpu_s: float = 0.0
     others_cores: float = 0.0
     deaths: list[str] = []
+    shed: int = 0
     health_s: float | None = None
     health_failures: int = 0
     kb_each: float | None = None
@@ -97,6 +99,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
             "messages are surplus": self.tally.surplus,
             "messages are out of sequence": self.tally.out_of_sequence,
             "gaps were told": self.tally.gaps,
+            "connections or requests were shed": self.shed,
         }
         found = [self.failure] if self.failure else []
         found += [f"{number:,} {what}" for what, number in counted.items() if number]
