@@ -43,5 +43,6 @@ Read in this order:
 - `sleep`       how soon links return after a suspend; run it as `python -m benchmarks.sleep`.
 - `compact`     what `processes: compact` and `single` save on an idle linked node, and their speed.
 - `growth`      whether a node grows under a mixed `load`; `idle` what an unused node costs.
-- `tests/`      the tests of these modules, and those that run `routine`, `jobs`, `history` and `crowd`.
+- `memory/`     whether a node with 512 MiB or 1 GiB survives stalled clients, and gives the memory back; a miss exits with 1.
+- `tests/`      the tests of these modules, and those that run `routine`, `jobs`, `history`, `crowd` and `memory`.
 """

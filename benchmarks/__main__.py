@@ -45,6 +45,7 @@ from benchmarks import (
     users,
 )
 from benchmarks.crowd import command as crowd
+from benchmarks.memory import command as memory
 from benchmarks.peers import command as peers
 from benchmarks.peers.records import PeersRun
 from benchmarks.peers.table import render as render_peers
@@ -63,6 +64,7 @@ _QUESTIONS = {
     "compact": compact,
     "path": path,
     "growth": growth,
+    "memory": memory,
     "calls": calls,
     "slow": slow,
     "slownode": slownode,
@@ -91,7 +93,7 @@ _QUESTIONS = {
 
 
 def main() -> int:
-    """Returns 0, 1 when something could not be started or `crowd` or `routine` has missed a must, 130 after Ctrl-C."""
+    """Returns 0, 1 when something could not be started or a benchmark has missed a must, 130 after Ctrl-C."""
     parser = _parser()
     arguments = parser.parse_args()
     scope.interrupt_on_signals()
@@ -138,6 +140,8 @@ def render(file: Path) -> str:
             return path.render(msgspec.json.decode(text, type=path.PathRun))
         case "growth":
             return growth.render(msgspec.json.decode(text, type=growth.GrowthRun))
+        case "memory":
+            return memory.render(msgspec.json.decode(text, type=memory.MemoryRun))
         case "calls":
             return calls.render(msgspec.json.decode(text, type=calls.CallsRun))
         case "slow":
