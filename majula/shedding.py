@@ -1,9 +1,9 @@
 """What a gateway or the tunnel actor gives up when the memory of the node nears its mark.
 
     8/10 of the mark    large new bodies are refused
-    9/10                connections are ended that hold memory and have stalled for 2 s, the longest stalled first
-    the mark            also those that have stalled for 1/4 s; large bodies under way are refused
-    11/10               also those that move; if that is not enough, new clients are refused
+    9/10                also those under way; connections that hold memory are ended after a stall of 2 s, the longest first
+    the mark            they are ended after 1/4 s
+    11/10               also those that move; if that is not enough for a second, new clients are refused
 
 The memory is measured, for all processes of the node together. Each role applies these steps to its own connections. So the
 roles need not agree on an order: the longest stalled connections of all of them go at an earlier step than the others.
@@ -26,12 +26,14 @@ HOLDING_BYTES: Final = 32 << 10
 # Shares of the mark.
 WATCHING: Final = 0.5
 SHORT: Final = 0.8
-EXHAUSTED: Final = 1.1
+_ENDING = 0.9
+_EXHAUSTED = 1.1
 _SPARED = 1 / 16
-_PATIENCES_S = ((EXHAUSTED, 0.0), (1.0, 0.25), (0.9, 2.0))
+_PATIENCES_S = ((_EXHAUSTED, 0.0), (1.0, 0.25), (_ENDING, 2.0))
 
 # A peak can be over before anybody reads the status. The finding stays this long, which also keeps it from flapping.
 _FINDING_S = 10.0
+_EXHAUSTED_S = 1.0
 _RETRY_AFTER_S = 2.0
 
 
@@ -63,17 +65,22 @@ class Shedding:
         """The mark of the node. With 0, nothing is shed."""
         self.used_bytes = 0
         """The memory of the node at the last measurement."""
-        self.measure: Callable[[], int] = lambda: self.used_bytes
-        """Returns the memory of the node now. The actor sets it."""
+        self.measure: Callable[[float], None] = lambda share: None
+        """Renews `used_bytes`. At this share of the mark, it first gives freed memory back. The actor sets it."""
+        self.counts_kernel = False
+        """Whether the kernel's buffers of sockets are a considerable part of `used_bytes`, so that holdings include them."""
         self.is_exhausted = False
-        """Whether the node is far above its mark, and this role has nothing left to end."""
+        """Whether the node is far above its mark although it sheds. That lasts until it is below the mark."""
         self.connections = 0
         """The connections that were ended. Their owners count them, because a session and its connection are one."""
         self.requests = 0
         """The requests that were refused or ended."""
+        self.body_bytes = 0
+        """What has arrived of the large bodies under way. Their readers count it."""
         self._held_bytes = 0
         self._stalls: dict[int, _Stall] = {}  # by the `id` of the owner, so that no entry keeps its memory
         self._shed_at = -inf
+        self._far_above_at = inf
 
     def is_above(self, share: float) -> bool:
         """Return whether the last measurement has reached this share of the mark."""
@@ -86,8 +93,11 @@ class Shedding:
         """
         if not self.mark_bytes:
             return
-        self.used_bytes = self.measure()
-        if self.is_above(SHORT if is_new else 1.0):
+        if not is_new and self.body_bytes <= self.mark_bytes * _SPARED:
+            return  # Bodies that came together grow together. Without this, all of them would be refused.
+        share = SHORT if is_new else _ENDING
+        self.measure(share)
+        if self.is_above(share):
             self.requests += 1
             self._shed_at = now
             raise _shortage("it takes no large bodies at the moment; try again")
@@ -95,7 +105,8 @@ class Shedding:
     def shed(self, holdings: Iterable[Holding], now: float) -> int:
         """Note which holdings have stalled, and end as many as the last measurement asks for. Return the bytes they held."""
         stalled = self._rank(holdings, now)
-        self._held_bytes = sum(holding.held_bytes for _, holding in stalled)
+        sizes = sorted(holding.held_bytes for _, holding in stalled)
+        self._held_bytes = sum(sizes)
         patience_s = next((patience_s for share, patience_s in _PATIENCES_S if self.is_above(share)), inf)
 
         # If connections hold little, the memory is elsewhere. Their end would not cure that, and would hit the healthy ones.
@@ -104,14 +115,17 @@ class Shedding:
         for stalled_s, holding in stalled:
             if freed_bytes >= excess_bytes or stalled_s < patience_s:
                 break
+            if 2 * holding.held_bytes < sizes[(len(sizes) - 1) // 2]:
+                continue  # It holds less than half the median. It may have paused for long, but it is not the cause.
             holding.cut_off(_shortage("it has ended this connection, which had stalled"), now)
             freed_bytes += holding.held_bytes
             self._shed_at = now
 
-        if not self.is_above(1.0):
-            self.is_exhausted = False
-        elif self.is_above(EXHAUSTED) and not freed_bytes:
-            self.is_exhausted = True
+        if not self.is_above(_EXHAUSTED):
+            self._far_above_at = inf
+        else:
+            self._far_above_at = min(self._far_above_at, now)
+        self.is_exhausted = now - self._far_above_at >= _EXHAUSTED_S or (self.is_exhausted and self.is_above(1.0))
         return freed_bytes
 
     def _rank(self, holdings: Iterable[Holding], now: float) -> list[tuple[float, Holding]]:

@@ -38,7 +38,7 @@ from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.mesh.peers import Peer
 from majula.gateway.session import Session
 from majula.gateway.session_changes import CONFIRM_S
-from majula.gateway.session_holdings import session_holdings
+from majula.gateway.session_holdings import SessionHoldings
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.switch import Switch
 from majula.gateway.transport import Transport
@@ -148,6 +148,7 @@ class GatewayActor(MajulaActor):
 
         self._actor_requests = ActorRequests(self.switch, config.limits, now)
         self._housekeeping = Housekeeping(self, self.switch, wake=self.wake, now=now)
+        self.session_holdings = SessionHoldings(self.switch, self._report_cut_off)
         self._memory_watch = MemoryWatch(self, self.switch.load.shedding, holdings=self._holdings, connections=self._connections)
 
         # The running actors of this node. Only gateways and links may send frames.
@@ -473,9 +474,13 @@ class GatewayActor(MajulaActor):
     # --- memory
 
     def _holdings(self) -> Iterator[Holding]:
-        yield from session_holdings(self.switch, self.wake)
+        yield from self.session_holdings.holdings()
         for transport in self._transports:
-            yield from transport.holdings()
+            yield from transport.holdings(in_kernel_too=self.switch.load.shedding.counts_kernel)
+
+    def _report_cut_off(self, session: Session, waiting_bytes: int) -> None:
+        self.event("client.shed", client_id=session.client_id, gateway=self.role, waiting_bytes=waiting_bytes)
+        self.wake()
 
     def _connections(self) -> int:
         return max(self.switch.capacity.connections, len(self.switch.sessions))

@@ -155,6 +155,7 @@ class SessionAdmission:
             if await self._is_alive(holder):
                 raise self._in_use_error(holder)
             outcome = await self._claim(connection, request, replace(claimant, over=holder.session))
+        self._gateway.session_holdings.tell_if_back(outcome, self._gateway.loop.time())
         return outcome
 
     def session_ended(self, session: Session) -> None:

@@ -7,6 +7,7 @@ looks once a second, and no code on the path of a message has to count.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Iterable
 from math import inf
 from typing import Final
@@ -23,6 +24,11 @@ from majula.system.process import trim_memory
 _GROWTH_BYTES_PER_S: Final = 2 << 30
 _LATEST_SHARE: Final = 1.2
 _SHORTEST_PAUSE_S: Final = 0.02
+_PAUSE_FACTOR: Final = 4
+_SLOW_PAUSE_S: Final = 0.1
+
+# From this share of the mark on, it is worth a system call for each connection to ask what the kernel holds for it.
+_SOCKETS_SHARE: Final = 1 / 8
 
 # A census takes milliseconds. It also notices a container that was resized.
 _CENSUS_S: Final = 30.0
@@ -85,11 +91,17 @@ class MemoryWatch:
         self.apply_limit(self._limit_bytes)
         self._others_at = -inf
 
-    def _measure(self) -> int:
-        return self._memory.own_bytes() + self._other_bytes
+    def _measure(self, share: float) -> None:
+        """Measure this process anew. Nothing is shed for memory that is free already, so at this share that is given back first."""
+        shedding = self._shedding
+        shedding.used_bytes = self._memory.own_bytes() + self._other_bytes
+        if shedding.is_above(share):
+            trim_memory()
+            shedding.used_bytes = self._memory.own_bytes() + self._other_bytes
 
     def _on_timer(self) -> None:
         loop = self._actor.loop
+        began_at = time.perf_counter()
         try:
             self._look(loop.time())
         except Exception as error:
@@ -97,7 +109,8 @@ class MemoryWatch:
             self._actor.crash(error)
             return
         now = loop.time()
-        pause_s = self._pause_s()
+        # Thousands of connections make a look slow. It must leave the loop most of its time.
+        pause_s = max(self._pause_s(), min(_PAUSE_FACTOR * (time.perf_counter() - began_at), _SLOW_PAUSE_S))
         self._timer = loop.call_at(now + pause_s if pause_s < 1.0 else next_tick(now), self._on_timer)
 
     def _pause_s(self) -> float:
@@ -113,15 +126,12 @@ class MemoryWatch:
             self._census_at = now + _CENSUS_S
             self._actor.spawn(self._take_census(), name="memory.census")
         if now >= self._others_at or shedding.is_above(WATCHING):
-            self._other_bytes = self._memory.other_bytes()
+            socket_bytes = self._memory.socket_bytes()
+            shedding.counts_kernel = socket_bytes > shedding.mark_bytes * _SOCKETS_SHARE
+            self._other_bytes = self._memory.other_bytes() + socket_bytes
             self._others_at = now + max(1.0, self._pause_s())
-        shedding.used_bytes = self._measure()
-
-        # Nobody is cut off for memory that is free already.
         self._collect_after_ends(now)
-        if shedding.is_above(SHORT):
-            trim_memory()
-            shedding.used_bytes = self._measure()
+        self._measure(SHORT)
 
         freed_bytes = shedding.shed(self._holdings() if shedding.is_above(WATCHING) else (), now)
         if freed_bytes and (occurrences := self._throttle.occurred("shed", now)):

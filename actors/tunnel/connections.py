@@ -86,7 +86,9 @@ class TunnelConnections:
         side.cancel()
         if failure is None:
             return
-        if failure.code != BROKEN_OFF.code:  # A reset by a program is no fault of the tunnel.
+        if failure.code == Overloaded.code:  # The tunnel and its service work, so only the log names the reason.
+            self._tunnels.log_failure(side.request, side.stream.node, failure.reason)
+        elif failure.code != BROKEN_OFF.code:  # A reset by a program is no fault of the tunnel.
             self._tunnels.report_failure(side.request, side.stream.node, failure.reason, side.tunnel)
         if side.socket is None:
             return
@@ -142,8 +144,8 @@ class TunnelConnections:
         """Yield the connections that hold memory in either direction. A login is left out, as it may be its owner's only way in."""
         side_of = {side.socket: side for side in self.sides.values()}
         for sock in self._sockets_in_use():
-            unsent_bytes = sock.unsent_bytes
-            held_bytes = unsent_bytes
+            unsent_bytes, unread_bytes = sock.count_waiting(in_kernel_too=self.shedding.counts_kernel)
+            held_bytes = unsent_bytes + unread_bytes
             progress = sock.written_bytes - unsent_bytes
             side = side_of.get(sock)
             if side is not None:
@@ -153,7 +155,7 @@ class TunnelConnections:
                 yield Holding(sock, held_bytes, 0, progress, partial(self._cut_off, sock))
 
     def _cut_off(self, sock: TunnelSocket, error: Overloaded, now: float) -> None:
-        """Reset both ends. The programs learn no reason, but both nodes report it as a failure of the tunnel."""
+        """Reset both ends. The programs learn no reason, but both nodes log it."""
         self.shedding.connections += 1
         sock.fail(Failure(f"node {self._node_id}: {error.message}", error.code))
 

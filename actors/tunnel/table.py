@@ -55,7 +55,10 @@ class TunnelTable:
             tunnel.streak.add(self._actor.loop.time())
             if tunnel.proxy_socket:
                 self._actor.send_role(roles.PROXY_MANAGER, DialFailed(tunnel.proxy_socket))
+        self.log_failure(request, node, reason)
 
+    def log_failure(self, request: TunnelRequest, node: str, reason: str) -> None:
+        """Report the event of a failed connection, at most once a minute for each reason."""
         occurrences = self._throttle.occurred((request.rule, request.target, node, reason), self._actor.loop.time())
         if occurrences:
             self._actor.event(

@@ -25,6 +25,7 @@ from majula.actors.io.dialing import has_errno, is_closed_silently
 from majula.actors.io.loopback import Peer, peer_of
 from majula.actors.tunnel.linger import Linger
 from majula.errors import MajulaError
+from majula.inbound.layer import count_unsent
 from majula.rates import FailureStreak
 from majula.system.sockets import (
     LINGER_ORDERLY,
@@ -38,6 +39,7 @@ from majula.system.sockets import (
     keep_alive,
     read_now,
     unacknowledged_bytes,
+    unread_bytes,
 )
 from majula.tunnel.expose import allowed_addresses, check_admitted
 from majula.tunnel.failures import BROKEN_OFF, SOCKET_FAILED, Failure
@@ -186,14 +188,18 @@ class TunnelSocket(asyncio.Protocol):
         return self._is_over
 
     @property
-    def unsent_bytes(self) -> int:
-        """The bytes that wait in this process for the program to read."""
-        return self._transport.get_write_buffer_size() if self._transport is not None else 0
-
-    @property
     def is_ssh(self) -> bool:
         """Whether both ends speak SSH. A stranger cannot feign that to another kind of service."""
         return self._has_read_ssh and self._has_written_ssh
+
+    def count_waiting(self, *, in_kernel_too: bool) -> tuple[int, int]:
+        """Return the bytes that wait for the program to read, and those of the program that this node has not read."""
+        if self._transport is None:
+            return 0, 0
+        unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too)
+        if in_kernel_too and not self._transport.is_closing():
+            return unsent_bytes, unread_bytes(self._socket())
+        return unsent_bytes, 0
 
     async def connect(self, address: str, port: int) -> None:
         """Dial an IP address. If this is cancelled after `opened` was called, `closed` follows.

@@ -34,7 +34,7 @@ from majula.gateway.capacity import full_error
 from majula.gateway.mapped_paths import MappedTarget, forwarded_head
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
-from majula.inbound.layer import reset
+from majula.inbound.layer import count_unsent, reset
 from majula.shedding import HOLDING_BYTES, Holding
 from majula.wire.http_head import Head, RequestReader
 from majula.wire.signed_tokens import is_signed
@@ -468,11 +468,11 @@ class HttpConnection(asyncio.Protocol):
 
     # --- memory ------------------------------------------------------------------------------------------------------------
 
-    def holding(self) -> Holding | None:
+    def holding(self, *, in_kernel_too: bool) -> Holding | None:
         """Return the unread response or the incomplete body that this connection holds, unless that is small."""
         if self._transport is None:
             return None
-        unsent_bytes = self._transport.get_write_buffer_size()
+        unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too)
         if unsent_bytes >= HOLDING_BYTES:
             return Holding(self, unsent_bytes, unsent_bytes, self._resumptions, self._cut_off_response)
         # A mapped request passes its body on, and the body of an answered request is dropped.

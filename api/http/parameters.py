@@ -156,7 +156,8 @@ async def read_unpacked_body(request: web.BaseRequest, limits: GatewayLimits) ->
     sent = await read_body(request, limits)
     body = _unpacked(sent, request.headers.get(hdrs.CONTENT_ENCODING, ""), limits)
     if len(body) > LARGE_BODY_BYTES >= len(sent):
-        _check_memory(request, is_new=True)
+        with _BodySize(request, limits) as size:
+            size.add(len(body))
     return body
 
 
@@ -164,28 +165,53 @@ async def read_body(request: web.BaseRequest, limits: GatewayLimits) -> bytes:
     """The body as it was sent. Raises TooLarge and Overloaded."""
     content = request.content
     body = bytearray()
-    while True:
-        piece = await content.readany()
-        _check_piece(request, limits, before_bytes=len(body), piece_bytes=len(piece))
-        body += piece
-        if content.at_eof():
-            return bytes(body)
+    with _BodySize(request, limits) as size:
+        while True:
+            piece = await content.readany()
+            size.add(len(piece))
+            body += piece
+            if content.at_eof():
+                return bytes(body)
 
 
-def _check_piece(request: web.BaseRequest, limits: GatewayLimits, *, before_bytes: int, piece_bytes: int) -> None:
-    """Raise TooLarge or Overloaded unless this piece of a body may be added to those before it."""
-    size = before_bytes + piece_bytes
-    if size > body_limit(limits):
-        raise _too_large(limits)
-    if size > LARGE_BODY_BYTES:
-        _check_memory(request, is_new=before_bytes <= LARGE_BODY_BYTES)
+class _BodySize:
+    """Checks a body while it arrives, against its limit and against the memory of the node."""
 
+    __slots__ = ("_bytes", "_limits", "_request", "_shedding")
 
-def _check_memory(request: web.BaseRequest, *, is_new: bool) -> None:
-    assert isinstance(request, web.Request), "an application makes no other requests"
-    resource = request.match_info.route.resource
-    if resource is None or not resource.canonical.endswith(_FINISHING_PATHS):
-        request.app[SHEDDING].check_body(asyncio.get_running_loop().time(), is_new=is_new)
+    def __init__(self, request: web.BaseRequest, limits: GatewayLimits) -> None:
+        self._request = request
+        self._limits = limits
+        self._bytes = 0
+        self._shedding: Shedding | None = None  # set once the body counts there
+
+    def __enter__(self) -> _BodySize:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._shedding is not None:
+            self._shedding.body_bytes -= self._bytes
+
+    def add(self, piece_bytes: int) -> None:
+        """Count a piece, or raise TooLarge or Overloaded."""
+        if self._bytes + piece_bytes > body_limit(self._limits):
+            raise _too_large(self._limits)
+        self._bytes += piece_bytes
+        if self._shedding is not None:
+            self._shedding.body_bytes += piece_bytes
+            self._shedding.check_body(asyncio.get_running_loop().time(), is_new=False)
+        elif self._bytes > LARGE_BODY_BYTES:
+            self._admit()
+
+    def _admit(self) -> None:
+        request = self._request
+        assert isinstance(request, web.Request), "an application makes no other requests"
+        resource = request.match_info.route.resource
+        if resource is not None and resource.canonical.endswith(_FINISHING_PATHS):
+            return
+        self._shedding = request.app[SHEDDING]
+        self._shedding.body_bytes += self._bytes
+        self._shedding.check_body(asyncio.get_running_loop().time(), is_new=True)
 
 
 def body_limit(limits: GatewayLimits) -> int:
@@ -235,18 +261,17 @@ def _fields(text: bytes) -> list[tuple[str, str]]:
 
 async def _multipart(request: web.BaseRequest, limits: GatewayLimits) -> list[tuple[str, str]]:
     fields: list[tuple[str, str]] = []
-    read_bytes = 0
     try:
         reader = await request.multipart()
-        async for part in reader:
-            if not isinstance(part, BodyPartReader) or part.name is None or len(fields) >= _MAX_FIELDS:
-                raise InvalidRequest("this form has parts that are no fields")
-            value = bytearray()
-            while chunk := await part.read_chunk():
-                _check_piece(request, limits, before_bytes=read_bytes, piece_bytes=len(chunk))
-                read_bytes += len(chunk)
-                value += chunk
-            fields.append((part.name, value.decode()))
+        with _BodySize(request, limits) as size:
+            async for part in reader:
+                if not isinstance(part, BodyPartReader) or part.name is None or len(fields) >= _MAX_FIELDS:
+                    raise InvalidRequest("this form has parts that are no fields")
+                value = bytearray()
+                while chunk := await part.read_chunk():
+                    size.add(len(chunk))
+                    value += chunk
+                fields.append((part.name, value.decode()))
     except asyncio.CancelledError:
         raise
     except (ValueError, UnicodeDecodeError, AssertionError) as error:  # what aiohttp raises for malformed parts

@@ -7,8 +7,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain
 
 from aiohttp import hdrs, web
 
@@ -187,9 +188,9 @@ class HttpTransport:
         if self._runner is not None:
             await self._runner.cleanup()
 
-    def holdings(self) -> Iterator[Holding]:
-        yield from filter(None, map(HttpConnection.holding, self.connections))
-        yield from filter(None, map(WebSocketConnection.holding, self.websockets))
+    def holdings(self, *, in_kernel_too: bool) -> Iterator[Holding]:
+        connections: Iterable[HttpConnection | WebSocketConnection] = chain(self.connections, self.websockets)
+        return filter(None, (connection.holding(in_kernel_too=in_kernel_too) for connection in connections))
 
     def statistics(self) -> dict[str, int | float | str]:
         http, sockets = self.tally, self.websocket_tally

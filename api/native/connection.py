@@ -7,6 +7,7 @@ import logging
 import secrets
 import socket
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import Protocol, cast
 
@@ -16,10 +17,9 @@ from majula.gateway.accounts import Identity, local
 from majula.gateway.capacity import full_error, local_reserve
 from majula.gateway.probes import session_status
 from majula.gateway.session import ConnectRequest, Session
-from majula.gateway.session_holdings import cut_off
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
-from majula.inbound.layer import reset
+from majula.inbound.layer import count_unsent, reset
 from majula.inbound.meter import meter_of
 from majula.shedding import HOLDING_BYTES, Holding
 from majula.system.files import user_id
@@ -282,22 +282,23 @@ class NativeConnection(asyncio.Protocol):
         self._is_over = True
         self._transport.abort()
 
-    def holding(self) -> Holding | None:
+    def holding(self, *, in_kernel_too: bool) -> Holding | None:
         """Return the unsent bytes and the incomplete frame that this connection holds, unless they are small."""
-        unsent_bytes = self._transport.get_write_buffer_size()
+        # A Unix socket holds 200 kB at most, and no control group counts that as a socket's.
+        unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too and not self._is_local)
         held_bytes = unsent_bytes + self._reader.held_bytes
         if held_bytes < HOLDING_BYTES or self._session is None or self._session.is_needed:
             return None
         progress = self._resumptions if unsent_bytes >= HOLDING_BYTES else self._reader.held_bytes
-        return Holding(self, held_bytes, unsent_bytes, progress, self._cut_off)
+        return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes))
 
     # --- inside
 
-    def _cut_off(self, error: Overloaded, now: float) -> None:
+    def _cut_off(self, unsent_bytes: int, error: Overloaded, now: float) -> None:
         if self._session is not None:
-            cut_off(self._switch, self._context.wake, self._session, error, now)
+            self._context.session_holdings.cut_off(self._session, error, now)
         # The reason cannot overtake the bytes that the client has not read.
-        if self.unsent_bytes >= HOLDING_BYTES:
+        if unsent_bytes >= HOLDING_BYTES:
             self._is_over = True
             reset(self._transport)
 

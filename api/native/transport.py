@@ -94,8 +94,8 @@ class NativeTransport:
         for connection in list(self._connections):
             connection.abort()
 
-    def holdings(self) -> Iterator[Holding]:
-        return filter(None, map(NativeConnection.holding, self._connections))
+    def holdings(self, *, in_kernel_too: bool) -> Iterator[Holding]:
+        return filter(None, (connection.holding(in_kernel_too=in_kernel_too) for connection in self._connections))
 
     def statistics(self) -> dict[str, int | float | str]:
         found: dict[str, int | float | str] = {

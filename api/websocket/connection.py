@@ -15,6 +15,7 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import cast
 
 import msgspec
@@ -35,10 +36,9 @@ from majula.errors import (
 from majula.gateway.accounts import Identity
 from majula.gateway.probes import session_status
 from majula.gateway.session import ConnectRequest, Session
-from majula.gateway.session_holdings import cut_off
 from majula.gateway.sweeps import Sweeps
 from majula.gateway.transport import GatewayContext
-from majula.inbound.layer import reset
+from majula.inbound.layer import count_unsent, reset
 from majula.inbound.meter import meter_of
 from majula.shedding import HOLDING_BYTES, Holding
 from majula.system.sockets import keep_alive, limit_silence
@@ -466,24 +466,26 @@ class WebSocketConnection(asyncio.Protocol):
 
     # --- memory ------------------------------------------------------------------------------------------------------------
 
-    def holding(self) -> Holding | None:
+    def holding(self, *, in_kernel_too: bool) -> Holding | None:
         """Return the unsent bytes and the incomplete message that this connection holds, unless they are small."""
-        unsent_bytes = self.unsent_bytes
+        if self._transport is None:
+            return None
+        unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too)
         held_bytes = unsent_bytes + self._reader.held_bytes
         if held_bytes < HOLDING_BYTES:
             return None
         progress = self._resumptions if unsent_bytes >= HOLDING_BYTES else self._reader.held_bytes
-        return Holding(self, held_bytes, unsent_bytes, progress, self._cut_off)
+        return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes))
 
-    def _cut_off(self, error: Overloaded, now: float) -> None:
+    def _cut_off(self, unsent_bytes: int, error: Overloaded, now: float) -> None:
         if self._session is not None:
-            cut_off(self._context.switch, self._context.wake, self._session, error, now)
+            self._context.session_holdings.cut_off(self._session, error, now)
         else:
             self._context.switch.load.shedding.connections += 1
             self._close(close_code(error), error.message)
         self._reader.discard()
         # The reason cannot overtake the bytes that the client has not read.
-        if self._transport is not None and self.unsent_bytes >= HOLDING_BYTES:
+        if self._transport is not None and unsent_bytes >= HOLDING_BYTES:
             reset(self._transport)
 
     # --- time --------------------------------------------------------------------------------------------------------------

@@ -1,11 +1,12 @@
 """The outboxes of a gateway as holders of memory, and the end of a session for lack of it; see `majula.shedding`.
 
-A session and its connection hold memory apart from each other. So the last frame of a session, which names the reason, reaches a
-client that reads again before its connection is ended too.
+A session and its connection hold memory apart from each other. The last frame of the session names the reason, but it cannot
+overtake the bytes that the client has not read. So a client that comes back is told again.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
@@ -17,22 +18,50 @@ from majula.shedding import HOLDING_BYTES, Holding
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
 
-
-def session_holdings(switch: Switch, wake: Callable[[], None]) -> Iterator[Holding]:
-    """Yield what the outboxes hold. `wake` schedules a flush."""
-    for session in switch.sessions.values():
-        outbox = session.outbox
-        held_bytes = outbox.bytes if outbox.overflow is None else outbox.statistics().bytes
-        if held_bytes >= HOLDING_BYTES and not session.is_needed:
-            yield Holding(session, held_bytes, 0, outbox.given, partial(cut_off, switch, wake, session))
+# The clients that are told when they come back.
+_REMEMBERED_CLIENTS = 4_096
 
 
-def cut_off(switch: Switch, wake: Callable[[], None], session: Session, error: Overloaded, now: float) -> None:
-    """End a session, and drop the frames that wait for it."""
-    if not session.is_open:
-        return
-    switch.load.shedding.connections += 1
-    session.withdraw_rights()  # Publications of the current round would follow the gap.
-    switch.egress.dropped_messages += session.outbox.discard()
-    switch.close(session, error, now)
-    wake()
+class SessionHoldings:
+    """The sessions of one gateway.
+
+    Args:
+        on_cut_off: gets each session that is ended, and the bytes that have waited for it. It must schedule a flush.
+    """
+
+    def __init__(self, switch: Switch, on_cut_off: Callable[[Session, int], None]) -> None:
+        self._switch = switch
+        self._on_cut_off = on_cut_off
+        self._secrets: OrderedDict[str, None] = OrderedDict()  # of the sessions that were ended, the oldest first
+
+    def holdings(self) -> Iterator[Holding]:
+        """Yield what the outboxes hold."""
+        for session in self._switch.sessions.values():
+            outbox = session.outbox
+            held_bytes = outbox.bytes if outbox.overflow is None else outbox.statistics().bytes
+            if held_bytes >= HOLDING_BYTES and not session.is_needed:
+                yield Holding(session, held_bytes, 0, outbox.given, partial(self.cut_off, session))
+
+    def cut_off(self, session: Session, error: Overloaded, now: float) -> None:
+        """End a session, unless it has ended already, and drop the frames that wait for it."""
+        if not session.is_open:
+            return
+        switch = self._switch
+        switch.load.shedding.connections += 1
+        self._on_cut_off(session, session.outbox.statistics().bytes)
+        session.withdraw_rights()  # Publications of the current round would follow the gap.
+        switch.egress.dropped_messages += session.outbox.discard()
+        switch.close(session, error, now)
+
+        if session.secret:
+            self._secrets[session.secret] = None
+            if len(self._secrets) > _REMEMBERED_CLIENTS:
+                self._secrets.popitem(last=False)
+
+    def tell_if_back(self, session: Session, now: float) -> None:
+        """Tell a new session why the former one of its client was ended, if that was for lack of memory."""
+        if session.secret not in self._secrets:
+            return
+        del self._secrets[session.secret]
+        reason = "the node was short of memory: it has ended this client's former connection, which had stalled"
+        self._switch.egress.refuse(session, 0, "SESSION", Overloaded(reason, reason="memory"), now)

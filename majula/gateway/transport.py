@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.session import Connection, ConnectRequest, Session
+from majula.gateway.session_holdings import SessionHoldings
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.turn_budget import Step
 from majula.shedding import Holding
@@ -23,6 +24,7 @@ class GatewayContext(Protocol):
     settings: GatewaySettings
     switch: Switch
     mapped_paths: MappedPaths
+    session_holdings: SessionHoldings
     node_id: str
 
     @property
@@ -90,8 +92,12 @@ class Transport(Protocol):
     async def stop(self) -> None:
         """Close all connections."""
 
-    def holdings(self) -> Iterable[Holding]:
-        """Return the connections that hold `HOLDING_BYTES` or more beside their outbox, and may be ended for lack of memory."""
+    def holdings(self, *, in_kernel_too: bool) -> Iterable[Holding]:
+        """Return the connections that hold `HOLDING_BYTES` or more beside their outbox, and may be ended for lack of memory.
+
+        Args:
+            in_kernel_too: the unsent bytes in the kernel count as held.
+        """
 
     def statistics(self) -> dict[str, int | float | str]:
         """The figures of this transport in `status`."""

@@ -7,7 +7,7 @@ import contextlib
 import socket
 from typing import Any, cast
 
-from majula.system.sockets import LINGER_RESET
+from majula.system.sockets import LINGER_RESET, unacknowledged_bytes
 
 
 class Layer(asyncio.Transport):
@@ -46,6 +46,15 @@ class Layer(asyncio.Transport):
 
     def abort(self) -> None:
         self._below.abort()
+
+
+def count_unsent(transport: asyncio.Transport, *, in_kernel_too: bool) -> int:
+    """Return the bytes that wait for the peer to read."""
+    unsent_bytes = transport.get_write_buffer_size()
+    if in_kernel_too and (connection := transport.get_extra_info("socket")) is not None:
+        with contextlib.suppress(OSError, ValueError):  # it was closed just now
+            unsent_bytes += unacknowledged_bytes(connection)
+    return unsent_bytes
 
 
 def reset(transport: asyncio.Transport) -> None:

@@ -114,8 +114,10 @@ def is_contained(root: Path = Path("/")) -> bool:
 
 
 def socket_counter(root: Path = Path("/")) -> Path | None:
-    """Return the file whose `sock` is the memory of this group's sockets, if the group has a limit. Only version 2 counts it."""
-    return _own_file(root, "memory.stat") if is_contained(root) else None
+    """Return the file whose `sock` is the memory of this group's sockets, if the group has a limit."""
+    if not is_contained(root):
+        return None  # The group may be that of other programs too, and the kernel bounds the sockets of a whole machine itself.
+    return _own_file(root, "memory.kmem.tcp.usage_in_bytes") or _own_file(root, "memory.stat")  # version 1, or version 2
 
 
 def kill_counter(root: Path = Path("/")) -> Path | None:
@@ -124,8 +126,8 @@ def kill_counter(root: Path = Path("/")) -> Path | None:
 
 
 def read_count(counter: Path | None, name: str) -> int:
-    """Return a figure of such a file, or 0 if there is none."""
-    found = counter and re.search(rf"^{name} ([0-9]+)", read_text(counter), re.MULTILINE)
+    """Return a figure of such a file, or 0 if there is none. The only figure of a file needs no name."""
+    found = counter and re.search(rf"^(?:{name} )?([0-9]+)$", read_text(counter), re.MULTILINE)
     return int(found[1]) if found else 0
 
 

@@ -44,9 +44,12 @@ class NodeMemory:
         return max(0, anonymous_bytes() - self._own_shared_bytes)
 
     def other_bytes(self) -> int:
-        """Return the part of the other processes, with the buffers of sockets where those count against the node's limit."""
-        total = sum(max(0, anonymous_bytes(pid) - shared_bytes) for pid, shared_bytes in self._others.items())
-        return total + read_count(self._socket_counter, "sock")
+        """Return the part of the other processes."""
+        return sum(max(0, anonymous_bytes(pid) - shared_bytes) for pid, shared_bytes in self._others.items())
+
+    def socket_bytes(self) -> int:
+        """Return the kernel's buffers of the node's sockets, if a control group with a limit counts them."""
+        return read_count(self._socket_counter, "sock")
 
 
 def _family(root: Path, first: int) -> list[int]:

@@ -98,6 +98,11 @@ EVENTS: Final[Mapping[str, EventType]] = {
             "agent": "its program (empty if it left while the router was away)",
         },
     ),
+    "client.shed": EventType(
+        "warning",
+        "The node is short of memory, and has ended the session of a client that had stalled.",
+        {"client_id": "the client", "gateway": "its gateway", "waiting_bytes": "bytes that have waited in its queue"},
+    ),
     "client.slow": EventType(
         "warning",
         "A client does not read its messages fast enough; from now on some are dropped.",

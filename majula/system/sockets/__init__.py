@@ -34,6 +34,7 @@ if sys.platform == "win32":
         read_now,
         set_buffer,
         unacknowledged_bytes,
+        unread_bytes,
         writer_of,
     )
     from majula.system.sockets.windows_local import (
@@ -81,6 +82,7 @@ else:
             set_buffer,
             tell_destinations,
             unacknowledged_bytes,
+            unread_bytes,
         )
     else:
         from majula.system.sockets.macos import (
@@ -98,6 +100,7 @@ else:
             set_buffer,
             tell_destinations,
             unacknowledged_bytes,
+            unread_bytes,
         )
 
 if sys.platform == "linux":
@@ -182,6 +185,7 @@ __all__ = [
     "tell_destinations",
     "uid_of",
     "unacknowledged_bytes",
+    "unread_bytes",
     "wake_for",
     "with_ttl",
     "writer_of",

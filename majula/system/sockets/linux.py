@@ -162,6 +162,11 @@ def unacknowledged_bytes(connection: Any) -> int:
     return int(struct.unpack("i", fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4)))[0])
 
 
+def unread_bytes(connection: Any) -> int:
+    """What the kernel has received for the next reads. Raises OSError."""
+    return int(struct.unpack("i", fcntl.ioctl(connection.fileno(), termios.FIONREAD, bytes(4)))[0])
+
+
 def tcp_progress(connection: Any) -> TcpProgress:
     """The kernel's figures of a connection. Raises OSError: the connection has ended, or this system does not tell."""
     info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)

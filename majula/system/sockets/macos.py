@@ -85,6 +85,11 @@ def is_shut(connection: Any) -> bool:
     return False
 
 
+def unread_bytes(connection: Any) -> int:
+    """Return 0: only the control groups of Linux count this memory as the node's."""
+    return 0
+
+
 def unacknowledged_bytes(connection: Any) -> int:
     return int(connection.getsockopt(socket.SOL_SOCKET, _SO_NWRITE))
 

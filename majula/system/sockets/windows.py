@@ -117,6 +117,11 @@ def is_shut(connection: Any) -> bool:
     return has_error(connection, has_written_all=False)
 
 
+def unread_bytes(connection: Any) -> int:
+    """Return 0: only the control groups of Linux count this memory as the node's."""
+    return 0
+
+
 def unacknowledged_bytes(connection: Any) -> int:
     """Return 0: Windows does not tell. RESET_DELAY_S makes up for that."""
     return 0
