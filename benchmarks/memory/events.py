@@ -64,7 +64,7 @@ class Event:
     async def store_values(self) -> None:
         async with self._connect() as client:
             for left in reversed(range(self._order.values)):
-                await client.publish(f"state.s{left}", {"value": left}, retain=True, ack=left % 100 == 0)
+                await client.publish(f"state.s{left}", f"{left:0100}", retain=True, ack=left % 100 == 0)
 
     async def uploads(self) -> None:
         body = msgspec.json.encode({"message": LARGE})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -15,7 +16,7 @@ from benchmarks import cgroup, node, tunnel
 from benchmarks.memory.events import Order
 from benchmarks.memory.healthy import Programs, is_admitted, paused_ssh
 from benchmarks.memory.limited import LimitedNode
-from benchmarks.memory.table import COPY, COPY_BYTES, MARGIN_MIB, RECOVERY_S, SCENES, VALUES, Outcome
+from benchmarks.memory.table import COPY, COPY_MB, MARGIN_MIB, RECOVERY_S, SCENES, VALUES, Outcome
 from benchmarks.scope import Scope, StartFailed, Worker, python
 
 _TUNNEL_SCENES = ("downloads", "source")
@@ -44,6 +45,7 @@ class Scene:
         elif name == "source":
             self._limited.link("n0", own=exposing, of_peer=listening)
         elif name == COPY:
+            _write_uncached(scope.directory / "large", round(COPY_MB * scale))
             (scope.directory / "share").mkdir()
             self._limited.link("n1", own="", of_peer=f"files: [{{path: '{scope.directory}/share', write: true}}]\n")
         self._clients = None if name == COPY else self._start_clients(scope, hold_s, source_port)
@@ -106,11 +108,9 @@ class Scene:
         return msgspec.json.decode(self._clients.next_line(_EVENT_S), type=dict[str, int])
 
     def _copy(self) -> dict[str, int]:
-        """Copy a sparse file to the peer and back. The node's cgroup pays for the page cache of both directions."""
-        size = round(COPY_BYTES * self._scale)
+        """Copy the file to the peer and back."""
         local = self._directory / "large"
-        with local.open("wb") as file:
-            file.truncate(size)
+        size = local.stat().st_size
         self._limited.run("cp", str(local), "n1:", timeout_s=_EVENT_S)
         local.unlink()
         self._limited.run("cp", "n1:large", str(local), timeout_s=_EVENT_S)
@@ -138,6 +138,16 @@ class Scene:
         outcome.status_answered += 1
         outcome.findings = sorted({*outcome.findings, *(finding.code for finding in status.findings)})
         outcome.restarts = max(outcome.restarts, sum(role.restarts for role in status.roles))
+
+
+def _write_uncached(path: Path, megabytes: int) -> None:
+    """Write a file without holes, which a copy would skip. It leaves the page cache, so the reader's cgroup pays for that."""
+    block = os.urandom(1_000_000)
+    with path.open("wb") as file:
+        file.writelines(block for _ in range(megabytes))
+        file.flush()
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 @contextlib.asynccontextmanager

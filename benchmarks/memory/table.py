@@ -13,7 +13,7 @@ RECOVERY_S = 30.0
 MARGIN_MIB = 100
 VALUES = 20_000
 COPY = "copy"
-COPY_BYTES = 2_000_000_000
+COPY_MB = 2_000
 
 
 class Script(NamedTuple):
@@ -24,7 +24,7 @@ class Script(NamedTuple):
 SCENES = {
     "uploads": Script(400, "HTTP uploads of 900 kB stall shortly before their end, and then end"),
     "pages": Script(300, "pages stop reading, and each is sent three messages of 900 kB"),
-    "dashboards": Script(180, f"slow dashboards subscribe to {VALUES:,} small retained values"),
+    "dashboards": Script(180, f"slow dashboards subscribe to {VALUES:,} retained values of 100 bytes"),
     "calls": Script(830, "HTTP calls of 900 kB come at once, and their provider answers slowly with as much"),
     "downloads": Script(1_000, "slow downloads pass a tunnel whose port is at the node"),
     "source": Script(1_000, "slow downloads pass a tunnel whose source is behind the node"),
