@@ -105,6 +105,7 @@ def record(*scenes):
         ([played(counted={"missing": 2})], "2 messages are missing"),
         ([played(counted={"surplus": 2})], "2 messages are surplus"),
         ([played(deaths=["gateway"])], "a role has died: gateway"),
+        ([played(shed=2)], "2 connections or requests were shed"),
         ([played(failure="not finished")], "not finished"),
         ([played(health_s=1.1)], "took 1.10 s"),
         ([played(health_failures=2)], "2 health checks have failed"),
