@@ -3,7 +3,7 @@
     8/10 of the mark    large new bodies are refused
     9/10                also those under way; connections that hold memory are ended after a stall of 2 s, the longest first
     the mark            they are ended after 1/4 s
-    11/10               also those that move; if that is not enough for a second, new clients are refused
+    11/10               they are ended after 1/20 s; if that is not enough for a second, new clients are refused
 
 The memory is measured, for all processes of the node together. Each role applies these steps to its own connections. So the
 roles need not agree on an order: the longest stalled connections of all of them go at an earlier step than the others.
@@ -23,13 +23,16 @@ LARGE_BODY_BYTES: Final = 64 << 10
 HOLDING_BYTES: Final = 32 << 10
 """A connection that holds less is never ended for memory. It would free little more than a new one takes."""
 
+LONGEST_PATIENCE_S: Final = 2.0
+
 # Shares of the mark.
 WATCHING: Final = 0.5
 SHORT: Final = 0.8
 _ENDING = 0.9
 _EXHAUSTED = 1.1
-_SPARED = 1 / 16
-_PATIENCES_S = ((_EXHAUSTED, 0.0), (1.0, 0.25), (_ENDING, 2.0))
+_SPARED_HOLDINGS = 1 / 16
+_SPARED_BODIES = 1 / 64
+_PATIENCES_S = ((_EXHAUSTED, 0.05), (1.0, 0.25), (_ENDING, LONGEST_PATIENCE_S))
 
 # A peak can be over before anybody reads the status. The finding stays this long, which also keeps it from flapping.
 _FINDING_S = 10.0
@@ -49,6 +52,8 @@ class Holding(NamedTuple):
     """A number that changes with any other progress of the peer."""
     cut_off: Callable[[Overloaded, float], None]
     """Ends it at this time, and tells the peer the reason where that is possible."""
+    patience_s: float = 0.0
+    """It may stall for so long, however short memory is."""
 
 
 class _Stall(NamedTuple):
@@ -93,7 +98,7 @@ class Shedding:
         """
         if not self.mark_bytes:
             return
-        if not is_new and self.body_bytes <= self.mark_bytes * _SPARED:
+        if not is_new and self.body_bytes <= self.mark_bytes * _SPARED_BODIES:
             return  # Bodies that came together grow together. Without this, all of them would be refused.
         share = SHORT if is_new else _ENDING
         self.measure(share)
@@ -104,29 +109,37 @@ class Shedding:
 
     def shed(self, holdings: Iterable[Holding], now: float) -> int:
         """Note which holdings have stalled, and end as many as the last measurement asks for. Return the bytes they held."""
-        stalled = self._rank(holdings, now)
-        sizes = sorted(holding.held_bytes for _, holding in stalled)
-        self._held_bytes = sum(sizes)
-        patience_s = next((patience_s for share, patience_s in _PATIENCES_S if self.is_above(share)), inf)
-
-        # If connections hold little, the memory is elsewhere. Their end would not cure that, and would hit the healthy ones.
-        excess_bytes = min(self.used_bytes - self.mark_bytes * SHORT, self._held_bytes - self.mark_bytes * _SPARED)
-        freed_bytes = 0
-        for stalled_s, holding in stalled:
-            if freed_bytes >= excess_bytes or stalled_s < patience_s:
-                break
-            if 2 * holding.held_bytes < sizes[(len(sizes) - 1) // 2]:
-                continue  # It holds less than half the median. It may have paused for long, but it is not the cause.
+        ranked = self._rank(holdings, now)
+        self._held_bytes = sum(holding.held_bytes for _, holding in ranked)
+        chosen = self._choose(ranked)
+        for holding in chosen:
             holding.cut_off(_shortage("it has ended this connection, which had stalled"), now)
-            freed_bytes += holding.held_bytes
             self._shed_at = now
 
-        if not self.is_above(_EXHAUSTED):
-            self._far_above_at = inf
-        else:
+        if self.is_above(_EXHAUSTED):
             self._far_above_at = min(self._far_above_at, now)
+        else:
+            self._far_above_at = inf
         self.is_exhausted = now - self._far_above_at >= _EXHAUSTED_S or (self.is_exhausted and self.is_above(1.0))
-        return freed_bytes
+        return sum(holding.held_bytes for holding in chosen)
+
+    def _choose(self, ranked: list[tuple[float, Holding]]) -> list[Holding]:
+        """Return the first holdings of the ranking whose end brings the node back to where it takes large bodies."""
+        patience_s = next((patience_s for share, patience_s in _PATIENCES_S if self.is_above(share)), inf)
+        stalled = [holding for stalled_s, holding in ranked if stalled_s >= max(patience_s, holding.patience_s)]
+        sizes = sorted(holding.held_bytes for holding in stalled)
+
+        # If the stalled ones hold little, the memory is elsewhere. Their end would not cure that, and might hit a healthy one.
+        excess_bytes = min(self.used_bytes - self.mark_bytes * SHORT, sum(sizes) - self.mark_bytes * _SPARED_HOLDINGS)
+        chosen = []
+        for holding in stalled:
+            if excess_bytes <= 0:
+                break
+            # One with less than half the median may have paused for long, but it is not the cause.
+            if 2 * holding.held_bytes >= sizes[(len(sizes) - 1) // 2]:
+                chosen.append(holding)
+                excess_bytes -= holding.held_bytes
+        return chosen
 
     def _rank(self, holdings: Iterable[Holding], now: float) -> list[tuple[float, Holding]]:
         """Return the holdings with the seconds for which each has stalled, the longest first and then the largest."""

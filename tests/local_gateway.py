@@ -17,6 +17,7 @@ from majula.api.http import HttpTransport
 from majula.errors import Conflict
 from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.session import Connection, ConnectRequest, Session
+from majula.gateway.session_holdings import SessionHoldings
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.gateway.switch import Switch
 
@@ -68,6 +69,7 @@ class LocalGateway:
             random=Random(7),
             now=self.loop.time(),
         )
+        self.session_holdings = SessionHoldings(self.switch, lambda session, waiting_bytes: self.wake())
 
     async def admit(self, connection: Connection, request: ConnectRequest) -> Session:
         """As the gateway actor does it, with this switch as the only judge."""

@@ -290,7 +290,7 @@ class NativeConnection(asyncio.Protocol):
         if held_bytes < HOLDING_BYTES or self._session is None or self._session.is_needed:
             return None
         progress = self._resumptions if unsent_bytes >= HOLDING_BYTES else self._reader.held_bytes
-        return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes))
+        return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes), self._session.patience_s)
 
     # --- inside
 

@@ -475,7 +475,8 @@ class WebSocketConnection(asyncio.Protocol):
         if held_bytes < HOLDING_BYTES:
             return None
         progress = self._resumptions if unsent_bytes >= HOLDING_BYTES else self._reader.held_bytes
-        return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes))
+        patience_s = self._session.patience_s if self._session is not None else 0.0
+        return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes), patience_s)
 
     def _cut_off(self, unsent_bytes: int, error: Overloaded, now: float) -> None:
         if self._session is not None:

@@ -17,6 +17,7 @@ from majula.gateway.rates import UNMETERED, Meter
 from majula.gateway.rpc.plans import CallPlan
 from majula.gateway.settings import GatewayLimits
 from majula.rates import Bucket
+from majula.shedding import LONGEST_PATIENCE_S
 from majula.wire.headers import Register
 
 SubscriptionKey = tuple[str, bool, str]
@@ -226,6 +227,11 @@ class Session:
         """Refuse the frames of a session that waits to be closed, and leave it out of the rounds of `fanout`."""
         self.set_identity(replace(self.identity, grants=_NO_GRANTS))
         self.cursor = _AFTER_ALL_ROUNDS
+
+    @property
+    def patience_s(self) -> float:
+        """Seconds for which it may stall when memory is short. A provider does not read while it works, and others need it."""
+        return LONGEST_PATIENCE_S if self.functions else 0.0
 
     def take_backpressure(self) -> Backpressure | None:
         """Return what the transport must wait for before it reads on, and forget it."""

@@ -35,12 +35,11 @@ class SessionHoldings:
         self._secrets: OrderedDict[str, None] = OrderedDict()  # of the sessions that were ended, the oldest first
 
     def holdings(self) -> Iterator[Holding]:
-        """Yield what the outboxes hold."""
+        """Yield what the outboxes hold. Their overflows do not count, because those have a common budget."""
         for session in self._switch.sessions.values():
             outbox = session.outbox
-            held_bytes = outbox.bytes if outbox.overflow is None else outbox.statistics().bytes
-            if held_bytes >= HOLDING_BYTES and not session.is_needed:
-                yield Holding(session, held_bytes, 0, outbox.given, partial(self.cut_off, session))
+            if outbox.bytes >= HOLDING_BYTES and not session.is_needed:
+                yield Holding(session, outbox.bytes, 0, outbox.given, partial(self.cut_off, session), session.patience_s)
 
     def cut_off(self, session: Session, error: Overloaded, now: float) -> None:
         """End a session, unless it has ended already, and drop the frames that wait for it."""
