@@ -76,10 +76,8 @@ class Shedding:
         """Whether the kernel's buffers of sockets are a considerable part of `used_bytes`, so that holdings include them."""
         self.is_exhausted = False
         """Whether the node is far above its mark although it sheds. That lasts until it is below the mark."""
-        self.connections = 0
-        """The connections that were ended. Their owners count them, because a session and its connection are one."""
-        self.requests = 0
-        """The requests that were refused or ended."""
+        self.connections = self.sessions = self.requests = 0
+        """What was ended or refused. The owner of a holding counts it, because only that knows what it is."""
         self.body_bytes = 0
         """What has arrived of the large bodies under way. Their readers count it."""
         self._held_bytes = 0

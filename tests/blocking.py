@@ -30,7 +30,8 @@ _TESTS = str(Path(__file__).parent)
 
 ARGUED = {
     "system/process/linux.py:resident_bytes": "a file of /proc is answered from the kernel's memory",
-    "system/memory.py:_text": "the same",
+    "system/process/linux.py:anonymous_bytes": "the same",
+    "system/memory.py:read_text": "the same",
     "system/scheduler.py:_read": "the same",
     "actorsystem/forked/forking.py:children_of": "the same",
     "runner/forked_tree.py:_is_stopped": "the same",

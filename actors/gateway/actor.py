@@ -48,7 +48,7 @@ from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.proxy.entries import MAPPINGS
 from majula.raft.groups import GROUPS
-from majula.rates import EventThrottle
+from majula.rates import Bucket, EventThrottle
 from majula.routing.forwarding import FORWARDING
 from majula.routing.presence import PRESENCE
 from majula.routing.readers import READERS, READING, Readers
@@ -70,6 +70,8 @@ _TABLES_TIMEOUT_S = 1.0
 _EVENT_ROUTES_TIMEOUT_S = 5.0
 # Bytes of frames in one batch for another gateway or a link.
 _BATCH_BYTES = 1 << 20
+# So many clients that are ended for lack of memory are named at once, and then one a second. More would crowd out other log lines.
+_CUT_OFF_EVENTS = 20
 
 
 class GatewayActor(MajulaActor):
@@ -178,6 +180,7 @@ class GatewayActor(MajulaActor):
         self._bad_batches = 0  # batches with an invalid frame
         self._stray_batches = 0  # batches from an actor that is neither a gateway nor a link
         self._refusal_throttle = EventThrottle()
+        self._cut_off_events = Bucket(1.0, _CUT_OFF_EVENTS)
 
     def _hold_tables(self) -> None:
         """Ask for copies of the control actors' tables. `_apply_table_change` receives their changes."""
@@ -479,7 +482,8 @@ class GatewayActor(MajulaActor):
             yield from transport.holdings(in_kernel_too=self.switch.load.shedding.counts_kernel)
 
     def _report_cut_off(self, session: Session, waiting_bytes: int) -> None:
-        self.event("client.shed", client_id=session.client_id, gateway=self.role, waiting_bytes=waiting_bytes)
+        if self._cut_off_events.try_take(self.loop.time()):
+            self.event("client.shed", client_id=session.client_id, gateway=self.role, waiting_bytes=waiting_bytes)
         self.wake()
 
     def _connections(self) -> int:

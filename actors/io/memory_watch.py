@@ -130,7 +130,7 @@ class MemoryWatch:
             shedding.counts_kernel = socket_bytes > shedding.mark_bytes * _SOCKETS_SHARE
             self._other_bytes = self._memory.other_bytes() + socket_bytes
             self._others_at = now + max(1.0, self._pause_s())
-        self._collect_after_ends(now)
+        self.collect_after_ends(now)
         self._measure(SHORT)
 
         freed_bytes = shedding.shed(self._holdings() if shedding.is_above(WATCHING) else (), now)
@@ -139,7 +139,7 @@ class MemoryWatch:
             self._actor.event("memory.shed", **figures, repeated=occurrences - 1)
             self._actor.findings_changed()
 
-    def _collect_after_ends(self, now: float) -> None:
+    def collect_after_ends(self, now: float) -> None:
         """Collect what ended connections have left in cycles.
 
         A collection takes longer the more connections there are. So it waits until half of them have gone and no more are going,

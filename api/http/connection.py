@@ -482,10 +482,7 @@ class HttpConnection(asyncio.Protocol):
 
     def _cut_off_response(self, error: Overloaded, now: float) -> None:
         """End a connection whose client does not read. No reason can follow a response that has begun."""
-        if self.stream is None or not self.stream.is_over:  # else its session was counted
-            self._owner.context.switch.load.shedding.connections += 1
-        if self.stream is not None:
-            self.stream.finish()
+        self._owner.context.switch.load.shedding.connections += 1
         if self._transport is not None:
             reset(self._transport)
 

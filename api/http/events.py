@@ -122,7 +122,6 @@ class EventStream:
         if self._session is not None:
             self._context.switch.connection_lost(self._session, self._context.loop.time())
             self._context.wake()
-            self._session = None  # In a cycle with this stream, its outbox would wait for the garbage collector.
 
     def flush(self) -> None:
         if self._session is not None:

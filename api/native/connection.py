@@ -159,7 +159,8 @@ class NativeConnection(asyncio.Protocol):
         if self._session is not None:
             self._switch.connection_lost(self._session, self._loop.time())
             self._context.wake()
-            self._session = None  # In a cycle with this connection, its outbox would wait for the garbage collector.
+            self._session = None  # A cycle with it would wait for the garbage collector.
+        self._reader = FrameReader(limit_bytes=0)  # This frees an incomplete frame.
 
     def pause_writing(self) -> None:
         self._is_paused = True
@@ -295,6 +296,7 @@ class NativeConnection(asyncio.Protocol):
     # --- inside
 
     def _cut_off(self, unsent_bytes: int, error: Overloaded, now: float) -> None:
+        self._switch.load.shedding.connections += 1
         if self._session is not None:
             self._context.session_holdings.cut_off(self._session, error, now)
         # The reason cannot overtake the bytes that the client has not read.

@@ -188,7 +188,8 @@ class WebSocketConnection(asyncio.Protocol):
         if self._session is not None:
             self._context.switch.connection_lost(self._session, self._now())
             self._context.wake()
-            self._session = None  # In a cycle with this connection, its outbox would wait for the garbage collector.
+            self._session = None  # A cycle with it would wait for the garbage collector.
+        self._reader.discard()
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -479,10 +480,10 @@ class WebSocketConnection(asyncio.Protocol):
         return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes), patience_s)
 
     def _cut_off(self, unsent_bytes: int, error: Overloaded, now: float) -> None:
+        self._context.switch.load.shedding.connections += 1
         if self._session is not None:
             self._context.session_holdings.cut_off(self._session, error, now)
         else:
-            self._context.switch.load.shedding.connections += 1
             self._close(close_code(error), error.message)
         self._reader.discard()
         # The reason cannot overtake the bytes that the client has not read.

@@ -124,9 +124,10 @@ majula_servers:
 ##   clients and requests with status 503. With 0, there is no limit. Type: milliseconds, or duration with a
 ##   unit, 0 to 60000.
 #  loop_lag_ms: 1000
-##   Maximum memory use of a gateway's process. Above it, or above three quarters of the container's limit, the
-##   gateway refuses new clients and requests with status 503. With 0, it never refuses them because of memory.
-##   Type: size, 0 to 1024 GiB. Default: 2 GiB; less on a machine with at most 2 GiB of memory.
+##   The default is the mark below which the whole node keeps its memory. Any other value is also the maximum for
+##   a gateway's process, above which it refuses new clients and requests with status 503. A higher value raises
+##   the mark, up to three quarters of a container's limit. With 0, nothing is refused or ended because of
+##   memory. Type: size, 0 to 1024 GiB. Default: three quarters of the memory.
 #  memory_bytes: 2 GiB
 ##   Limits of the queue to a client that reads slowly.
 #  slow_consumer:

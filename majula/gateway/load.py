@@ -87,5 +87,6 @@ class Load:
             "memory_bytes": self._memory_bytes,
             "refused_by_load_total": self._refused,
             "shed_requests_total": self.shedding.requests,
+            "shed_sessions_total": self.shedding.sessions,
             **self.shedding.statistics(),
         }

@@ -46,7 +46,7 @@ class SessionHoldings:
         if not session.is_open:
             return
         switch = self._switch
-        switch.load.shedding.connections += 1
+        switch.load.shedding.sessions += 1
         self._on_cut_off(session, session.outbox.statistics().bytes)
         session.withdraw_rights()  # Publications of the current round would follow the gap.
         switch.egress.dropped_messages += session.outbox.discard()

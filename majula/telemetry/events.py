@@ -100,7 +100,7 @@ EVENTS: Final[Mapping[str, EventType]] = {
     ),
     "client.shed": EventType(
         "warning",
-        "The node is short of memory, and has ended the session of a client that had stalled.",
+        "The node is short of memory, and has ended the session of a stalled client. Of a crowd, the first 20 are named.",
         {"client_id": "the client", "gateway": "its gateway", "waiting_bytes": "bytes that have waited in its queue"},
     ),
     "client.slow": EventType(

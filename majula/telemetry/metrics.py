@@ -274,6 +274,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "loop_lag_ms": Metric("Delay of the gateway's event loop at the last measurement, in milliseconds."),
         "memory_bytes": Metric("Resident memory of the gateway, measured by itself."),
         **_SHEDDING,
+        "shed_sessions_total": _count("Sessions that were ended for lack of memory. Most count with their connection too."),
         "shed_requests_total": _count("Requests with a large body that were refused or ended for lack of memory."),
         "private_expired_total": _count("Private messages that were not delivered in time."),
         "private_flows": Metric("Flows of private messages from clients of this gateway."),

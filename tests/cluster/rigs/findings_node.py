@@ -5,10 +5,11 @@ import os
 import shutil
 import sys
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import force_setattr
 
-from majula import findings
+from majula import findings, shedding
 from majula.actors.identity import renewal
 from majula.actors.proxy import actor as proxy
 from majula.actors.proxy import reconciler
@@ -24,10 +25,11 @@ from majula.gateway.rpc import outliers
 from majula.link import dialing, heartbeat
 from majula.rates import FailureStreak
 from majula.routing import duplicates, majorities
-from majula.runner import machine_watch, next_start, plan
+from majula.runner import machine_checks, machine_watch, next_start, plan
 from majula.runner.__main__ import main
 from majula.store import attendance, health, tables
 from majula.supervision import PingSettings, SupervisorSettings
+from majula.system import memory
 from majula.topics.retained_order import HERE
 from majula.transfer import writing
 from majula.wire.mesh import Beat
@@ -61,6 +63,10 @@ if __name__ == "__main__":
     force_setattr(SupervisorSettings(children=()).budget, "retry_s", 2.0)  # all supervisors share this default
     replace(telemetry, TICK_S=0.25)
     replace(machine_watch, _TICK_S=0.25, _PAUSE_FACTOR=10, _FILES_PAUSE_S=0.0, _INSTALLATION_PAUSE_S=0.0, _STALLED_S=2.0)
+    replace(shedding, _FINDING_S=1.0)
+    if counter := os.environ.get("KILL_COUNTER"):  # a control group needs rights that the tests may lack
+        replace(memory, kill_counter=lambda root: Path(counter))
+        replace(machine_checks, _KILL_FINDING_S=1.0)
     replace(next_start, _SETTLED_S=0.5)
     replace(renewal, _CLOCK_S=0.5)
     replace(dialing, MOST_S=0.5)

@@ -1,6 +1,7 @@
 """Scenes of the tree of roles, the machine and the configuration. See `findings_rig`."""
 
 import asyncio
+import itertools
 import os
 import re
 import secrets
@@ -143,6 +144,54 @@ async def memory_is_above_its_limit(stage):
     yield
     await until_passes(is_logged)
     await client.change_config({"limits": {"memory_bytes": "2 GiB"}})
+
+
+SMALL_MACHINE = {"MAJULA_MEMORY_MIB": "200"}
+
+
+@scene(Expected(findings.MEMORY_SHORT, "gateway", "refuses large bodies or ends stalled connections for lack of memory"))
+async def uploads_fill_the_memory(stage):
+    async def upload():
+        _, writer = await asyncio.open_connection("127.0.0.1", node.ports[0])
+        stage.callback(writer.transport.abort)
+        writers.append(writer)
+        writer.write(request("POST", "/majula/v1/topics/t/messages", body=bytes(900_000))[:-1])
+
+    node, writers = await stage.start(stage.node(processes="single", environment=SMALL_MACHINE)), []
+    yield
+    for _ in range(120):
+        await upload()
+    uploading = stage.keep_doing(upload)
+    yield
+    uploading.cancel()
+    for writer in writers:
+        writer.transport.abort()
+
+
+@scene(Expected(findings.MEMORY_FILLED, "runner", "Raft groups take about 0 MiB and retained values "))
+async def retained_values_fill_the_memory(stage):
+    node = await stage.start(stage.node(processes="single", environment=SMALL_MACHINE))
+    client = await node.connect()
+    yield
+    for number in range(45):
+        await client.publish(f"maps.{number}", bytes(900_000), retain=True, ack=True)
+    yield
+    for number in range(45):
+        await client.publish(f"maps.{number}", b"", retain=True, ack=True)
+
+
+@scene(Expected(findings.MEMORY_KILLED, "runner", "processes of the node's control group for lack of memory"))
+async def kernel_kills_for_lack_of_memory(stage):
+    async def kill():
+        (stage.folder / "new").write_text(f"oom 1\noom_kill {next(kills)}\n")
+        (stage.folder / "new").replace(counter)
+
+    counter, kills = stage.folder / "memory.events", itertools.count(2)
+    await stage.start(stage.node(processes="single", environment={"KILL_COUNTER": str(counter)}))
+    yield
+    killing = stage.keep_doing(kill)
+    yield
+    killing.cancel()
 
 
 @scene(Expected(findings.ROLE_SILENT, "topic_manager", "topic_manager does not answer"))

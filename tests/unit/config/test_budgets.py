@@ -33,7 +33,12 @@ def test_defaults_shrink_on_a_small_machine(files: Files, text: str) -> None:
 def test_ample_memory_keeps_the_defaults_of_the_schema(files: Files, monkeypatch) -> None:
     monkeypatch.setenv(VARIABLE, "2049")
     config, usual = files.load("{}").config, NodeConfig()
-    assert (config.tunnel, config.proxy, config.limits) == (usual.tunnel, usual.proxy, Limits())
+    assert (config.tunnel, config.proxy, config.limits) == (usual.tunnel, usual.proxy, Limits(memory_bytes=1_536 * MIB))
+
+
+def test_mark_follows_a_large_machine_too(files: Files, monkeypatch) -> None:
+    monkeypatch.setenv(VARIABLE, "16384")
+    assert files.load("{}").config.limits.memory_bytes == 12 * GIB
 
 
 def test_given_values_stay_even_if_they_are_the_usual_defaults(files: Files) -> None:

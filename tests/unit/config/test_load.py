@@ -14,6 +14,7 @@ from majula.config.derive import settings_of
 from majula.config.document import MAX_BYTES
 from majula.config.schema.node import Tls
 from majula.errors import ConfigError
+from majula.system.memory import usual_mark_bytes
 from tests.unit.config.files import Files
 
 MIB = 1 << 20
@@ -198,7 +199,7 @@ def test_default_limits_are_the_documented_ones(files: Files) -> None:
         node_messages_per_s=0.0,
         node_bytes_per_s=0,
         loop_lag_ms=1_000.0,
-        memory_bytes=2_048 * MIB,
+        memory_bytes=usual_mark_bytes(),
         slow_consumer=SlowConsumer(limit_bytes=4 * MIB, limit_messages=65_536, age_s=10.0, policy="drop_newest", stalled_s=60.0),
     )
 

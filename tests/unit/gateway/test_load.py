@@ -7,6 +7,7 @@ import pytest
 from majula.errors import Overloaded
 from majula.gateway.load import Load
 from majula.gateway.settings import GatewayLimits
+from majula.system.memory import usual_mark_bytes
 
 MIB = 1 << 20
 
@@ -36,12 +37,20 @@ def test_gateway_that_holds_too_much_takes_nobody() -> None:
         found.check()
 
 
-@pytest.mark.parametrize(("container_mib", "memory_mib", "reason"), [(64, 47, ""), (64, 49, "memory"), (1_000, 99, "")])
-def test_memory_of_the_container_limits_the_gateway_where_it_is_less(container_mib: int, memory_mib: int, reason: str) -> None:
+def test_default_limit_is_the_mark_of_the_node_and_refuses_no_client_by_itself() -> None:
+    found = Load(GatewayLimits(memory_bytes=usual_mark_bytes()))
+    found.measured(lag_s=0, memory_bytes=usual_mark_bytes() + MIB)
+    assert found.reason == ""
+
+
+def test_exhausted_node_takes_only_its_owner() -> None:
     found = load()
-    found.container_bytes = container_mib * MIB
-    found.measured(lag_s=0, memory_bytes=memory_mib * MIB)
-    assert found.reason == reason
+    found.shedding.is_exhausted = True
+    found.measured(lag_s=0, memory_bytes=0)
+    with pytest.raises(Overloaded):
+        found.check()
+    found.check("command")
+    assert "the node is far above its mark" in next(found.findings("gateway:1")).text
 
 
 def test_it_takes_clients_again_clearly_below_the_mark_only() -> None:
@@ -59,7 +68,6 @@ def test_change_of_the_verdict_is_told_once() -> None:
 
 def test_without_marks_nothing_is_too_much() -> None:
     found = Load(GatewayLimits(loop_lag_ms=0, memory_bytes=0))
-    found.container_bytes = MIB
     for _ in range(8):
         found.measured(lag_s=60, memory_bytes=1 << 50)
     found.check()
