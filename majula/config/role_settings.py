@@ -167,7 +167,7 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             hosts=entry.hosts,
             origins=entry.origins,
             gateways=names,
-            limits=_limits(entry, len(names)),
+            limits=_limits(config, entry),
             version=start.version,
             auth=entry.auth,
             token_issuers=issuers_of(config) if entry.auth == "token" else (),
@@ -353,8 +353,10 @@ def gateway_role(entry: Gateway) -> Role:
     return f"{roles.GATEWAYS}{entry.port}"
 
 
-def _limits(entry: Gateway, gateways: int) -> GatewayLimits:
+def _limits(config: NodeConfig, entry: Gateway) -> GatewayLimits:
     given, slow = entry.limits, entry.limits.slow_consumer
+    gateways = len(config.majula_servers)
+    other_queues = [other.limits.slow_consumer for other in config.majula_servers if other is not entry]
     return GatewayLimits(
         message_bytes=given.message_bytes,
         subscriptions=given.subscriptions_per_client,
@@ -369,6 +371,8 @@ def _limits(entry: Gateway, gateways: int) -> GatewayLimits:
         queue_bytes=slow.limit_bytes,
         queue_messages=slow.limit_messages,
         queue_age_s=slow.age_s,
+        other_queue_bytes=tuple(queue.limit_bytes for queue in other_queues),
+        other_queue_messages=tuple(queue.limit_messages for queue in other_queues),
         slow_policy=slow.policy,
         silent_s=slow.stalled_s,
         messages_per_s=given.messages_per_s,

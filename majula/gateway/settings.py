@@ -45,6 +45,9 @@ class GatewayLimits(msgspec.Struct):
     """Most bytes in the queue of one client. `queue_messages` and `queue_age_s` limit the same queue."""
     queue_messages: int = 65_536
     queue_age_s: float = 10.0
+    other_queue_bytes: tuple[int, ...] = ()
+    """`queue_bytes` of the node's other gateways. With `other_queue_messages`, it limits the pace of a catch-up."""
+    other_queue_messages: tuple[int, ...] = ()
     slow_policy: str = "drop_newest"
     """`drop_newest`: drop, count and report by SLOW. `disconnect`: disconnect the client at the first message without room."""
     silent_s: float = 60.0

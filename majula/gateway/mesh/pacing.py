@@ -1,7 +1,8 @@
-"""Spreads the publications that were held up between nodes over a few seconds.
+"""Spreads the publications that were held up between nodes over some seconds.
 
 The publications of two minutes cross a link in a moment. Delivered as fast, they would overflow the queue of a subscriber that
-easily keeps up with their usual rate. The pace does not depend on any subscriber, so that a slow one delays no other.
+easily keeps up with their usual rate. The pace follows the size of the queues at this node. It does not depend on what any
+subscriber reads, so that a slow one delays no other.
 """
 
 from __future__ import annotations
@@ -9,86 +10,154 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from math import inf
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from majula.errors import ProtocolError
+from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import count_run, find_frames
 
 S = TypeVar("S")
 """The type of the senders."""
 
 BURST_BYTES: Final = 1 << 20
-"""So many bytes may be delivered at once. That is a quarter of a subscriber's queue."""
+"""At most so many bytes are delivered at once. That is a quarter of a subscriber's usual queue."""
 BYTES_PER_S: Final = 2 << 20
-"""The pace. It is eight times the highest rate at which a sender can keep the publications of two minutes."""
+"""The highest pace. It is eight times the highest rate at which a sender can keep the publications of two minutes."""
+MIN_BYTES_PER_S: Final = 256 << 10
+"""The lowest pace. New publications wait behind a backlog, and the largest one takes about a minute at this pace."""
+# A burst takes this part of a queue. The rest is for other publishers, and for a subscriber that pauses.
+_QUEUE_PART: Final = 4
 # The time between two deliveries from a backlog.
 _STEP_S: Final = 0.02
 # The memory of a waiting body beside its bytes.
 _ENTRY_BYTES: Final = 128
-# A subscriber's queue holds 4 MiB or 65,536 messages, so a smaller message takes as much of it as one of this size.
+# A subscriber needs time for each message, so a smaller one counts as one of this size.
 _MIN_MESSAGE_BYTES: Final = 64
 
 
+class _Pace(NamedTuple):
+    """How much may be delivered at once, and in a second."""
+
+    burst_bytes: int
+    burst_messages: int
+    bytes_per_s: int
+
+
+class _Piece(NamedTuple):
+    """Whole frames of one body. Their weight counts against the pace and the limit."""
+
+    frames: bytes
+    weight: int
+    messages: int
+
+
 class Pacer(Generic[S]):
-    """A token bucket for the bodies of FORWARDs that are in order, and wait for their delivery.
+    """Token buckets for the bodies of FORWARDs that are in order, and wait for their delivery. All senders share them.
+
+    Args:
+        limits: the limits that the parts of the switch share.
 
     Attributes:
-        backlogs: each sender's bodies with their weights. The senders are served round-robin.
-        bytes: the weight of all waiting bodies.
+        backlogs: the pieces of each sender's bodies. The senders are served round-robin.
+        bytes: the weight of all waiting pieces.
         due_at: when to call `take_due`.
     """
 
-    def __init__(self) -> None:
-        self.backlogs: dict[S, deque[tuple[bytes, int]]] = {}
+    def __init__(self, limits: GatewayLimits) -> None:
+        self.backlogs: dict[S, deque[_Piece]] = {}
         self.bytes = 0
         self.due_at = inf
+        self._limits = limits
         self._credit_bytes = 0.0
+        self._credit_messages = 0.0
         self._credited_at = -inf
 
     def add(self, sender: S, body: bytes) -> None:
         """Put a body at the end of its sender's backlog."""
-        weight = _weigh(body)
         backlog = self.backlogs.setdefault(sender, deque())
-        backlog.append((body, weight))
-        self.bytes += weight
+        for piece in _cut(body, _pace_for(self._limits)):
+            backlog.append(piece)
+            self.bytes += piece.weight
 
     def credit(self, body: bytes) -> None:
         """Speed up by the size of a new publication. Otherwise, the backlog of a fast sender would never end."""
-        self._credit_bytes += _weigh(body)
+        piece = _weigh(body)
+        self._credit_bytes += piece.weight
+        self._credit_messages += piece.messages
 
     def take_due(self, limit_bytes: int, now: float) -> Iterator[tuple[S, bytes]]:
-        """Yield the bodies that the pace allows now, and further ones while more than `limit_bytes` wait."""
-        earned_bytes = (now - self._credited_at) * BYTES_PER_S
-        self._credit_bytes = min(self._credit_bytes + earned_bytes, BURST_BYTES)
+        """Yield the frames that the pace allows now, and further ones while more than `limit_bytes` wait."""
+        pace = _pace_for(self._limits)
+        elapsed_s = now - self._credited_at
         self._credited_at = now
+        self._credit_bytes = min(self._credit_bytes + elapsed_s * pace.bytes_per_s, pace.burst_bytes)
+        # Each step may bring a whole burst of messages. A slower pace would take hours with a queue for few of them.
+        self._credit_messages = min(self._credit_messages + elapsed_s / _STEP_S * pace.burst_messages, pace.burst_messages)
 
-        while self.backlogs and (self._credit_bytes > 0 or self.bytes > limit_bytes):
-            sender = next(iter(self.backlogs))
-            backlog = self.backlogs.pop(sender)
-            body, weight = backlog.popleft()
+        while self.backlogs:
+            sender, backlog = next(iter(self.backlogs.items()))
+            if self.bytes <= limit_bytes and not self._has_credit_for(backlog[0], pace):
+                break
+            piece = backlog.popleft()
+            del self.backlogs[sender]
             if backlog:
                 self.backlogs[sender] = backlog  # The sender goes behind all others.
-            self.bytes -= weight
-            # The debt is bounded. Otherwise a long pause would follow a huge message, or the bodies that were beyond the limit.
-            self._credit_bytes = max(self._credit_bytes - weight, -BURST_BYTES)
-            yield sender, body
+            self.bytes -= piece.weight
+            # The debt is bounded. Otherwise a long pause would follow a huge message, or the pieces that were beyond the limit.
+            self._credit_bytes = max(self._credit_bytes - piece.weight, -BURST_BYTES)
+            self._credit_messages = max(self._credit_messages - piece.messages, 0)
+            yield sender, piece.frames
 
         self.due_at = inf
         if self.backlogs:
             self.due_at = now + _STEP_S
 
+    def _has_credit_for(self, piece: _Piece, pace: _Pace) -> bool:
+        # A frame that is larger than a burst waits for full buckets, so that it finds the queues empty.
+        has_bytes = self._credit_bytes >= min(piece.weight, pace.burst_bytes)
+        has_messages = self._credit_messages >= min(piece.messages, pace.burst_messages)
+        return has_bytes and has_messages
+
     def take_all(self, sender: S) -> list[bytes]:
         """Remove and return the whole backlog of a sender, whatever the pace allows."""
         backlog = self.backlogs.pop(sender, deque())
-        self.bytes -= sum(weight for _, weight in backlog)
-        return [body for body, _ in backlog]
+        self.bytes -= sum(piece.weight for piece in backlog)
+        return [piece.frames for piece in backlog]
 
 
-def _weigh(body: bytes) -> int:
-    """Return for how many bytes a body counts against the pace and the limit."""
+def _pace_for(limits: GatewayLimits) -> _Pace:
+    """Return the pace for the smallest queue of the node, because the ingress gateway delivers to all gateways."""
+    queue_bytes = min((limits.queue_bytes, *limits.other_queue_bytes))
+    queue_messages = min((limits.queue_messages, *limits.other_queue_messages))
+    # A queue takes about a second to fill, so a subscriber may pause for most of that time.
+    bytes_per_s = min(queue_bytes, BYTES_PER_S)
+    return _Pace(
+        burst_bytes=min(queue_bytes // _QUEUE_PART, BURST_BYTES),
+        burst_messages=max(queue_messages // _QUEUE_PART, 1),
+        bytes_per_s=max(bytes_per_s, MIN_BYTES_PER_S),
+    )
+
+
+def _cut(body: bytes, pace: _Pace) -> list[_Piece]:
+    """Halve a body between its frames until each piece fits a burst, or is one frame."""
+    piece = _weigh(body)
+    is_too_large = piece.weight > pace.burst_bytes or piece.messages > pace.burst_messages
+    # A body without messages may be invalid, and then its frames cannot be found.
+    if not is_too_large or not piece.messages:
+        return [piece]
+    spans = find_frames(body, 0, len(body))
+    if len(spans) == 1:
+        return [piece]
+    middle, _, _ = spans[len(spans) // 2]
+    return _cut(body[:middle], pace) + _cut(body[middle:], pace)
+
+
+def _weigh(frames: bytes) -> _Piece:
+    """Return these frames as one piece."""
     try:
         # Only a PUBLISH has a body. A MARK or an AFTER has no run that could be counted.
-        messages = sum(count_run(body, begin, end) for _, begin, end in find_frames(body, 0, len(body)) if begin < end)
+        messages = sum(count_run(frames, begin, end) for _, begin, end in find_frames(frames, 0, len(frames)) if begin < end)
     except ProtocolError:
         messages = 0  # The body is invalid, and is refused when it is delivered.
-    return max(len(body), messages * _MIN_MESSAGE_BYTES) + _ENTRY_BYTES
+    weight = max(len(frames), messages * _MIN_MESSAGE_BYTES) + _ENTRY_BYTES
+    return _Piece(frames, weight, messages)

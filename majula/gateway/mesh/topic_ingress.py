@@ -136,7 +136,7 @@ class TopicIngress:
         self._event_gaps = switch.event_gaps
 
         self._reorderings: dict[Publisher, Reordering] = {}
-        self._pacer: Pacer[Publisher] = Pacer()
+        self._pacer: Pacer[Publisher] = Pacer(switch.limits)
         # The messages that a sender's first MARK counts, but that have not come here. The sender is asked whether they were meant
         # for this gateway.
         self._unexplained: dict[Publisher, int] = {}

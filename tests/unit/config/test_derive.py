@@ -9,7 +9,17 @@ from msgspec.structs import replace
 from majula.config import Limits
 from majula.config.derive import VARYING, child_changes, settings_of
 from majula.config.role_settings import listening_of
-from majula.config.schema.node import Channel, Gateway, MeshOptions, MeshPeer, NodeConfig, RaftGroup, RemoteRule, TcpOptions
+from majula.config.schema.node import (
+    Channel,
+    Gateway,
+    MeshOptions,
+    MeshPeer,
+    NodeConfig,
+    RaftGroup,
+    RemoteRule,
+    SlowConsumer,
+    TcpOptions,
+)
 from majula.config.schema.signaling import SignalingClient
 from majula.config.schema.stores import Store
 from majula.gateway.settings import GatewaySettings
@@ -196,3 +206,10 @@ def test_node_searches_ports_unless_that_is_off_or_it_is_metered(is_on, is_meter
     server = SignalingClient(enabled=True, url="ws://127.0.0.1:9/ws", port_search=is_on)
     found = settings(replace(LINKED, mesh=MeshOptions(metered=is_metered), signaling_server=server))
     assert found["link:signaling"].allows_port_search == found["link:east"].reports_traffic == searches
+
+
+def test_gateway_knows_the_queues_of_the_other_gateways() -> None:
+    small = Gateway(port=2, limits=Limits(slow_consumer=SlowConsumer(limit_bytes=65_536, limit_messages=100)))
+    ingress = settings(replace(ALONE, majula_servers=(Gateway(port=1), small)))["gateway:1"]
+    assert isinstance(ingress, GatewaySettings)
+    assert (ingress.limits.other_queue_bytes, ingress.limits.other_queue_messages) == ((65_536,), (100,))

@@ -1,13 +1,18 @@
-"""The pacer spreads a backlog of publications over time, within a limit of memory."""
+"""The pacer spreads a backlog of publications over time, so that it fits the queues of subscribers and a limit of memory."""
 
-from majula.gateway.mesh.pacing import BURST_BYTES, Pacer
+import pytest
+
+from majula.gateway.mesh.pacing import BURST_BYTES, BYTES_PER_S, MIN_BYTES_PER_S, Pacer
+from majula.gateway.settings import GatewayLimits
+from tests.unit.gateway.mesh.absent_nodes import Lines, heard
 from tests.unit.gateway.mesh.scripted_senders import publication
 
-BODY = publication(1, size=BURST_BYTES // 2)
+BODY = publication(1, size=BURST_BYTES * 2 // 5)
+NO_LIMIT = 1 << 30
 
 
 def pacer_with(**bodies_by_sender):
-    pacer = Pacer()
+    pacer = Pacer(GatewayLimits())
     for sender, bodies in bodies_by_sender.items():
         for _ in range(bodies):
             pacer.add(sender, BODY)
@@ -20,6 +25,10 @@ def senders_due(pacer, limit_bodies):
     return "".join(sender for sender, _ in pacer.take_due(limit_bytes, 0.0))
 
 
+def frames_due(pacer, now):
+    return b"".join(frames for _, frames in pacer.take_due(NO_LIMIT, now))
+
+
 def test_senders_take_turns_in_the_burst_and_in_the_bodies_beyond_the_limit():
     pacer = pacer_with(a=5, b=5)
     assert senders_due(pacer, 10) == "ab"
@@ -30,3 +39,64 @@ def test_backlog_that_was_taken_no_longer_counts_against_the_limit():
     pacer = pacer_with(a=5, b=5)
     assert pacer.take_all("a") == [BODY] * 5
     assert senders_due(pacer, 5) == "bb"
+
+
+@pytest.mark.parametrize(
+    ("limits", "burst_bytes", "bytes_per_s"),
+    [
+        (GatewayLimits(queue_bytes=1 << 30), BURST_BYTES, BYTES_PER_S),
+        (GatewayLimits(), BURST_BYTES, BYTES_PER_S),
+        (GatewayLimits(queue_bytes=512 << 10), 128 << 10, 512 << 10),
+        (GatewayLimits(other_queue_bytes=(8 << 20, 512 << 10)), 128 << 10, 512 << 10),
+        (GatewayLimits(queue_bytes=64 << 10), 16 << 10, MIN_BYTES_PER_S),
+    ],
+)
+def test_burst_and_pace_follow_the_smallest_queue_of_the_node(limits, burst_bytes, bytes_per_s):
+    pacer = Pacer(limits)
+    for _ in range(100):
+        pacer.add("a", publication(1, size=4_000) * 16)
+    assert burst_bytes * 0.9 < len(frames_due(pacer, 0.0)) <= burst_bytes
+    in_a_second = sum(len(frames_due(pacer, step / 1_000)) for step in range(1, 1_001))
+    assert in_a_second == pytest.approx(bytes_per_s, rel=0.1)
+
+
+@pytest.mark.parametrize("limits", [GatewayLimits(queue_messages=8), GatewayLimits(other_queue_messages=(8,))])
+def test_step_brings_a_quarter_of_the_messages_that_a_queue_takes(limits):
+    pacer = Pacer(limits)
+    pacer.add("a", publication(1) * 64)
+    assert [frames_due(pacer, now) for now in (0.0, 0.0, 0.03)] == [publication(1) * 2, b"", publication(1) * 2]
+
+
+def test_frame_that_is_larger_than_a_burst_comes_alone():
+    pacer = Pacer(GatewayLimits(queue_bytes=512 << 10))
+    frames = [publication(1), publication(2, size=500_000), publication(3)]
+    pacer.add("a", b"".join(frames))
+    assert [frames_due(pacer, now) for now in (0.0, 1.0, 2.0)] == frames
+
+
+def test_large_body_that_is_malformed_stays_whole():
+    pacer = Pacer(GatewayLimits(queue_bytes=64 << 10))
+    body = publication(1, size=20_000) * 2 + b"\xff"
+    pacer.add("a", body)
+    assert pacer.take_all("a") == [body]
+
+
+@pytest.mark.parametrize("slow_policy", ["drop_newest", "disconnect"])
+@pytest.mark.parametrize("queue", [{"queue_bytes": 512 << 10}, {"queue_bytes": 64 << 10}, {"queue_messages": 8}], ids=str)
+def test_reader_with_a_small_queue_loses_nothing_when_two_senders_return_at_once(queue, slow_policy):
+    lines = Lines(limits=GatewayLimits(slow_policy=slow_policy, **queue))
+    reader = lines.reader("b", "a", "c")
+    writers = {node: lines[node].client() for node in "ac"}
+    lines.leave("b")
+    lines.cut("c", "b")
+    for number in range(300):
+        writers["a"].publish("a", (b"%d" % number).ljust(5_000))
+        writers["c"].publish("c", (b"%d" % (1_000 + number)).ljust(5_000))
+
+    lines.connect("b", "c")
+    lines.connect("c", "b")
+    lines.come_back("b")
+    lines.advance(20.0)
+    numbers = heard(reader)
+    assert [number for number in numbers if number in range(300)] == list(range(300))
+    assert [number for number in numbers if number not in range(300)] == list(range(1_000, 1_300))
