@@ -36,6 +36,10 @@ _LOSSY_S = 5.0
 # A stalled link holds a FORWARD for up to 40 s. If a low number comes later than that, and no MOVED explains it, another node has
 # forged a publication with a number far ahead. That must not silence the sender for ever.
 _OVERTAKEN_S = 45.0
+# A sender that was silent for this time may have been stalled. Its link then brings all that it has held, as fast as it can.
+_SILENT_S = 1.0
+# The publications that come within this time after a stall count as held up. TCP needs some round trips to speed up again.
+_HELD_UP_S = 2.0
 # The least time between two notices of missing messages. Each subscriber gets them, and a lying node could cause many.
 _REPORT_S = 0.25
 # After a restart, the first MARKs come within this time unless a path is cut. Subscribers expect a gap around their reconnection.
@@ -56,6 +60,7 @@ class Publisher:
         "delivered",
         "delivered_at",
         "has_marked",
+        "held_up_until",
         "life",
         "lossy_until",
         "messages",
@@ -78,6 +83,7 @@ class Publisher:
         self.life = life
         self.delivered = 0  # the number of the last FORWARD that was delivered, or waits in the pacer
         self.delivered_at = 0.0
+        self.held_up_until = -inf  # until then, its publications are paced although they come in order
         self.moved_after = 0  # the highest number that a MOVED has named
         self.lossy_until = -inf  # until then, a gap is taken for a loss at once
 
@@ -171,6 +177,12 @@ class TopicIngress:
 
         if must_reorder:
             self._reorder(publisher, forward, chunk[body:end], now)
+            return
+
+        if now >= publisher.delivered_at + _SILENT_S and self._mesh.outages.get(publisher.node, now) is not None:
+            publisher.held_up_until = now + _HELD_UP_S
+        if now < publisher.held_up_until:
+            self._pace(publisher, [(sequence, chunk[body:end])], now)
         elif publisher in self._pacer.backlogs:
             # It must not overtake the sender's backlog.
             self._pacer.credit(chunk[body:end])

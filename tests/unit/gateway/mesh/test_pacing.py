@@ -100,3 +100,33 @@ def test_reader_with_a_small_queue_loses_nothing_when_two_senders_return_at_once
     numbers = heard(reader)
     assert [number for number in numbers if number in range(300)] == list(range(300))
     assert [number for number in numbers if number not in range(300)] == list(range(1_000, 1_300))
+
+
+class TestStall:
+    @pytest.fixture
+    def lines(self):
+        """The link from `a` has just resumed, and has brought `b` 2.5 MB in order. The reader's queue has 512 KiB."""
+        lines = Lines(limits=GatewayLimits(queue_bytes=512 << 10))
+        lines.at_b = lines.reader("b")
+        lines.publish(-1)
+        lines.connect("b", "a", is_stalled=True)
+        lines.advance(5.0)
+        assert heard(lines.at_b) == [-1]
+        lines.at_b.reads = False  # only when the test asks
+        lines.connect("b", "a", is_stalled=False)
+        lines.publish(*range(500), size=5_000)
+        return lines
+
+    def test_publications_that_a_link_has_held_fit_the_queue(self, lines):
+        numbers = []
+        for _ in range(12):
+            lines.advance(0.5)
+            numbers += heard(lines.at_b)
+        assert numbers == list(range(500))
+
+    def test_burst_after_the_recovery_is_not_paced(self, lines):
+        lines.at_b.reads = True
+        lines.advance(10.0)
+        heard(lines.at_b)
+        lines.publish(*range(500), size=5_000)
+        assert heard(lines.at_b) == list(range(500))
