@@ -5,7 +5,7 @@ the transports, exchanges frames with the links and the node's other gateways, a
 
 The switch puts outgoing frames into outboxes. Every event calls `wake`, and at the end of that loop turn `_flush` writes the
 frames to the clients, and in batches to each other gateway and each link. Only a lone call or result is written without waiting
-for the flush; see `Egress.try_now`.
+for the flush; see `Egress.try_now`. Batches that would fill a client's queue cause flushes within the turn.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import secrets
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from itertools import groupby
 from math import inf
 from typing import assert_never
 
@@ -60,7 +61,7 @@ from majula.tables import Acknowledged, Changed, Effect, Send, TableExchange, Un
 from majula.telemetry.health import STARTING
 from majula.topics.interest import INTEREST, SUBSCRIPTIONS
 from majula.topics.retained import RETAINED
-from majula.wire.frames import find_frames
+from majula.wire.frames import Span, find_frames
 
 _log = logging.getLogger(__name__)
 
@@ -172,6 +173,7 @@ class GatewayActor(MajulaActor):
         self._time = self.loop.time
         self._armed_at = inf  # when `on_timer` is called next
         self._is_flush_scheduled = False
+        self._unflushed_bytes = 0  # of the batches that have come since the last flush
 
         # A drain waits for these events, which `_flush` sets. `_is_drained` is None until the drain begins.
         self._is_drained: asyncio.Event | None = None
@@ -375,16 +377,32 @@ class GatewayActor(MajulaActor):
                 self._stray_batches += 1
             return
         now = self._time()
+        self._unflushed_bytes += len(frames)
         try:
             spans = find_frames(frames, 0, len(frames))
-            if is_from_link:
-                self.switch.mesh_ingress.receive(frames, spans, now)
-            else:
-                self.switch.peer_ingress.receive(role, frames, spans, now)
+            portions: Iterable[list[Span]] = (spans,)
+            # The batches of one turn may exceed a small queue. Even a subscriber that reads at once would lose messages then.
+            if self._unflushed_bytes > self.switch.limits.queue_bytes // 2:
+                portions = self._flush_between_portions(spans)
+            for portion in portions:
+                if is_from_link:
+                    self.switch.mesh_ingress.receive(frames, portion, now)
+                else:
+                    self.switch.peer_ingress.receive(role, frames, portion, now)
         except MajulaError as error:
             self._bad_batches += 1
             _log.error("gateway.bad_batch", extra={"peer": role, "reason": str(error)})
         self.wake()
+
+    def _flush_between_portions(self, spans: list[Span]) -> Iterator[list[Span]]:
+        """Yield the frames of a batch in portions of about a quarter of a queue, and write the queues before each."""
+        switch = self.switch
+        portion_bytes = switch.limits.queue_bytes // 4
+        for _, portion in groupby(spans, key=lambda span: span[0] // portion_bytes):
+            # A crowd is served in slices, and a further flush would give it more than the budget of this turn.
+            if not switch.egress.fanout.is_pending and not switch.budget.backlog:
+                self._flush()
+            yield list(portion)
 
     def on_writable(self, target: Address) -> None:
         now = self.loop.time()
@@ -619,6 +637,7 @@ class GatewayActor(MajulaActor):
         This runs in every turn with traffic. To save calls, the usual steps and the checks for the rare ones are inlined.
         """
         self._is_flush_scheduled = False
+        self._unflushed_bytes = 0
         now = self.loop.time()
         switch = self.switch
         mesh = switch.mesh

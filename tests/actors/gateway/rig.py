@@ -9,7 +9,7 @@ from typing import Self
 
 import msgspec
 
-from majula.gateway.settings import GatewaySettings
+from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.messages.base import Role
 from majula.messages.supervision import ChildSpec
 from majula.runner.socket_passing import SocketPassing
@@ -29,7 +29,7 @@ FRAGILE = f"{__package__}.fragile.FragileGateway"
 class GatewayRig(SupervisorRig):
     """Use it as an async context manager; inside, all roles run."""
 
-    def __init__(self, run_dir: Path) -> None:
+    def __init__(self, run_dir: Path, limits: dict[Role, GatewayLimits] | None = None) -> None:
         self._paths = {role: str(run_dir / f"native-{role[-1]}.sock") for role in GATEWAYS}
         specs = [ChildSpec(role=role, actor=actor) for role, actor in CONTROL.items()]
         for role in GATEWAYS:
@@ -38,6 +38,7 @@ class GatewayRig(SupervisorRig):
                 transports=("majula.api.native:NativeTransport",),
                 native_socket=role,
                 gateways=GATEWAYS,
+                limits=(limits or {}).get(role, GatewayLimits()),
             )
             specs.append(ChildSpec(role=role, actor=FRAGILE, config=msgspec.msgpack.encode(settings), sockets=(role,)))
         super().__init__(run_dir, *specs)

@@ -18,10 +18,10 @@ import pytest_asyncio
 from majula import roles
 from majula.actorsystem.forked.client import ActorClient
 from majula.api.http import HttpTransport
-from majula.gateway.settings import GatewaySettings
+from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.messages.base import Role
 from majula.messages.supervision import ChildSpec, Drain, Drained
-from majula.wire.frames import encode_run, split_run
+from majula.wire.frames import encode_frame, encode_run, split_run
 from majula.wire.headers import MSGPACK, Ack, Call, Error, Hello, Ping, Pong, Publish, Reconnect, Register, Result, Subscribe
 from tests.actors.supervision.rig import FAULTS, SupervisorRig, record_recovery
 from tests.native_peer import Peer
@@ -186,6 +186,16 @@ async def test_garbage_from_clients_and_from_an_actor_harms_nobody(rig: GatewayR
     rig.outside.send_frames(former[ONE].address, os.urandom(500))
     await add(client)
     assert rig.roles == former
+
+
+async def test_subscriber_that_reads_gets_a_batch_that_is_larger_than_its_queue(tmp_path: Path) -> None:
+    async with GatewayRig(tmp_path / "r", {TWO: GatewayLimits(queue_bytes=16_384)}) as rig:
+        client, sender = await subscriber(rig, TWO, "t"), await rig.client(ONE)
+        runs = [encode_run([bytes([number]) * 1_000]) for number in range(50)]
+        # One write is one read of the first gateway, and so one batch for the second.
+        sender.writer.write(b"".join(encode_frame(Publish("t"), run) for run in runs))
+        for run in runs:
+            assert await client.read() == (Publish("t"), run)
 
 
 def resident_bytes(pid: int) -> int:
