@@ -205,19 +205,25 @@ class Routes:
 
     def find_for_node(self, header_bytes: bytes) -> Route:
         """The route of a PUBLISH from another node: to sessions and gateways of this node. The publisher's node serves other
-        nodes and queue groups.
+        nodes, and sends each queue group a PUBLISH of its own.
 
         Raises:
-            ProtocolError: the header is malformed, or names a queue group.
+            ProtocolError: the header is malformed.
         """
         header = _publish_header(header_bytes)
         if len(header.topic) > TOPIC_BYTES:  # routes are cached by topic
             raise ProtocolError(f"a topic has at most {TOPIC_BYTES} bytes")
-        if header.queue:
-            raise ProtocolError("a message for a queue group goes to the gateway of a member")
         subscribers = self.interests.subscribers(header.topic)
-        peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
-        route = Route(header, subscribers, peers, (), followers=self.followers)
+        if header.queue:
+            group = subscribers.group(header.queue)
+            groups: tuple[GroupRoute, ...] = ()
+            if group is not None:
+                # The members at other nodes are left out, so that the message cannot circle. The publisher has cut the run.
+                groups = (GroupRoute(interest.Group(group.name, group.members, group.remote), header_bytes, shares=1),)
+            route = Route(header, _NOBODY, (), groups)
+        else:
+            peers = tuple(self._peers[role] for role in subscribers.gateways if role in self._peers)
+            route = Route(header, subscribers, peers, (), followers=self.followers)
         if header.headers is None and not header.version:
             self._refresh()
             _keep(self._by_node_header, header_bytes, route)
@@ -351,24 +357,46 @@ class Publishing:
         group = route.group
         parts = (run,) if count == 1 or route.shares == 1 else cut_run(run, min(route.shares, _SHARES))
         for part in parts:
+            frame = pack_frame(route.header, part)
+            messages = count if len(parts) == 1 else count_run(part)
             gateway = self._queue_groups.pick_gateway(group, self._is_usable)
             if gateway is None:
-                return
-            end: Session | Peer | None
+                # A congested queue may still take the frame. A full one counts it, so that the members are told.
+                gateway = self._queue_groups.pick_gateway(group, self._peers.__contains__)
+
             if gateway == self._role:
-                end = self._queue_groups.pick_member(group.name, group.members, _load)
-                if end is not None:
-                    self._egress.fanout.catch_up(end, now)
-            else:
-                end = self._peers.get(gateway)
-            if end is None:
-                return
-            messages = count if len(parts) == 1 else count_run(part)
-            self._egress.publish(end, pack_frame(route.header, part), messages, now)
+                member = self._queue_groups.pick_member(group.name, group.members, _load)
+                if member is not None:
+                    self._egress.fanout.catch_up(member, now)
+                    self._egress.publish(member, frame, messages, now)
+            elif gateway is not None:
+                self._send_share(self._peers[gateway], frame, messages, now)
+            elif group.far:
+                nodes = [split_far_role(role)[0] for role, _ in group.far]
+                self._mesh.keep_for_group(nodes, frame, messages, now)
+
+    def _send_share(self, peer: Peer, frame: bytes, messages: int, now: float) -> None:
+        """Send a part of a run to another gateway with members, or to the node of that gateway."""
+        mesh_route = self._find_group_route(peer)
+        if mesh_route is None:
+            self._egress.publish(peer, frame, messages, now)
+        else:
+            self._mesh.share(mesh_route, frame, messages, now)
 
     def _is_usable(self, role: Role) -> bool:
         peer = self._peers.get(role)
-        return peer is not None and not peer.outbox.is_full
+        if peer is None:
+            return False
+        mesh_route = self._find_group_route(peer)
+        if mesh_route is None or mesh_route.queue is None:
+            return not peer.outbox.is_full
+        return not mesh_route.queue.is_congested
+
+    def _find_group_route(self, peer: Peer) -> MeshRoute | None:
+        """Return the route to the node of a gateway, unless the messages for its members go through its outbox."""
+        if not peer.node:
+            return None
+        return self._mesh.find_group_route(peer.node)
 
 
 def _load(session: Session) -> int:

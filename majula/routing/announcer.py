@@ -304,6 +304,7 @@ class Announcer:
             is_metered=settings.is_metered,
             relayed=relayed,
             relay=settings.relay if relayed else "",
+            queue_groups_catch_up=True,
         ).with_streams(self._streams)
         self._announce_next(LINKS, encode_links(state), now)
         return True

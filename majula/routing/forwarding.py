@@ -33,6 +33,7 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
             former path may come late, or never.
         resends: the node's gateways repair that together with ours (`majula.gateway.mesh.resending`).
         is_syncing: the node has just become reachable, and the gateways here may not have all of its subscriptions yet.
+        queue_groups_catch_up: the node takes the messages for queue groups among the other publications, and not only as unicasts.
     """
 
     peer: str
@@ -51,6 +52,7 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
     moves: int = 0
     resends: bool = False
     is_syncing: bool = False
+    queue_groups_catch_up: bool = False
 
     def incarnation(self, role: Role) -> int:
         """Which start of a role with streams; 0: it does not run."""

@@ -169,6 +169,7 @@ class Reach:
             moves=self._former_moves + self._moves.get(node, 0),
             resends=self._knows_stalls(node),
             is_syncing=old is None or node in self._syncing,
+            queue_groups_catch_up=origin.links.queue_groups_catch_up,
         )
         if old == hop:
             return []

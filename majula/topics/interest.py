@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Container, Hashable, Iterable, Mapping
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
@@ -87,6 +87,14 @@ class Interest(msgspec.Struct, frozen=True, array_like=True):
     plain: tuple[Role, ...]
     groups: dict[str, dict[Role, int]]
     nodes: tuple[str, ...] = ()
+
+
+class FarSubscription(NamedTuple):
+    """The subscription of another node to the subject with this key. `group` is empty for its plain subscribers."""
+
+    node: str
+    key: str
+    group: str
 
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
@@ -317,6 +325,17 @@ class _Recipient(Generic[S]):
         self.members = members
 
 
+def _ended_subscriptions(key: str, former: Iterable[_Recipient[S]], present: Iterable[_Recipient[S]]) -> list[FarSubscription]:
+    """Return the subscriptions of other nodes that only the former recipients of a subject have."""
+    nodes_by_group: dict[str, set[str]] = {}
+    for recipient in former:
+        nodes_by_group.setdefault(recipient.group, set()).update(recipient.nodes)
+    for recipient in present:
+        if recipient.group in nodes_by_group:
+            nodes_by_group[recipient.group].difference_update(recipient.nodes)
+    return [FarSubscription(node, key, group) for group, nodes in nodes_by_group.items() for node in nodes]
+
+
 def _local_value(recipients: Mapping[str, _Recipient[S]]) -> bytes:
     """Return the entry in this gateway's local part for the recipients of one subject, which are given by queue group."""
     groups = {group: len(one.audience.sessions) for group, one in recipients.items() if group and one.audience is not None}
@@ -336,7 +355,7 @@ class Interests(Generic[S]):
         self._subscribers: OrderedDict[str, Subscribers[S]] = OrderedDict()
         self._own: dict[str, dict[str, _Recipient[S]]] = {}  # by subject and queue group
         self._remote: dict[str, list[_Recipient[S]]] = {}
-        self._remembered: dict[str, dict[str, _Recipient[S]]] = {}  # by node and subject
+        self._remembered: dict[str, dict[FarSubscription, _Recipient[S]]] = {}  # by node
         self.remembered_count = 0
         self._subscriptions = 0  # kept as a number: `statistics` is called twice a second, and there may be a million
         self.all_subscribers: Audience[S] = Audience()
@@ -392,15 +411,15 @@ class Interests(Generic[S]):
             return key, _local_value(own)
         return None
 
-    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> list[tuple[str, str]]:
-        """Apply a change of the table `interest`. Return the plain subscriptions of other nodes that it ends, as node and key."""
-        ended: list[tuple[str, str]] = []
+    def apply(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> list[FarSubscription]:
+        """Apply a change of the table `interest`. Return the subscriptions of other nodes that it ends."""
+        ended: list[FarSubscription] = []
         for key in removed:
-            ended += [(node, key) for node in self._forget(key)]
+            ended += _ended_subscriptions(key, self._forget(key), ())
         for key, value in entries.items():
             subject, pattern = from_key(key)
             interest = _decode_merged(value)
-            ended += [(node, key) for node in set(self._forget(key)).difference(interest.nodes)]
+            former_recipients = self._forget(key)
             recipients = [_Recipient[S](gateway=gateway) for gateway in interest.plain if gateway != self._role]
             for group, gateways in interest.groups.items():
                 recipients += [
@@ -412,6 +431,8 @@ class Interests(Generic[S]):
                 # One value for all nodes: a subject with 1,000 subscribing nodes changes with each of them, and 1,000 values
                 # would take 3 ms.
                 recipients.append(_Recipient[S](nodes=interest.nodes))
+            if former_recipients:
+                ended += _ended_subscriptions(key, former_recipients, recipients)
             for recipient in recipients:
                 self._matcher.add(subject, pattern, recipient)
             if recipients:
@@ -419,20 +440,24 @@ class Interests(Generic[S]):
                 self._changed(subject, pattern)
         return ended
 
-    def remember(self, node: str, key: str) -> None:
-        """Go on treating another node as a plain subscriber of a subject, whatever the table says."""
+    def remember(self, subscription: FarSubscription) -> None:
+        """Keep a subscription of another node, whatever the table says."""
+        node, key, group = subscription
         remembered = self._remembered.setdefault(node, {})
-        if key not in remembered:
-            subject, pattern = from_key(key)
-            remembered[key] = _Recipient(nodes=(node,))
-            self.remembered_count += 1
-            self._matcher.add(subject, pattern, remembered[key])
-            self._changed(subject, pattern)
+        if subscription in remembered:
+            return
+        # No gateway has this role. So a remembered member gets messages only while no other member can be reached.
+        recipient = _Recipient[S](gateway=far_role(node, ""), nodes=(node,), group=group, members=1)
+        remembered[subscription] = recipient
+        self.remembered_count += 1
+        subject, pattern = from_key(key)
+        self._matcher.add(subject, pattern, recipient)
+        self._changed(subject, pattern)
 
     def forget_remembered(self, node: str) -> None:
         """Let the table alone decide again what a node subscribes to."""
-        for key, recipient in self._remembered.pop(node, {}).items():
-            subject, pattern = from_key(key)
+        for subscription, recipient in self._remembered.pop(node, {}).items():
+            subject, pattern = from_key(subscription.key)
             self.remembered_count -= 1
             self._matcher.remove(subject, pattern, recipient)
             self._changed(subject, pattern)
@@ -463,16 +488,14 @@ class Interests(Generic[S]):
             del self.audiences_of[session]
             del self.all_subscribers.sessions[session]
 
-    def _forget(self, key: str) -> tuple[str, ...]:
-        """Remove an entry of the table, and return its nodes with plain subscribers."""
+    def _forget(self, key: str) -> list[_Recipient[S]]:
+        """Remove an entry of the table, and return its recipients."""
         subject, pattern = from_key(key)
-        nodes: tuple[str, ...] = ()
-        for recipient in self._remote.pop(key, ()):
+        recipients = self._remote.pop(key, [])
+        for recipient in recipients:
             self._matcher.remove(subject, pattern, recipient)
             self._changed(subject, pattern)
-            if not recipient.group:
-                nodes += recipient.nodes
-        return nodes
+        return recipients
 
     def _changed(self, subject: str, pattern: bool) -> None:
         self.version += 1

@@ -87,6 +87,10 @@ class Outages:
         del self.absent_since[node]
         return self._last_rows.pop(node)
 
+    def last_row(self, node: str) -> Hop | None:
+        """Return the row that a node had before it left, if it is absent."""
+        return self._last_rows.get(node)
+
     def take_excess(self) -> list[str]:
         """If too many nodes are absent, forget those that have left first. Return the forgotten nodes."""
         forgotten = []

@@ -7,6 +7,8 @@ publications that follow it on the same route, numbered (`reordering`) and kept 
 While a node is absent, it is *detached*: its publications are packed and kept, but not sent. It stays detached after its return
 until it has answered a MOVED. Otherwise, new publications could reach it before it knows that older ones are coming. From then
 on the return is an ordinary move of its path (`resending`).
+
+A message for a queue group is a publication to one node, which chooses the member. No other node gets a copy of it.
 """
 
 from __future__ import annotations
@@ -82,6 +84,8 @@ class TopicEgress:
         self._policy = RemotePolicy()
 
         self._routes: dict[tuple[NeighbourQueue | None, tuple[str, ...]], MeshRoute] = {}
+        # The frames for queue groups that were published in this loop turn, each with its number of messages and its time.
+        self._shares: dict[MeshRoute, list[tuple[bytes, int, float]]] = {}
         # The queues that wait for answers after a move, or between two batches of copies.
         self._paused_until: dict[NeighbourQueue, float] = {}
 
@@ -115,6 +119,48 @@ class TopicEgress:
                 destinations = tuple(names[start : start + DESTINATIONS])
                 routes.append(self._route(queue, destinations, knows_after=knows_after))
         return tuple(routes)
+
+    def find_group_route(self, node: str) -> MeshRoute | None:
+        """Return the route of the messages for a queue group at this node. A node of an older version has none."""
+        row = self._hops.get(node) or self._outages.last_row(node)
+        if row is None or not row.queue_groups_catch_up:
+            return None
+        if self.is_detached(node):
+            queue = self._unsent
+        elif node in self._hops:
+            queue = self._links.neighbour(row)
+        else:
+            return None  # The node has been absent for too long.
+        return self._route(queue, (node,), knows_after=True)
+
+    def keep_for_group(self, nodes: Collection[str], frame: bytes, messages: int, now: float) -> None:
+        """Give a PUBLISH for a queue group to one of the nodes of its members, none of which can be reached."""
+        # The node that has left last is the most likely one to return, and its publications are kept for the longest time.
+        node = max(nodes, key=lambda node: self._outages.absent_since.get(node, now))
+        route = self.find_group_route(node)
+        if route is None:
+            # The messages are only counted, so that the members are told.
+            route = self._route(None, (node,), knows_after=False)
+        self.share(route, frame, messages, now)
+
+    def share(self, route: MeshRoute, frame: bytes, messages: int, now: float) -> None:
+        """Send a PUBLISH for a queue group at the end of the loop turn.
+
+        The nodes of a group take turns. Queued at once, each of these frames would need a FORWARD of its own.
+        """
+        queue = route.queue
+        if queue is None or queue is self._unsent:
+            self.publish(route, frame, messages, now)  # No link asks for these frames.
+            return
+        self._shares.setdefault(route, []).append((frame, messages, now))
+        self._links.mark_dirty(queue.link)
+
+    def publish_shares(self) -> None:
+        """Queue the frames that `share` has gathered, route by route."""
+        for route, shares in self._shares.items():
+            for frame, messages, published_at in shares:
+                self.publish(route, frame, messages, published_at)
+        self._shares.clear()
 
     def publish(self, route: MeshRoute, frame: bytes, messages: int, now: float) -> None:
         """Send a PUBLISH with this many messages. It is counted even if it is dropped, so that the subscribers are told."""
@@ -254,6 +300,7 @@ class TopicEgress:
 
     def reroute(self, *, checks_rights: bool = False) -> None:
         """Move the waiting publications to the present routes, in their order, before anything else is published there."""
+        self.publish_shares()
         self._routes.clear()
         self.on_rerouted()
 

@@ -193,7 +193,7 @@ class TopicIngress:
             self._deliver(publisher, chunk, body, end, now)
 
     def receive_for_group(self, publisher: Publisher, header: Publish, chunk: bytes, span: Span, now: float) -> None:
-        """Deliver a PUBLISH to a member of a queue group. It comes as a unicast."""
+        """Deliver a PUBLISH to a member of a queue group. A node of an older version sends it as a unicast."""
         if not publisher.may_publish(header.topic):
             self.denied += 1
             return

@@ -91,10 +91,10 @@ class MeshUpdates:
     def apply_interest(self, entries: Mapping[str, bytes], removed: Iterable[str], now: float) -> None:
         """Apply a change of the table `interest`."""
         removed_subscriptions = self._interests.apply(entries, removed)
-        for node, key in removed_subscriptions:
+        for subscription in removed_subscriptions:
             # A node that is cut off may still have the subscription, which the router has only forgotten.
-            if self._is_cut_off(node):
-                self._interests.remember(node, key)
+            if self._is_cut_off(subscription.node):
+                self._interests.remember(subscription)
         while self._interests.remembered_count > MAX_REMEMBERED_SUBSCRIPTIONS:
             self._stop_counting(self._interests.longest_remembered(), now)
 
@@ -247,7 +247,7 @@ class MeshUpdates:
                 continue  # A member at another node has got it, and only one member may.
             publication.groups += (group.group.name,)
             self._switch.publishing.share(group, run, publication.messages, now)
-            # The new path may still drop these unicasts. The RECEIVED shows that, and they are retransmitted then.
+            # An older node gets unicasts, which the new path may still drop. The RECEIVED shows that, and they are sent again.
             for role, _ in group.group.far:
                 self._mesh.request_received(role, now)
 

@@ -171,6 +171,20 @@ async def test_node_that_returns_gets_what_it_missed_once_and_in_order(mesh, lin
     assert numbers.told == {"a": 0, "b": 0, "c": 0}
 
 
+async def test_queue_group_that_returns_gets_what_it_missed(mesh):
+    async with Numbers(mesh) as numbers:
+        publisher = numbers.clients["a"]
+        shares = [await subscribed(numbers.clients[name], "jobs", queue="workers") for name in "bc"]
+        relays = mesh.relays.values()
+        for relay in relays:
+            relay.freeze()
+        await publisher.publish("jobs", 1, ack=True)
+        async with cut_off(mesh, relays):
+            await publisher.publish("jobs", 2, ack=True)
+        await numbers.until_flowing()
+    assert sorted(shares[0] + shares[1]) == [1, 2]
+
+
 async def test_subscribers_are_told_of_the_loss_if_the_publishers_node_keeps_nothing(mesh):
     async with Numbers(mesh) as numbers, AsyncExitStack() as stack:
         await numbers.clients["a"].change_config({"mesh": {"catch_up_s": 0}})
@@ -270,3 +284,16 @@ async def test_each_loss_beside_a_node_of_0_4_0_is_repaired_or_told(tmp_path, ol
                 lambda untold: max(untold.values()) <= 0,
             )
     numbers.assert_once_and_in_order()
+
+
+async def test_member_at_a_node_of_0_4_0_gets_its_share_and_is_told_of_an_outage(tmp_path):
+    places = {"b": (("env", "-C", "/", f"PYTHONPATH={release_tree('0.4.0')}"), "127.0.0.1")}
+    async with MeshRig(tmp_path, LINE, relays=[AB], more={"*": PATIENT}, places=places) as mesh, Numbers(mesh) as numbers:
+        publisher = numbers.clients["a"]
+        jobs = await subscribed(numbers.clients["b"], "jobs", queue="workers")
+        await publisher.publish("jobs", 1)
+        await until(lambda: jobs)
+        async with cut_off(mesh, mesh.relays.values()):
+            await publisher.publish("jobs", 2, ack=True)
+        await until(lambda: numbers.told["b"])
+    assert jobs == [1]

@@ -36,7 +36,7 @@ class Mesh:
     Args:
         via: the next hop that all nodes have to all others, empty: each is a neighbour of each.
         policy, settings: of all nodes.
-        resends: the nodes are of version 0.4.0 or later.
+        resends: the nodes are of the present version, and not of one before 0.4.0.
     """
 
     def __init__(
@@ -80,6 +80,7 @@ class Mesh:
         if row is None:
             roles = {switch.role: 1 for switch in self.nodes[other].switches}
             row = Hop(self.via or other, LINK, 1.0, 1, b"key", b"sealing key", 1, roles, resends=self.resends)
+            row = msgspec.structs.replace(row, queue_groups_catch_up=self.resends)
         row = self.hops[name, other] = msgspec.structs.replace(row, **more)
         for switch in self.nodes[name].switches:
             switch.apply_forwarding({other: encode_hop(row)}, [], self.nodes[name].now)

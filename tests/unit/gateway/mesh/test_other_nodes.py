@@ -22,6 +22,7 @@ def test_denied_publication_does_not_reach_a_member_of_a_queue_group():
 def test_unicast_of_a_replaced_gateway_takes_no_room_among_those_that_await_their_row():
     lines = Lines()
     member = lines.reader("b", queue="g")
+    lines.connect("a", "b", queue_groups_catch_up=False)
     lines.connect("b", "a", gateways={"gateway:1": 2})
     lines.publish(1)
     assert heard(member) == []

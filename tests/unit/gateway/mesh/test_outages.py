@@ -144,7 +144,7 @@ class TestCatchingUp:
         lines.come_back("b")
         assert heard(reader) == [0, 1, 2]
 
-    def test_queue_groups_and_calls_are_not_kept(self):
+    def test_calls_and_messages_that_another_member_can_take_are_not_kept(self):
         lines = Lines()
         absent, present = lines.reader("b", queue="g"), lines.reader("c", queue="g")
         absent.send(Register(0, "f"))
