@@ -30,6 +30,9 @@ REMOVAL = "\n"
 
 RETAINED_BYTES = 64 * 1024 * 1024
 
+# A search copies so many children of a node. That is faster than to share a list of them, and the node keeps nothing.
+_FEW_CHILDREN = 16
+
 
 class RetainedSettings(msgspec.Struct, frozen=True):
     """Settings of the topic manager."""
@@ -108,9 +111,8 @@ class RetainedCopy:
         meantime: removed topics may still be returned, and new ones may be missed.
         """
         if not (pattern and has_wildcard(subject)):
-            yield subject if subject in self._values else None
-            return
-        yield from self._tree.find(subject.split("."), 0, is_root=True)
+            return (topic if topic in self._values else None for topic in [subject])
+        return self._tree.find(subject.split("."), 0, is_root=True)
 
     def __len__(self) -> int:
         return len(self._values)
@@ -120,16 +122,23 @@ class _Tree:
     """Topics by their levels, to find those that match a pattern without looking at all of them. A topic has at most 257
     levels, which also limits the recursion."""
 
-    __slots__ = ("children", "topic")
+    __slots__ = ("children", "order", "topic")
 
     def __init__(self) -> None:
         self.children: dict[str, _Tree] = {}
+        # A dict must not change while it is iterated, and a copy for each search would grow with the table. So the searches
+        # share this list if there are many children. It only grows: a removed child stays in it, and has no topics.
+        self.order: list[_Tree] | None = None
         self.topic: str | None = None
 
     def add(self, levels: list[str], topic: str) -> None:
         node = self
         for level in levels:
-            node = node.children.setdefault(level, _Tree())
+            if level not in node.children:
+                child = node.children[level] = _Tree()
+                if node.order is not None:
+                    node.order.append(child)
+            node = node.children[level]
         node.topic = topic
 
     def remove(self, levels: list[str]) -> None:
@@ -142,6 +151,8 @@ class _Tree:
         while path and node.topic is None and not node.children:
             node, level = path.pop()
             del node.children[level]
+            if node.order is not None and len(node.order) > 2 * len(node.children):
+                node.order = None  # Most are removed, so the next search makes a new list.
 
     def find(self, levels: list[str], at: int, *, is_root: bool = False) -> Iterator[str | None]:
         """The matching topics below this node. Yields None for nodes without a topic. The tree may change between two steps."""
@@ -155,21 +166,40 @@ class _Tree:
                 yield from child.find(levels, at + 1)
             return
         yield None
-        for name, child in tuple(self.children.items()):
-            if is_root and name == SYSTEM_LEVEL:
+        hidden = self.children.get(SYSTEM_LEVEL) if is_root else None
+        for child in self._present_children():
+            if child is hidden:
                 continue
-            if level == "*":
-                yield from child.find(levels, at + 1)
-            else:
+            if level == ">" and child.children:
                 yield from child.all()
+            elif at + 1 == len(levels):
+                yield child.topic  # A generator for each topic would take most of the time.
+            else:
+                yield from child.find(levels, at + 1)
 
     def all(self) -> Iterator[str | None]:
         """All topics at and below this node. Yields None for nodes without a topic."""
-        nodes = [self]
-        while nodes:
-            node = nodes.pop()
-            yield node.topic
-            nodes.extend(node.children.values())
+        yield self.topic
+        nodes: list[_Tree] = []
+        for child in self._present_children():
+            nodes.append(child)
+            while nodes:
+                node = nodes.pop()
+                if not node.children:
+                    yield node.topic
+                elif len(node.children) <= _FEW_CHILDREN:
+                    nodes.extend(node.children.values())
+                    yield node.topic
+                else:
+                    yield from node.all()
+
+    def _present_children(self) -> Iterable[_Tree]:
+        """The children that the node has now, and some former ones."""
+        if len(self.children) <= _FEW_CHILDREN:
+            return list(self.children.values())
+        if self.order is None:
+            self.order = list(self.children.values())
+        return islice(self.order, len(self.order))
 
 
 class Retaining:

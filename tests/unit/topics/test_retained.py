@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from majula.topics.names import matches
 from majula.topics.retained import REMOVAL, RetainedCopy, RetainedValue, Retaining
+from tests.unit.traced_bytes import traced_bytes
 
 TOPIC = st.lists(st.sampled_from(["a", "b", "", "$SYS"]), min_size=1, max_size=3).map(".".join)
 
@@ -71,6 +75,48 @@ def test_the_table_may_change_while_it_is_looked_through() -> None:
             copy.apply({}, [topic])
             copy.apply({f"new.{topic}": b""}, ())
     assert len(set(seen)) == len(seen) == 100
+
+
+@pytest.mark.parametrize("pattern", [">", "t.*", "t.>"])
+def test_a_search_finds_the_topics_that_stay_and_is_not_prolonged_by_new_ones(pattern: str) -> None:
+    topics = [f"t.{number}" for number in range(20)]
+    copy = copy_of(*topics)
+    search = filter(None, copy.matching(pattern, pattern=True))
+    assert next(search) == "t.0"
+    copy.apply({"t.new": b""}, topics[:-2])
+    assert list(search) == topics[-2:]
+    assert found(copy, pattern) == [*topics[-2:], "t.new"]
+    copy.apply({"t.0": b""}, ())
+    assert found(copy, pattern) == [*topics[-2:], "t.new", "t.0"]
+
+
+@pytest.mark.parametrize("pattern", [">", "t.*"])
+def test_searches_that_begin_between_changes_keep_no_copy_of_the_table(pattern: str) -> None:
+    def used_bytes(size: int) -> int:
+        copy = copy_of(*(f"t.{number}" for number in range(size)))
+        found(copy, pattern)
+        copy.apply({"t.more": b""}, ())  # The shared list now has room for more.
+
+        def begin(number: int) -> object:
+            copy.apply({f"t.new{number}": b""}, [f"t.{number}"])
+            search = copy.matching(pattern, pattern=True)
+            list(islice(search, 10))
+            return search
+
+        return traced_bytes(lambda: [begin(number) for number in range(10)])
+
+    assert used_bytes(5_000) < 1.5 * used_bytes(50)
+
+
+def test_passing_topics_leave_nothing_in_a_table_that_was_searched() -> None:
+    copy = copy_of(*(f"t{number}" for number in range(20)))
+    found(copy, ">")
+
+    def pass_by() -> None:
+        for number in range(1_000):
+            copy.apply({str(number): b""}, [str(number - 1)])
+
+    assert traced_bytes(pass_by) < 20_000
 
 
 def test_retained_publishes_are_sent_in_order_and_once() -> None:
