@@ -10,7 +10,7 @@ from majula.errors import TooLarge
 from majula.gateway.fanout import SharedFrame
 from majula.system.memory import budget
 from majula.topics.retained import RetainedCopy
-from majula.topics.versions import VersionClock
+from majula.topics.versions import VersionClock, version_of
 from majula.wire.frames import encode_frame, encode_run, last_of_run, split_frame
 from majula.wire.headers import OUTDATED, RETAINED, UNKNOWN_VERSION, Publish
 
@@ -63,10 +63,11 @@ class StoredFrames:
         cached = self._cache.get(topic)
         if cached is not None and queue in cached:
             return cached[queue]
-        version = self.version(topic)
-        if not version:
+        record = self._values.record(topic) or self._removals.record(topic)
+        if record is None:
             return None
-        frame = self._values.get(topic) or encode_frame(Publish(topic, flags=RETAINED), encode_run([b""]))
+        version = version_of(record.sequence, record.node)
+        frame = record.frame or encode_frame(Publish(topic, flags=RETAINED), encode_run([b""]))
         header, run = _split(frame)
         frame = _reframed(replace(header, queue=queue, version=version), run, frame)
         if self._cached_bytes < MAX_CACHED_BYTES:

@@ -91,10 +91,15 @@ class RetainedCopy:
                 self._tree.add(topic.split("."), topic)
             self._values[topic] = value
 
+    def record(self, topic: str) -> RetainedValue | None:
+        """The value of a topic with its place."""
+        value = self._values.get(topic)
+        return None if value is None else _decode(value)
+
     def get(self, topic: str) -> bytes | None:
         """The frame that is retained for a topic."""
-        value = self._values.get(topic)
-        return None if value is None else _decode(value).frame
+        record = self.record(topic)
+        return None if record is None else record.frame
 
     def version(self, topic: str) -> str:
         """The version of a topic's value; empty: it has none."""
