@@ -9,7 +9,8 @@ Read in this order:
 - `routes`: the subscribers of a publication, by its header, and the delivery to them. `fanout`: that to a crowd.
 - `turn_budget`: how the work for many sessions is spread over the turns of the loop. `sweeps`: checks of deadlines.
 - `session_changes`: subscriptions, functions, values to retain. `followers`: subscriptions with `retained`.
-  `held_topics`: what they hold from earlier connections. `retained_frames`: the frames that they get.
+  `held_topics`: what they hold from earlier connections. `due_topics`: what they still have to get.
+  `bit_sets`: how both stay small. `retained_frames`: the frames that they get.
 - The packages `rpc`, `private`, `raft` and `logs`: calls, private messages, requests to Raft groups, and followers of logs.
 - `local_requests`: operations, answered here or by an actor. `operations`: those for clients that have only HTTP.
 - `accounts`: tokens and users. `permissions`: what a session may do. `rates`: how much it may send. `capacity`, `load`: when

@@ -15,6 +15,8 @@ on earlier connections, and drop the rest of a replay.
 A removal goes to the followers that may have the value. If the gateway had no value, these are the reconnected clients that
 hold the topic (`held_topics`), or have not said what they hold.
 
+Stored values wait outside a client's queue, as one bit for each topic (`due_topics`). A frame is made when the client reads.
+
 Work that grows with the followers is done by *jobs*: generators that yield the steps which they have taken. `look_up` runs them
 for a bounded number of steps in each turn of the loop. So followers come and go while a job waits. Each SUBSCRIBE has a number,
 by which the job knows who was there at the time of its event.
@@ -28,7 +30,9 @@ from itertools import chain, islice
 from math import inf
 from typing import NamedTuple
 
+from majula.gateway.bit_sets import Roster
 from majula.gateway.chores import Chores, Job, Jobs
+from majula.gateway.due_topics import DueTopics, TopicNumbers
 from majula.gateway.egress import Egress
 from majula.gateway.fanout import Audiences, Delivery
 from majula.gateway.held_topics import HeldTopics
@@ -52,7 +56,7 @@ _UNSTORED_S = 60.0
 _MEMBER_S = 5.0
 # Topics in each of the two tables of recent events. Beyond it a value may be sent twice, or a removal only live.
 _RECENT_TOPICS = 65_536
-# Retained values that wait for one client. Further ones are reported by SLOW. Each is a reference to a topic that exists anyway.
+# Retained values that wait for one client. Further ones are reported by SLOW.
 _BACKLOG = 1 << 18
 # The topics that a job looks up before it yields, and what such a portion costs beside them.
 _PORTION_TOPICS = 120
@@ -64,7 +68,7 @@ class _Follower:
 
     __slots__ = ("due", "first_number", "has_ended", "has_named", "key", "number", "queue", "session", "until", "wants_removals")
 
-    def __init__(self, session: Session, key: SubscriptionKey, number: int, due: set[str]) -> None:
+    def __init__(self, session: Session, key: SubscriptionKey, number: int, due: DueTopics) -> None:
         self.session = session
         self.key = key
         self.queue = key[2]
@@ -82,10 +86,10 @@ class _Client:
 
     __slots__ = ("due", "followers", "held_count", "replays")
 
-    def __init__(self) -> None:
+    def __init__(self, due: DueTopics) -> None:
         self.followers: dict[SubscriptionKey, _Follower] = {}
         self.replays: dict[_Follower, Job] = {}
-        self.due: set[str] = set()  # its followers outside queue groups share it, as one frame serves them all
+        self.due = due  # its followers outside queue groups share it, as one frame serves them all
         self.held_count = 0
 
 
@@ -130,13 +134,14 @@ class _Live:
         "fanout_sequence",
         "number",
         "outdated_number",
+        "roster",
         "sent_version",
         "stored_version",
         "values",
         "version",
     )
 
-    def __init__(self, version: str, now: float) -> None:
+    def __init__(self, version: str, roster: Roster, now: float) -> None:
         self.version = version
         self.digest: int | None = None  # of its payload, if it has no version; `version` is then that of an earlier value
         self.number = 0  # followers with a higher one came later, and follow the table
@@ -144,17 +149,19 @@ class _Live:
         self.at = now
         self.stored_version = version
         self.sent_version = version  # the latest that any follower may have got from the table
-        self.behind: set[int] = set()  # numbers of the sessions that lost it
+        self.behind = 0  # the sessions that lost it, as bits of `roster`
+        self.roster = roster
         self.values = 0  # how often `advance` was called
         self.fanout_sequence = 0  # of the topic's last frame for a crowd
 
-    def advance(self, value: LiveFrame, number: int, now: float) -> None:
+    def advance(self, value: LiveFrame, number: int, roster: Roster, now: float) -> None:
         """A later value goes to the followers up to this number."""
         self.at = now
         self.values += 1
         self.number = number
         self.outdated_number = 0
-        self.behind.clear()
+        self.behind = 0
+        self.roster = roster
         if value.header.version == UNKNOWN_VERSION:
             self.digest = value.digest()
         else:
@@ -170,6 +177,8 @@ class Followers:
         self._removals = RetainedCopy()
         self._stored = StoredFrames(self.values, self._removals)
         self._held = HeldTopics()
+        self._numbers = TopicNumbers(self._is_stored)
+        self._roster = Roster()
         self._egress = egress
         self._clock = clock
         self._matcher: Matcher[_Subject] = Matcher()
@@ -200,7 +209,9 @@ class Followers:
         """Send the matching values, and follow them. If the subscription exists, they are sent again."""
         self._last_number += 1
         key = (header.topic, header.pattern, header.queue)
-        client = self._clients.setdefault(session, _Client())
+        client = self._clients.get(session)
+        if client is None:
+            client = self._clients[session] = _Client(DueTopics(self._numbers))
         follower = client.followers.get(key) or self._add_follower(client, session, key)
         follower.number = self._last_number
         follower.until = now + _MEMBER_S if header.queue else inf
@@ -242,7 +253,8 @@ class Followers:
 
     def _add_follower(self, client: _Client, session: Session, key: SubscriptionKey) -> _Follower:
         topic, pattern, queue = key
-        follower = client.followers[key] = _Follower(session, key, self._last_number, set() if queue else client.due)
+        due = DueTopics(self._numbers) if queue else client.due
+        follower = client.followers[key] = _Follower(session, key, self._last_number, due)
         subject = self._subjects.get((topic, pattern))
         if subject is None:
             subject = self._subjects[topic, pattern] = _Subject()
@@ -259,9 +271,12 @@ class Followers:
             return False
         # A longer name is no topic, and would only take memory.
         absent = [topic for topic in held if topic not in self.values and len(topic) <= TOPIC_BYTES]
-        if client.held_count + len(absent) > MAX_HELD_BY_CLIENT or not self._held.add(follower, absent):
+        if client.held_count + len(absent) > MAX_HELD_BY_CLIENT:
             return False
-        client.held_count += len(absent)
+        added = self._held.add(follower, absent)
+        if added is None:
+            return False
+        client.held_count += added
         return True
 
     def _removals_for(self, follower: _Follower) -> Iterator[str | None]:
@@ -281,6 +296,9 @@ class Followers:
 
     def _subjects_of(self, topic: str) -> tuple[_Subject, ...]:
         return self._matcher.match(topic) if self._subjects else ()
+
+    def _is_stored(self, topic: str) -> bool:
+        return topic in self.values or topic in self._removals
 
     # --- live values
 
@@ -317,7 +335,7 @@ class Followers:
             if version < max(live.version, live.sent_version, live.stored_version):
                 live.outdated_number = self._last_number
             return Delivery(partial(self._deliver_outdated, value, count))
-        live.advance(value, self._last_number, now)
+        live.advance(value, self._last_number, self._roster, now)
         topic = value.header.topic
         place = live.values
 
@@ -326,7 +344,7 @@ class Followers:
                 if session.outbox.backlog and session in self._clients:
                     self._clients[session].due.discard(topic)
             elif place == live.values:  # Otherwise a later value is on its way.
-                live.behind.add(session.number)
+                live.behind |= live.roster.bit_of(session.number)
 
         return Delivery(deliver_new, is_uniform=True)
 
@@ -341,7 +359,7 @@ class Followers:
             return None
         live = self._live.get(topic)
         if live is None:
-            live = _Live(self._stored.version(topic), now)
+            live = _Live(self._stored.version(topic), self._roster, now)
             if len(self._live) < _RECENT_TOPICS:
                 self._live[topic] = live
             else:
@@ -351,7 +369,8 @@ class Followers:
     def tick(self, now: float) -> None:
         """Begin to send what the followers of quiet topics have missed. Call it once a second."""
         self._stored.clear_cache()
-        if self._live or self._vanished:
+        self._roster = Roster()  # A roster never forgets a session, so it serves only the values of one second.
+        if self._live or self._vanished or self._numbers.topics:
             self._sweeps.start(self, self._sweep(now))
 
     def _sweep(self, now: float) -> Job:
@@ -366,6 +385,7 @@ class Followers:
                 del self._vanished[topic]
                 self._lose_track(topic)
             yield _PORTION_STEPS
+        yield from self._numbers.sweep()
 
     def _settle(self, topic: str, live: _Live, now: float) -> Job:
         """Forget a live value once the table has caught up with it, and send the stored value to the followers that lack it."""
@@ -383,7 +403,7 @@ class Followers:
         if lacking_until:
             self._announce(topic, _Recipients(0, lacking_until), now)
         for subject in self._subjects_of(topic):
-            for follower in map(subject.followers.get, live.behind):
+            for follower in map(subject.followers.get, live.roster.sessions_in(live.behind)):
                 if follower is not None and follower.first_number > lacking_until:
                     yield from self._send(follower, iter([topic]))
                 yield 1
@@ -401,6 +421,7 @@ class Followers:
         for key in removed:
             topic = key.removeprefix(REMOVAL)
             self._stored.invalidate(topic)
+            self._numbers.note_left(topic)
             if topic != key:
                 self._removals.apply({}, [topic])
             elif topic in self.values:
@@ -465,7 +486,7 @@ class Followers:
     def _send(self, follower: _Follower, topics: Iterator[str | None]) -> Job:
         """Put these topics into the backlog of a follower's outbox. None stands for a step that found nothing."""
         while not follower.has_ended and (portion := list(islice(topics, _PORTION_TOPICS))):
-            found = [topic for topic in portion if topic and topic not in follower.due]
+            found = list(filter(None, portion))
             if self._live and not follower.queue:
                 found = [topic for topic in found if topic not in self._live or follower.number > self._live[topic].number]
             if found:
@@ -474,20 +495,20 @@ class Followers:
 
     def _put_later(self, follower: _Follower, topics: list[str]) -> None:
         session = follower.session
-        if session.outbox.backlog + len(topics) <= _BACKLOG:
-            follower.due.update(topics)
-            session.outbox.put_later(self._frames(follower.due, topics, follower.queue), len(topics))
+        outbox = session.outbox
+        due = follower.due
+        if outbox.backlog + len(topics) > _BACKLOG:
+            outbox.count_dropped(sum(topic not in due for topic in topics))
+        elif due.is_in_use:
+            outbox.backlog += due.add(topics)  # The outbox has an iterator of `due` already, which finds these too.
         else:
-            session.outbox.count_dropped(len(topics))
+            outbox.put_later(self._frames(due, follower.queue), due.add(topics))
         if not session.is_dirty:
             self._egress.mark(session)
 
-    def _frames(self, due: set[str], topics: list[str], queue: str) -> Iterator[bytes]:
+    def _frames(self, due: DueTopics, queue: str) -> Iterator[bytes]:
         """The values that are still due. Each is looked up when it is sent, so the client gets the newest."""
-        for topic in topics:
-            if topic not in due:
-                continue
-            due.remove(topic)
+        for topic in due.take():
             stored = self._stored.find(topic, queue)
             if stored is None:
                 continue
@@ -495,8 +516,7 @@ class Followers:
             if not queue and (live := self._live.get(topic)):
                 live.sent_version = version
             yield frame
-        if not due:
-            due.clear()  # a set keeps its memory when its members are removed one by one
+        due.clear()
 
 
 def _replay(client: _Client) -> Job:

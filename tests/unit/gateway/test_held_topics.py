@@ -2,6 +2,7 @@
 
 import pytest
 
+from majula.topics.retained import REMOVAL
 from majula.wire.frames import last_of_run
 from majula.wire.headers import Subscribe, Unsubscribe
 from tests.unit.executed_lines import executed_lines
@@ -118,3 +119,24 @@ def test_a_client_that_is_ahead_of_its_node_gets_the_second_removal_too():
     gateway.store(2, b"")
     gateway.store(6, b"")
     assert client.messages() == [b"old", b"", b""]
+
+
+def test_a_topic_of_an_ended_subscription_is_not_taken_for_a_later_one():
+    gateway = Gateway()
+    first, second = (gateway.follower(">", removals=True, held=held) for held in (("a", "b"), ("b",)))
+    first.send(Unsubscribe(0, ">", True))
+    third = gateway.follower(">", removals=True, held=("c",))
+    gateway.store(1, b"", topics="abc")
+    assert (removed(second), removed(third)) == (["b"], ["c"])
+
+
+def test_a_topic_that_is_held_again_outlasts_its_holder_from_before_its_value():
+    gateway = Gateway()
+    earlier = gateway.follower(removals=True, held=("a",))
+    gateway.store(1, b"1")
+    gateway.store(2, b"")
+    gateway.followers.table_changed({}, [f"{REMOVAL}a"], gateway.node.now)
+    later = gateway.follower(removals=True, held=("a",))
+    earlier.leave()
+    gateway.store(3, b"")
+    assert removed(later) == ["a"]
