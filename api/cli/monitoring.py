@@ -151,7 +151,7 @@ def events(options: NodeOptions, name: str, follow: bool, limit: int) -> None:
 
 
 async def _follow(options: NodeOptions, request: telemetry.EventsRequest) -> None:
-    ending = Ending()
+    ending = Ending(subscribes=True)
     async with connect(options, on_state=ending.on_state) as client:
         # Subscribe first: an event that happens meanwhile is printed twice, and never missed.
         subscription = await client.subscribe(f"$SYS.{request.name or '>'}")

@@ -230,9 +230,15 @@ def connect(options: NodeOptions, *, client_id: str = "", on_state: StateCallbac
 
 
 class Ending:
-    """The end of the client of a command that runs on. Pass `on_state` to `connect`; it also reports lost messages."""
+    """The end of the client of a command that runs on. Pass `on_state` to `connect`; it also reports lost messages.
 
-    def __init__(self) -> None:
+    Args:
+        subscribes: the command subscribes to topics, so it misses messages while it has no connection.
+    """
+
+    def __init__(self, *, subscribes: bool = False) -> None:
+        self._subscribes = subscribes
+        self._is_connected = False
         self._ended = asyncio.Event()
         self._lost: ConnectionLost | None = None
 
@@ -240,6 +246,15 @@ class Ending:
         """Note a new state of the client. The client closes by itself if its node refuses it."""
         if state.name == "slow":
             click.echo(f"warning: {printable(state.reason)}", err=True)
+        elif state.name == "connected":
+            self._is_connected = True
+        elif state.name == "disconnected":
+            # Each failed attempt to reconnect has this state too.
+            if self._subscribes and self._is_connected:
+                from majula.api.sdk.state import describe_interruption  # noqa: PLC0415  # `--help` loads no client
+
+                click.echo(f"warning: {printable(describe_interruption(state.reason))}", err=True)
+            self._is_connected = False
         elif state.name == "closed" and not self._ended.is_set():
             self._lost = ConnectionLost(state.reason, cause=state.code)
             self._ended.set()

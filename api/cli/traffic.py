@@ -98,7 +98,7 @@ def sub(
 ) -> None:
     """Print the messages of TOPICS until Ctrl-C. * matches one level, a last > all further ones.
 
-    Lost messages are reported on standard error.
+    Lost messages and lost connections are reported on standard error.
     """
     with unfinished(count is not None):
         asyncio.run(_subscribe(options, topics, queue=queue, retained=retained, count=count, for_s=for_s))
@@ -108,7 +108,7 @@ async def _subscribe(
     options: NodeOptions, topics: tuple[str, ...], *, queue: str, retained: bool, count: int | None, for_s: float | None
 ) -> None:
     left = count
-    ending = Ending()
+    ending = Ending(subscribes=True)
     async with connect(options, on_state=ending.on_state) as client:
         arrived: asyncio.Queue[Any] = asyncio.Queue(maxsize=4_096)
         # All subscriptions share one queue, and wait while it is full.

@@ -552,7 +552,7 @@ def connect(
         trust: The way to verify the gateway. The default trusts the system's authorities for TLS, and this user and root on a
             Unix socket.
         on_state: A function that is called with each `State`: connecting, connected, disconnected, slow, closed. It must not
-            block. Without it, lost messages are logged as warnings.
+            block. Without it, lost messages are logged as warnings, and so is a lost connection of a client with subscriptions.
         encoding: The encoding of WebSocket messages: `msgpack` (binary, several messages a frame) or `json`.
         timeout_s: The seconds for the first connection. Later, a lost connection is restored for as long as the client lives.
         buffer_bytes: The limit for data that waits to be written, also while there is no connection.

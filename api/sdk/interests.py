@@ -134,6 +134,9 @@ class Interests(Generic[W]):
         for _, one in self._patterns:
             yield one
 
+    def is_empty(self) -> bool:
+        return not self._literal and not self._patterns
+
     def add(self, wanted: W) -> None:
         self.routes.clear()
         self._matches.clear()

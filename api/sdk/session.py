@@ -391,6 +391,10 @@ class Session:
                 case events.Refused(error, method):
                     self._reports.refusal(error, method, self._running_loop().time())
                 case events.Announce(state):
+                    # A failed attempt to reconnect is `disconnected` too, but it ends no subscription.
+                    is_interrupted = self._state.name == "connected" and state.name == "disconnected"
+                    if is_interrupted and not self._interests.is_empty():
+                        self._reports.interrupted(state.reason)
                     self._state = state
                     self._reason = state.reason or self._reason
                     self._reports.state(state)

@@ -136,13 +136,25 @@ def _slow_state(topic: str, dropped: int, *, between_nodes: bool, count_unknown:
     return State("slow", reason, dropped=dropped, topic=topic, between_nodes=between_nodes, count_unknown=count_unknown)
 
 
+def describe_interruption(reason: str) -> str:
+    """Return the sentence that tells a subscriber of the end of its connection."""
+    return f"messages may have been missed, because the connection to the node ended: {reason}"
+
+
 class _LossLog:
     """Logs the first loss at once. Further ones are added up for `LOSS_REPORT_S`, and each kind of loss gets one line."""
 
     def __init__(self) -> None:
         self.is_closed = False
         self._unlogged: dict[tuple[bool, bool], State] = {}
+        self._unlogged_interruption = ""
         self._timer: asyncio.TimerHandle | None = None
+
+    def add_interruption(self, reason: str) -> None:
+        """Note the end of a connection. Of several within one interval, the last one is logged."""
+        self._unlogged_interruption = describe_interruption(reason)
+        if self._timer is None:
+            self._flush()
 
     def add(self, loss: State) -> None:
         kind = (loss.between_nodes, loss.count_unknown)
@@ -164,12 +176,17 @@ class _LossLog:
 
     def _flush(self) -> None:
         self._timer = None
-        if self._unlogged and not self.is_closed:
+        reasons = [loss.reason for loss in self._unlogged.values()]
+        if self._unlogged_interruption:
+            reasons.append(self._unlogged_interruption)
+        self._unlogged.clear()
+        self._unlogged_interruption = ""
+
+        if reasons and not self.is_closed:
             with suppress(RuntimeError):  # a program may call `report_slow` outside an event loop
                 self._timer = asyncio.get_running_loop().call_later(LOSS_REPORT_S, self._flush)
-        for loss in self._unlogged.values():
-            _log.warning("messages.lost reason=%s", loss.reason)
-        self._unlogged.clear()
+        for reason in reasons:
+            _log.warning("messages.lost reason=%s", reason)
 
 
 _MAX_LEFT = 1_024
@@ -248,6 +265,11 @@ class Reports:
             self._loss_log.add(loss)
         else:
             self.state(loss)
+
+    def interrupted(self, reason: str) -> None:
+        """Report that the connection of a client with subscriptions has ended. `on_state` gets `disconnected` instead."""
+        if self._on_state is None:
+            self._loss_log.add_interruption(reason)
 
     def refusal(self, error: MajulaError, method: str, now: float) -> None:
         """Log one line a second at most, because refusals often come by the thousand. `refused` counts all."""

@@ -1,5 +1,5 @@
 // How a program hears that messages for its subscriptions were lost.
-import { Overloaded } from "./errors.js";
+import { ConnectionLost, Overloaded } from "./errors.js";
 
 /** @typedef {Pick<import("../types/index.js").State, "topic" | "dropped" | "betweenNodes" | "countUnknown">} Loss */
 
@@ -20,11 +20,13 @@ export class LossReports {
   #report;
   /** @type {Map<string, Loss>} The sum of each kind of loss. */
   #unreported = new Map();
+  /** @type {ConnectionLost | undefined} The last end of a connection that is not reported yet. */
+  #interruption;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #timer;
   #isClosed = false;
 
-  /** @param {(error: Overloaded) => void} report */
+  /** @param {(error: Overloaded | ConnectionLost) => void} report */
   constructor(report) {
     this.#report = report;
   }
@@ -38,6 +40,12 @@ export class LossReports {
     if (this.#timer === undefined) this.#flush();
   }
 
+  /** @param {Error} error why a connection with subscriptions has ended. */
+  addInterruption(error) {
+    this.#interruption = new ConnectionLost(`messages may have been missed, because ${error.message}`);
+    if (this.#timer === undefined) this.#flush();
+  }
+
   /** Reports what is left. No timer runs afterwards, because it would keep Node.js from ending. */
   close() {
     this.#isClosed = true;
@@ -45,12 +53,15 @@ export class LossReports {
   }
 
   #flush() {
-    const losses = [...this.#unreported.values()];
+    /** @type {(Overloaded | ConnectionLost)[]} */
+    const errors = [...this.#unreported.values()].map((loss) => new Overloaded(reasonOf(loss), loss));
+    if (this.#interruption) errors.push(this.#interruption);
     this.#unreported.clear();
+    this.#interruption = undefined;
     clearTimeout(this.#timer);
     this.#timer = undefined;
-    if (losses.length && !this.#isClosed) this.#timer = setTimeout(() => this.#flush(), REPORT_MS);
+    if (errors.length && !this.#isClosed) this.#timer = setTimeout(() => this.#flush(), REPORT_MS);
     // This comes last, because `onError` may close the client.
-    for (const loss of losses) this.#report(new Overloaded(reasonOf(loss), loss));
+    for (const error of errors) this.#report(error);
   }
 }

@@ -316,6 +316,17 @@ export class Session {
   }
 
   /**
+   * The connection of a client with subscriptions has ended. `onState` gets `disconnected` instead.
+   *
+   * @param {MajulaError} error
+   */
+  reportInterruption(error) {
+    // A client that cannot replace its refused token closes next, and reports that.
+    if (this.#lastFailure instanceof Unauthorized && typeof this.#options.token !== "function") return;
+    if (!this.#options.onState) this.#losses.addInterruption(error);
+  }
+
+  /**
    * The gateway has refused a frame for which nobody waits.
    *
    * @param {MajulaError} error

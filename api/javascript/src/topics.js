@@ -88,6 +88,11 @@ export class Topics {
     session.receive(SLOW, ([, dropped, , betweenNodes, countUnknown]) => {
       session.reportSlow("", dropped, { betweenNodes, countUnknown });
     });
+    session.on("lost", (error) => {
+      // A failed attempt to reconnect ends no subscription, and after the close no message is expected.
+      const isInterrupted = session.state.name === "connected" && !session.isClosed;
+      if (isInterrupted && this.#interests.size) session.reportInterruption(error);
+    });
     session.on("closed", (error, isRefused) => {
       for (const interest of this.#all()) this.#end(interest, isRefused ? error : undefined);
     });

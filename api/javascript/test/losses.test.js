@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ERROR, SLOW } from "../src/frames.js";
+import { ACK, ERROR, SLOW, SUBSCRIBE } from "../src/frames.js";
 import { LossReports } from "../src/losses.js";
 import { FakeGateway, settled } from "./fake_gateway.js";
 
@@ -54,4 +54,53 @@ test("a sum over several subscriptions names none, and nothing waits after the c
   reports.close();
   reports.add({ topic: "c", dropped: 1 });
   assert.deepEqual(topics, ["a", "", "c"]);
+});
+
+async function subscriber(t, options) {
+  const gateway = new FakeGateway(t);
+  gateway.onFrame = ([type, number]) => type === SUBSCRIBE && gateway.socket.deliver([ACK, number]);
+  const client = await gateway.connect(options);
+  await client.subscribe("t", () => {});
+  return { gateway, client };
+}
+
+test("without onState, a subscriber hears once that it was cut off and why, however many attempts fail", async (t) => {
+  const { gateway, client } = await subscriber(t, { onState: undefined });
+  let attempts = 0;
+  gateway.onFrame = ([type]) => {
+    if (type !== SUBSCRIBE) return;
+    attempts += 1;
+    gateway.socket.close();
+  };
+  gateway.socket.deliver([ERROR, 0, "overloaded", "no memory", {}, "CLOSE"]);
+  await settled();
+  gateway.socket.close();
+  await gateway.pass(10_000);
+  assert.ok(attempts > 2);
+  client.close();
+  await settled();
+  assert.deepEqual(gateway.errors.map(({ code }) => code), ["connection_lost"]);
+  assert.match(gateway.errors[0].message, /^messages may have been missed, because .*no memory/);
+});
+
+test("a lost connection is no error for a subscriber with onState", async (t) => {
+  const { gateway } = await subscriber(t, {});
+  gateway.socket.close();
+  await gateway.pass(2000);
+  assert.deepEqual(gateway.errors, []);
+});
+
+test("a lost connection is no error for a client without subscriptions", async (t) => {
+  const gateway = new FakeGateway(t);
+  await gateway.connect({ onState: undefined });
+  gateway.socket.close();
+  await gateway.pass(2000);
+  assert.deepEqual(gateway.errors, []);
+});
+
+test("a subscriber that closes its client has missed nothing", async (t) => {
+  const { gateway, client } = await subscriber(t, { onState: undefined });
+  client.close();
+  await gateway.pass(2000);
+  assert.deepEqual(gateway.errors, []);
 });

@@ -48,7 +48,10 @@ export interface ConnectOptions {
   token?: string | (() => string | PromiseLike<string>) | undefined;
   /** The name of this client at its node. Default: the gateway assigns one that the token allows. It stays through reconnections. */
   clientId?: string | undefined;
-  /** Called at each change of the connection, and when messages were dropped. Without it, `onError` gets the drops. */
+  /**
+   * Called at each change of the connection, and when messages were dropped. Without it, `onError` gets the drops, and a lost
+   * connection of a client with subscriptions.
+   */
   onState?: ((state: State) => unknown) | undefined;
   /** Called with each error that no promise can report, such as that of a callback. Default: `console.error`. */
   onError?: ((error: any, job?: FailedJob) => unknown) | undefined;

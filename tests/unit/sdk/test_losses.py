@@ -8,10 +8,12 @@ import pytest
 
 import majula.sync
 from majula.api.sdk import Client, connect, state, subscription
-from majula.wire.headers import Slow
+from majula.wire.frames import encode_frame
+from majula.wire.headers import Error, Hello, Reconnect, Slow
 from tests.patience import until
 
 BETWEEN_NODES = "lost between nodes, on the subscribed topics or on others"
+MISSED = "messages may have been missed, because the connection to the node ended: "
 UNKNOWN = Slow(1, 0, between_nodes=True, count_unknown=True)
 
 
@@ -134,3 +136,70 @@ async def test_a_subscription_reports_its_last_losses_when_it_ends_but_no_state_
     await client.close()
     assert [(one.topic, one.dropped) for one in losses(clients)] == [("a", 4), ("b", 4), ("a", 5)]
     assert logged() == ["5 messages were dropped, because this program reads b too slowly"]
+
+
+async def reconnect(gateway, client):
+    """End the client's connection, and wait for the next one."""
+    reconnects = client.statistics().reconnects
+    gateway.cut()
+    await until(lambda: client.statistics().reconnects > reconnects and client.statistics().phase == "open")
+
+
+async def test_a_subscriber_that_is_cut_off_logs_the_reason_of_its_gateway(gateway, logged):
+    async with connect(gateway.address) as client:
+        await client.subscribe("t")
+        await notify(gateway, client, Error(0, "overloaded", "the node lacks memory", {}, "CLOSE"))
+        await reconnect(gateway, client)
+        [reason] = logged()
+    assert reason.startswith(MISSED)
+    assert "the node lacks memory" in reason
+
+
+async def test_a_subscriber_logs_a_planned_restart_too(gateway, logged):
+    async with connect(gateway.address) as client:
+        await client.subscribe("t.*")
+        gateway.sessions[0].send(Reconnect())
+        await until(logged)
+    assert logged() == [f"{MISSED}the gateway asked to reconnect"]
+
+
+async def test_failed_attempts_to_reconnect_are_not_logged(gateway, logged):
+    async with connect(gateway.address) as client:
+        await client.subscribe("t")
+        gateway.answers[Hello] = lambda *_: [encode_frame(Error(0, "overloaded", "not now", {}, "HELLO"))]
+        gateway.cut()
+        await gateway.until(lambda: len(gateway.of(Hello)) >= 4)
+    assert len(logged()) == 1
+
+
+async def test_further_lost_connections_within_the_interval_share_a_line(gateway, logged):
+    async with connect(gateway.address) as client:
+        await client.subscribe("t")
+        for _ in range(3):
+            await reconnect(gateway, client)
+        assert len(logged()) == 1
+    assert len(logged()) == 2
+
+
+async def test_a_lost_connection_is_not_logged_without_subscriptions(gateway, logged):
+    async with connect(gateway.address) as client:
+        ended = await client.subscribe("t")
+        await ended.unsubscribe()
+        await reconnect(gateway, client)
+    assert logged() == []
+
+
+async def test_a_lost_connection_is_not_logged_if_on_state_gets_it(gateway, clients, logged):
+    client = await clients.connect()
+    await client.subscribe("t")
+    await reconnect(gateway, client)
+    assert logged() == []
+
+
+async def test_the_blocking_client_logs_a_lost_connection(gateway, logged):
+    client = await asyncio.to_thread(majula.sync.connect, gateway.address)
+    await asyncio.to_thread(client.subscribe, "t")
+    gateway.cut()
+    await until(logged)
+    await asyncio.to_thread(client.close)
+    assert logged()[0].startswith(MISSED)
