@@ -33,7 +33,7 @@ class Hop(msgspec.Struct, frozen=True, array_like=True):
             former path may come late, or never.
         resends: the node's gateways repair that together with ours (`majula.gateway.mesh.resending`).
         is_syncing: the node has just become reachable, and the gateways here may not have all of its subscriptions yet.
-        queue_groups_catch_up: the node takes the messages for queue groups among the other publications, and not only as unicasts.
+        queue_groups_catch_up: the node takes the messages for queue groups among the other publications.
     """
 
     peer: str

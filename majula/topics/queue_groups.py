@@ -7,7 +7,8 @@ the least loaded of those whose turn comes next.
 All gateways of this node count as equally near, so they share the messages by their numbers of members. Gateways of other
 nodes get a message only if no gateway here can take it. Then the nearest node, and nodes that are hardly farther, share it
 in the same way. So messages stay on the publisher's node, and go to a neighbour only if the members here are gone, or the
-queues to their gateways are full.
+queues to their gateways are full. If no member can be reached, the messages are kept for one of their nodes
+(`majula.gateway.mesh.topic_egress`).
 
 The origin does not know whether a member reads. A stuck member keeps its gateway's share, unless that gateway has other members.
 Even then, it gets messages until its socket's buffers are full. No message moves on from it to another member.
