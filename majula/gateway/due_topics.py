@@ -6,11 +6,14 @@ names would cost each slow client 100 bytes a topic. So a gateway numbers the to
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from itertools import filterfalse
 
 from majula.gateway.bit_sets import BitSet
 from majula.gateway.chores import Job
 
+# So many topics are kept by name. Most clients never have more: they need no numbers, and their values keep their order.
+_FIRST_TOPICS = 128
 # No topic is empty, so the table has nothing under this name.
 _NO_TOPIC = ""
 
@@ -72,35 +75,49 @@ class TopicNumbers(dict[str, int]):
 
 
 class DueTopics:
-    """A set of topics."""
+    """A set of topics. The first few are taken in the order in which they were added."""
 
-    __slots__ = ("_bits", "_numbers")
+    __slots__ = ("_bits", "_first", "_numbers", "is_in_use")
 
     def __init__(self, numbers: TopicNumbers) -> None:
+        self.is_in_use = False
+        """Whether topics were added since the last `clear`."""
         self._numbers = numbers
+        self._first: dict[str, None] = {}
         self._bits = BitSet()
 
-    @property
-    def is_in_use(self) -> bool:
-        """Whether topics were added since the last `clear`."""
-        return self._bits in self._numbers.users
-
     def __contains__(self, topic: str) -> bool:
-        return topic in self._numbers and self._numbers[topic] in self._bits
+        return topic in self._first or (topic in self._numbers and self._numbers[topic] in self._bits)
 
-    def add(self, topics: Iterable[str]) -> int:
+    def add(self, topics: Sequence[str]) -> int:
         """Add these topics. Returns how many of them were not due yet."""
+        self.is_in_use = True
+        first = self._first
+        before = len(first)
+        if before + len(topics) <= _FIRST_TOPICS and not self._bits.blocks:
+            for topic in topics:
+                first[topic] = None
+            return len(first) - before
         self._numbers.users.add(self._bits)
-        return self._bits.add(map(self._numbers.__getitem__, topics))
+        return self._bits.add(map(self._numbers.__getitem__, filterfalse(first.__contains__, topics)))
 
     def discard(self, topic: str) -> None:
+        self._first.pop(topic, None)
         if topic in self._numbers:
             self._bits.discard(self._numbers[topic])
 
     def take(self) -> Iterator[str]:
         """Remove and yield topics until none is left, also those that are added meanwhile. Some may have left the table."""
-        return map(self._numbers.topics.__getitem__, self._bits.take())
+        first = self._first
+        while first:
+            topic = next(iter(first))
+            del first[topic]
+            yield topic
+        if self._bits.blocks:
+            yield from map(self._numbers.topics.__getitem__, self._bits.take())
 
     def clear(self) -> None:
+        self.is_in_use = False
+        self._first.clear()
         self._bits.blocks.clear()
         self._numbers.users.discard(self._bits)

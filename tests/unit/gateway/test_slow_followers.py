@@ -14,6 +14,7 @@ from tests.unit.traced_bytes import traced_bytes
 from .followers_rig import Gateway, live_frame, names
 
 FEW, MANY = 9, 15  # With 9, a set of sessions is beyond the integers that Python has ready.
+FIRST_TOPICS = "majula.gateway.due_topics._FIRST_TOPICS"
 MAX_TOPIC_BYTES = 1  # a reference to each topic would take 8
 
 
@@ -96,8 +97,8 @@ def test_a_further_follower_costs_less_than_a_byte_for_each_topic(event):
     def follower_bytes(size: int) -> float:
         return (total_bytes(size, MANY) - total_bytes(size, FEW)) / (MANY - FEW)
 
-    total_bytes(100, FEW)  # fills the caches of the process
-    assert follower_bytes(2_100) - follower_bytes(100) < 2_000 * MAX_TOPIC_BYTES
+    total_bytes(200, FEW)  # fills the caches of the process
+    assert follower_bytes(2_200) - follower_bytes(200) < 2_000 * MAX_TOPIC_BYTES
 
 
 def forget(gateway: Gateway, *topics: str) -> None:
@@ -105,7 +106,8 @@ def forget(gateway: Gateway, *topics: str) -> None:
     gateway.followers.table_changed({}, [*topics, *(REMOVAL + topic for topic in topics)], gateway.node.now)
 
 
-def test_a_topic_that_has_left_the_table_is_not_taken_for_a_later_one():
+def test_a_topic_that_has_left_the_table_is_not_taken_for_a_later_one(monkeypatch):
+    monkeypatch.setattr(FIRST_TOPICS, 0)
     gateway = Gateway()
     gateway.store(1, b"1", topics=("own.a", "own.b"))
     slow, other = gateway.follower("own.*", reads=False), gateway.follower("secret")
@@ -115,7 +117,9 @@ def test_a_topic_that_has_left_the_table_is_not_taken_for_a_later_one():
     assert ([header.topic for header in slow.headers()], other.messages()) == (["own.b"], [b"secret"])
 
 
-def test_passing_topics_leave_nothing_behind_a_stalled_follower():
+def test_passing_topics_leave_nothing_behind_a_stalled_follower(monkeypatch):
+    monkeypatch.setattr(FIRST_TOPICS, 0)
+
     def used_bytes(rounds: int) -> int:
         gateway = Gateway()
         gateway.follower(">", reads=False)
@@ -155,7 +159,30 @@ def test_freeing_numbers_takes_short_turns():
         assert executed_lines(gateway.followers.look_up) < 30_000
 
 
-def test_a_value_that_changes_often_while_it_is_due_comes_once_and_is_no_loss(monkeypatch):
+def test_a_short_replay_keeps_its_order_whatever_is_due_for_others():
+    gateway = Gateway()
+    gateway.store(1, b"1", topics=names(300))
+    gateway.follower("t.*", reads=False)
+    client = gateway.follower("t.299", reads=False)
+    client.send(Subscribe(0, "t.200", retained=True))
+    assert [header.topic for header in client.headers()] == ["t.299", "t.200"]
+
+
+@pytest.mark.parametrize("first_topics", [0, 1, 3])
+def test_a_due_value_comes_once_and_not_after_a_live_one(first_topics, monkeypatch):
+    monkeypatch.setattr(FIRST_TOPICS, first_topics)
+    gateway = Gateway()
+    client = gateway.follower("*", reads=False)
+    for topic in "abc":
+        gateway.store(1, b"1", topics=topic)
+    gateway.store(2, b"2", topics="abc")
+    gateway.live(3, b"3")
+    assert client.messages() == [b"3", b"2", b"2"]
+
+
+@pytest.mark.parametrize("first_topics", [0, 1])
+def test_a_value_that_changes_often_while_it_is_due_is_no_loss(first_topics, monkeypatch):
+    monkeypatch.setattr(FIRST_TOPICS, first_topics)
     monkeypatch.setattr("majula.gateway.followers._BACKLOG", 3)
     gateway = Gateway()
     client = gateway.follower(reads=False)
@@ -179,7 +206,9 @@ def test_only_the_followers_that_have_lost_a_live_value_get_it_from_the_table():
 
 
 @pytest.mark.slow
-def test_slow_followers_of_a_changing_table_get_only_their_topics_and_end_with_the_state(monkeypatch):
+@pytest.mark.parametrize("first_topics", [0, 2])
+def test_slow_followers_of_a_changing_table_get_only_their_topics_and_end_with_the_state(first_topics, monkeypatch):
+    monkeypatch.setattr(FIRST_TOPICS, first_topics)
     monkeypatch.setattr("majula.gateway.chores._TURN_STEPS", 2)
     monkeypatch.setattr("majula.gateway.followers._PORTION_TOPICS", 2)
     topics = [f"{first}.{second}" for first in "ab" for second in "wxyz"]
