@@ -156,6 +156,7 @@ def identity(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
 def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
     names = tuple(map(gateway_role, config.majula_servers))
     for role, entry in zip(names, config.majula_servers, strict=True):
+        other_queues = [other.limits.slow_consumer for other in config.majula_servers if other is not entry]
         settings = GatewaySettings(
             port=entry.port,
             bind=entry.bind,
@@ -167,7 +168,7 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             hosts=entry.hosts,
             origins=entry.origins,
             gateways=names,
-            limits=_limits(config, entry),
+            limits=_limits(entry, len(names)),
             version=start.version,
             auth=entry.auth,
             token_issuers=issuers_of(config) if entry.auth == "token" else (),
@@ -183,6 +184,8 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             other_connections=other_connections(config, entry),
             catch_up_s=config.mesh.catch_up_s,
             has_links=has_links(config),
+            other_queue_bytes=tuple(queue.limit_bytes for queue in other_queues),
+            other_queue_messages=tuple(queue.limit_messages for queue in other_queues),
         )
         sockets = [name for name in (settings.http_socket, settings.native_socket, settings.native_tcp_socket) if name]
         hosts_links = role == names[0] and config.mesh.links_in == "gateway"
@@ -353,10 +356,8 @@ def gateway_role(entry: Gateway) -> Role:
     return f"{roles.GATEWAYS}{entry.port}"
 
 
-def _limits(config: NodeConfig, entry: Gateway) -> GatewayLimits:
+def _limits(entry: Gateway, gateways: int) -> GatewayLimits:
     given, slow = entry.limits, entry.limits.slow_consumer
-    gateways = len(config.majula_servers)
-    other_queues = [other.limits.slow_consumer for other in config.majula_servers if other is not entry]
     return GatewayLimits(
         message_bytes=given.message_bytes,
         subscriptions=given.subscriptions_per_client,
@@ -371,8 +372,6 @@ def _limits(config: NodeConfig, entry: Gateway) -> GatewayLimits:
         queue_bytes=slow.limit_bytes,
         queue_messages=slow.limit_messages,
         queue_age_s=slow.age_s,
-        other_queue_bytes=tuple(queue.limit_bytes for queue in other_queues),
-        other_queue_messages=tuple(queue.limit_messages for queue in other_queues),
         slow_policy=slow.policy,
         silent_s=slow.stalled_s,
         messages_per_s=given.messages_per_s,

@@ -45,9 +45,6 @@ class GatewayLimits(msgspec.Struct):
     """Most bytes in the queue of one client. `queue_messages` and `queue_age_s` limit the same queue."""
     queue_messages: int = 65_536
     queue_age_s: float = 10.0
-    other_queue_bytes: tuple[int, ...] = ()
-    """`queue_bytes` of the node's other gateways. With `other_queue_messages`, it limits the pace of a catch-up."""
-    other_queue_messages: tuple[int, ...] = ()
     slow_policy: str = "drop_newest"
     """`drop_newest`: drop, count and report by SLOW. `disconnect`: disconnect the client at the first message without room."""
     silent_s: float = 60.0
@@ -93,6 +90,7 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     unstored: from the supervisor; not empty: a predecessor has heard that the node is ready.
     catch_up_s: the longest outage after which another node still gets the publications that it has missed.
     has_links: the node is configured to link with other nodes.
+    other_queue_bytes, other_queue_messages: these limits of the node's other gateways, which a catch-up must fit too.
     """
 
     port: int
@@ -123,3 +121,5 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     unstored: bytes = b""
     catch_up_s: float = CATCH_UP_S
     has_links: bool = False
+    other_queue_bytes: tuple[int, ...] = ()
+    other_queue_messages: tuple[int, ...] = ()

@@ -13,7 +13,7 @@ from math import inf
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from majula.errors import ProtocolError
-from majula.gateway.settings import GatewayLimits
+from majula.gateway.settings import GatewaySettings
 from majula.wire.frames import count_run, find_frames
 
 S = TypeVar("S")
@@ -35,7 +35,7 @@ _ENTRY_BYTES: Final = 128
 _MIN_MESSAGE_BYTES: Final = 64
 
 
-class _Pace(NamedTuple):
+class Pace(NamedTuple):
     """How much may be delivered at once, and in a second."""
 
     burst_bytes: int
@@ -54,28 +54,24 @@ class _Piece(NamedTuple):
 class Pacer(Generic[S]):
     """Token buckets for the bodies of FORWARDs that are in order, and wait for their delivery. All senders share them.
 
-    Args:
-        limits: the limits that the parts of the switch share.
-
     Attributes:
         backlogs: the pieces of each sender's bodies. The senders are served round-robin.
         bytes: the weight of all waiting pieces.
         due_at: when to call `take_due`.
     """
 
-    def __init__(self, limits: GatewayLimits) -> None:
+    def __init__(self) -> None:
         self.backlogs: dict[S, deque[_Piece]] = {}
         self.bytes = 0
         self.due_at = inf
-        self._limits = limits
         self._credit_bytes = 0.0
         self._credit_messages = 0.0
         self._credited_at = -inf
 
-    def add(self, sender: S, body: bytes) -> None:
+    def add(self, sender: S, body: bytes, pace: Pace) -> None:
         """Put a body at the end of its sender's backlog."""
         backlog = self.backlogs.setdefault(sender, deque())
-        for piece in _cut(body, _pace_for(self._limits)):
+        for piece in _cut(body, pace):
             backlog.append(piece)
             self.bytes += piece.weight
 
@@ -85,9 +81,8 @@ class Pacer(Generic[S]):
         self._credit_bytes += piece.weight
         self._credit_messages += piece.messages
 
-    def take_due(self, limit_bytes: int, now: float) -> Iterator[tuple[S, bytes]]:
+    def take_due(self, pace: Pace, limit_bytes: int, now: float) -> Iterator[tuple[S, bytes]]:
         """Yield the frames that the pace allows now, and further ones while more than `limit_bytes` wait."""
-        pace = _pace_for(self._limits)
         elapsed_s = now - self._credited_at
         self._credited_at = now
         self._credit_bytes = min(self._credit_bytes + elapsed_s * pace.bytes_per_s, pace.burst_bytes)
@@ -112,7 +107,7 @@ class Pacer(Generic[S]):
         if self.backlogs:
             self.due_at = now + _STEP_S
 
-    def _has_credit_for(self, piece: _Piece, pace: _Pace) -> bool:
+    def _has_credit_for(self, piece: _Piece, pace: Pace) -> bool:
         # A frame that is larger than a burst waits for full buckets, so that it finds the queues empty.
         has_bytes = self._credit_bytes >= min(piece.weight, pace.burst_bytes)
         has_messages = self._credit_messages >= min(piece.messages, pace.burst_messages)
@@ -125,20 +120,20 @@ class Pacer(Generic[S]):
         return [piece.frames for piece in backlog]
 
 
-def _pace_for(limits: GatewayLimits) -> _Pace:
+def pace_for(settings: GatewaySettings) -> Pace:
     """Return the pace for the smallest queue of the node, because the ingress gateway delivers to all gateways."""
-    queue_bytes = min((limits.queue_bytes, *limits.other_queue_bytes))
-    queue_messages = min((limits.queue_messages, *limits.other_queue_messages))
+    queue_bytes = min((settings.limits.queue_bytes, *settings.other_queue_bytes))
+    queue_messages = min((settings.limits.queue_messages, *settings.other_queue_messages))
     # A queue takes about a second to fill, so a subscriber may pause for most of that time.
     bytes_per_s = min(queue_bytes, BYTES_PER_S)
-    return _Pace(
+    return Pace(
         burst_bytes=min(queue_bytes // _QUEUE_PART, BURST_BYTES),
         burst_messages=max(queue_messages // _QUEUE_PART, 1),
         bytes_per_s=max(bytes_per_s, MIN_BYTES_PER_S),
     )
 
 
-def _cut(body: bytes, pace: _Pace) -> list[_Piece]:
+def _cut(body: bytes, pace: Pace) -> list[_Piece]:
     """Halve a body between its frames until each piece fits a burst, or is one frame."""
     piece = _weigh(body)
     is_too_large = piece.weight > pace.burst_bytes or piece.messages > pace.burst_messages

@@ -142,7 +142,7 @@ class TopicIngress:
         self._event_gaps = switch.event_gaps
 
         self._reorderings: dict[Publisher, Reordering] = {}
-        self._pacer: Pacer[Publisher] = Pacer(switch.limits)
+        self._pacer: Pacer[Publisher] = Pacer()
         # The messages that a sender's first MARK counts, but that have not come here. The sender is asked whether they were meant
         # for this gateway.
         self._unexplained: dict[Publisher, int] = {}
@@ -326,7 +326,7 @@ class TopicIngress:
                 continue  # Both the original and a copy have waited.
             publisher.delivered = sequence
             publisher.delivered_at = now
-            self._pacer.add(publisher, body)
+            self._pacer.add(publisher, body, self._mesh.pace)
         self._deliver_due(now)
 
     def has_backlog(self) -> bool:
@@ -337,7 +337,7 @@ class TopicIngress:
         self._chores.are_due = True
         # The pacer and the reorderings share one limit.
         limit_bytes = _MAX_REORDERED_BYTES - self._reordered_bytes()
-        for publisher, body in self._pacer.take_due(limit_bytes, now):
+        for publisher, body in self._pacer.take_due(self._mesh.pace, limit_bytes, now):
             self._deliver_late(publisher, body, now)
 
     def _deliver_late(self, publisher: Publisher, body: bytes, now: float) -> None:

@@ -212,4 +212,4 @@ def test_gateway_knows_the_queues_of_the_other_gateways() -> None:
     small = Gateway(port=2, limits=Limits(slow_consumer=SlowConsumer(limit_bytes=65_536, limit_messages=100)))
     ingress = settings(replace(ALONE, majula_servers=(Gateway(port=1), small)))["gateway:1"]
     assert isinstance(ingress, GatewaySettings)
-    assert (ingress.limits.other_queue_bytes, ingress.limits.other_queue_messages) == ((65_536,), (100,))
+    assert (ingress.other_queue_bytes, ingress.other_queue_messages) == ((65_536,), (100,))

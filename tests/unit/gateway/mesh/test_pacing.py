@@ -2,8 +2,8 @@
 
 import pytest
 
-from majula.gateway.mesh.pacing import BURST_BYTES, BYTES_PER_S, MIN_BYTES_PER_S, Pacer
-from majula.gateway.settings import GatewayLimits
+from majula.gateway.mesh.pacing import BURST_BYTES, BYTES_PER_S, MIN_BYTES_PER_S, Pacer, pace_for
+from majula.gateway.settings import GatewayLimits, GatewaySettings
 from tests.unit.gateway.mesh.absent_nodes import Lines, heard
 from tests.unit.gateway.mesh.scripted_senders import publication
 
@@ -11,22 +11,27 @@ BODY = publication(1, size=BURST_BYTES * 2 // 5)
 NO_LIMIT = 1 << 30
 
 
+def pace_of(*, other_queue_bytes=(), other_queue_messages=(), **queue):
+    others = {"other_queue_bytes": other_queue_bytes, "other_queue_messages": other_queue_messages}
+    return pace_for(GatewaySettings(1, limits=GatewayLimits(**queue), **others))
+
+
 def pacer_with(**bodies_by_sender):
-    pacer = Pacer(GatewayLimits())
+    pacer = Pacer()
     for sender, bodies in bodies_by_sender.items():
         for _ in range(bodies):
-            pacer.add(sender, BODY)
+            pacer.add(sender, BODY, pace_of())
     return pacer
 
 
 def senders_due(pacer, limit_bodies):
     """Return the senders of the bodies that are due at the start, if only so many bodies may go on waiting."""
     limit_bytes = limit_bodies * len(BODY) + len(BODY) // 2
-    return "".join(sender for sender, _ in pacer.take_due(limit_bytes, 0.0))
+    return "".join(sender for sender, _ in pacer.take_due(pace_of(), limit_bytes, 0.0))
 
 
-def frames_due(pacer, now):
-    return b"".join(frames for _, frames in pacer.take_due(NO_LIMIT, now))
+def frames_due(pacer, pace, now):
+    return b"".join(frames for _, frames in pacer.take_due(pace, NO_LIMIT, now))
 
 
 def test_senders_take_turns_in_the_burst_and_in_the_bodies_beyond_the_limit():
@@ -42,42 +47,43 @@ def test_backlog_that_was_taken_no_longer_counts_against_the_limit():
 
 
 @pytest.mark.parametrize(
-    ("limits", "burst_bytes", "bytes_per_s"),
+    ("pace", "burst_bytes", "bytes_per_s"),
     [
-        (GatewayLimits(queue_bytes=1 << 30), BURST_BYTES, BYTES_PER_S),
-        (GatewayLimits(), BURST_BYTES, BYTES_PER_S),
-        (GatewayLimits(queue_bytes=512 << 10), 128 << 10, 512 << 10),
-        (GatewayLimits(other_queue_bytes=(8 << 20, 512 << 10)), 128 << 10, 512 << 10),
-        (GatewayLimits(queue_bytes=64 << 10), 16 << 10, MIN_BYTES_PER_S),
+        (pace_of(queue_bytes=1 << 30), BURST_BYTES, BYTES_PER_S),
+        (pace_of(), BURST_BYTES, BYTES_PER_S),
+        (pace_of(queue_bytes=512 << 10), 128 << 10, 512 << 10),
+        (pace_of(other_queue_bytes=(8 << 20, 512 << 10)), 128 << 10, 512 << 10),
+        (pace_of(queue_bytes=64 << 10), 16 << 10, MIN_BYTES_PER_S),
     ],
 )
-def test_burst_and_pace_follow_the_smallest_queue_of_the_node(limits, burst_bytes, bytes_per_s):
-    pacer = Pacer(limits)
+def test_burst_and_pace_follow_the_smallest_queue_of_the_node(pace, burst_bytes, bytes_per_s):
+    pacer = Pacer()
     for _ in range(100):
-        pacer.add("a", publication(1, size=4_000) * 16)
-    assert burst_bytes * 0.9 < len(frames_due(pacer, 0.0)) <= burst_bytes
-    in_a_second = sum(len(frames_due(pacer, step / 1_000)) for step in range(1, 1_001))
+        pacer.add("a", publication(1, size=4_000) * 16, pace)
+    assert burst_bytes * 0.9 < len(frames_due(pacer, pace, 0.0)) <= burst_bytes
+    in_a_second = sum(len(frames_due(pacer, pace, step / 1_000)) for step in range(1, 1_001))
     assert in_a_second == pytest.approx(bytes_per_s, rel=0.1)
 
 
-@pytest.mark.parametrize("limits", [GatewayLimits(queue_messages=8), GatewayLimits(other_queue_messages=(8,))])
-def test_step_brings_a_quarter_of_the_messages_that_a_queue_takes(limits):
-    pacer = Pacer(limits)
-    pacer.add("a", publication(1) * 64)
-    assert [frames_due(pacer, now) for now in (0.0, 0.0, 0.03)] == [publication(1) * 2, b"", publication(1) * 2]
+@pytest.mark.parametrize("pace", [pace_of(queue_messages=8), pace_of(other_queue_messages=(8,))])
+def test_step_brings_a_quarter_of_the_messages_that_a_queue_takes(pace):
+    pacer = Pacer()
+    pacer.add("a", publication(1) * 64, pace)
+    assert [frames_due(pacer, pace, now) for now in (0.0, 0.0, 0.03)] == [publication(1) * 2, b"", publication(1) * 2]
 
 
 def test_frame_that_is_larger_than_a_burst_comes_alone():
-    pacer = Pacer(GatewayLimits(queue_bytes=512 << 10))
+    pace = pace_of(queue_bytes=512 << 10)
+    pacer = Pacer()
     frames = [publication(1), publication(2, size=500_000), publication(3)]
-    pacer.add("a", b"".join(frames))
-    assert [frames_due(pacer, now) for now in (0.0, 1.0, 2.0)] == frames
+    pacer.add("a", b"".join(frames), pace)
+    assert [frames_due(pacer, pace, now) for now in (0.0, 1.0, 2.0)] == frames
 
 
 def test_large_body_that_is_malformed_stays_whole():
-    pacer = Pacer(GatewayLimits(queue_bytes=64 << 10))
+    pacer = Pacer()
     body = publication(1, size=20_000) * 2 + b"\xff"
-    pacer.add("a", body)
+    pacer.add("a", body, pace_of(queue_bytes=64 << 10))
     assert pacer.take_all("a") == [body]
 
 
@@ -100,6 +106,12 @@ def test_reader_with_a_small_queue_loses_nothing_when_two_senders_return_at_once
     numbers = heard(reader)
     assert [number for number in numbers if number in range(300)] == list(range(300))
     assert [number for number in numbers if number not in range(300)] == list(range(1_000, 1_300))
+
+
+def test_changed_queue_changes_the_pace():
+    lines = Lines()
+    lines.configure(limits=GatewayLimits(queue_bytes=512 << 10))
+    assert lines.switch.mesh.pace == pace_of(queue_bytes=512 << 10)
 
 
 class TestStall:
