@@ -287,6 +287,7 @@ class ActorMailbox:
             return
         self.state = State.RUNNING
         self._is_open = True
+        HEAP.tend(self.loop.time())  # The heap learns its size before any peak.
         actor.on_log_level(self.log_level)
         self._send(self.parent, Started(actor.incarnation, os.getpid(), self.statistics(), self._findings()))
 

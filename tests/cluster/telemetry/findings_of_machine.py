@@ -157,7 +157,7 @@ async def uploads_fill_the_memory(stage):
         writers.append(writer)
         writer.write(request("POST", "/majula/v1/topics/t/messages", body=bytes(900_000))[:-1])
 
-    node, writers = await stage.start(stage.node(processes="single", environment=SMALL_MACHINE)), []
+    node, writers = await stage.start(stage.node(environment=SMALL_MACHINE)), []
     yield
     for _ in range(120):
         await upload()
@@ -187,7 +187,7 @@ async def kernel_kills_for_lack_of_memory(stage):
         (stage.folder / "new").replace(counter)
 
     counter, kills = stage.folder / "memory.events", itertools.count(2)
-    await stage.start(stage.node(processes="single", environment={"KILL_COUNTER": str(counter)}))
+    await stage.start(stage.node(environment={"KILL_COUNTER": str(counter)}))
     yield
     killing = stage.keep_doing(kill)
     yield
