@@ -126,7 +126,7 @@ MEMORY_FILLED: Final = _declare(
 MEMORY_KILLED: Final = _declare(
     "memory_killed",
     "warning",
-    "The kernel has killed a process of the node's control group for lack of memory. This ends an hour after the node noticed it.",
+    "The kernel has killed a process of the node's control group for lack of memory. This is shown for an hour.",
     "Give the node more memory. If it shares the memory with other programs, name its part in `MAJULA_MEMORY_MIB`.",
 )
 DISK_STALLED: Final = _declare(

@@ -88,6 +88,7 @@ nav:
       - docs/guides/security.md
       - docs/guides/insight.md
       - docs/guides/backups.md
+      - docs/operations/memory.md
       - docs/guides/systems.md
   - Features in detail:
       - docs/reference/machines.md

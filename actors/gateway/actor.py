@@ -71,7 +71,7 @@ _TABLES_TIMEOUT_S = 1.0
 _EVENT_ROUTES_TIMEOUT_S = 5.0
 # Bytes of frames in one batch for another gateway or a link.
 _BATCH_BYTES = 1 << 20
-# So many clients that are ended for lack of memory are named at once, and then one a second. More would crowd out other log lines.
+# Of the clients that are ended for lack of memory, so many are named at once, and then one a second. More would flood the log.
 _CUT_OFF_EVENTS = 20
 
 

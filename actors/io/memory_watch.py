@@ -57,7 +57,7 @@ class MemoryWatch:
 
         # `start` takes the first census.
         self._memory: NodeMemory
-        self._timer: asyncio.TimerHandle
+        self._timer: asyncio.TimerHandle | None = None
         self._container_bytes = 0
         self._limit_bytes = 0
         self._census_at = inf
@@ -75,7 +75,8 @@ class MemoryWatch:
         self._on_timer()
 
     def stop(self) -> None:
-        self._timer.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
 
     def apply_limit(self, limit_bytes: int) -> None:
         """Follow a changed `limits.memory_bytes`."""
@@ -92,7 +93,7 @@ class MemoryWatch:
         self._others_at = -inf
 
     def _measure(self, share: float) -> None:
-        """Measure this process anew. Nothing is shed for memory that is free already, so at this share that is given back first."""
+        """Measure this process anew. From this share on, freed memory is given back first, so that nothing is shed for it."""
         shedding = self._shedding
         shedding.used_bytes = self._memory.own_bytes() + self._other_bytes
         if shedding.is_above(share):

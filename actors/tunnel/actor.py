@@ -133,7 +133,6 @@ class TunnelActor(MajulaActor):
         self._memory_watch = MemoryWatch(
             self, connections.shedding, holdings=connections.holdings, connections=lambda: connections.socket_count
         )
-        await self._memory_watch.start(config.memory_bytes)
 
         # These aliases save attribute lookups for each chunk of a stream.
         self._sides = self._connections.sides
@@ -142,6 +141,7 @@ class TunnelActor(MajulaActor):
         self.spawn(self._close_at_the_end(), name="tunnel.close")
         self._listeners.apply_rules()
         await self._listeners.open_ports()
+        await self._memory_watch.start(config.memory_bytes)
 
     def _log_visitor(self, rule: Rule, address: str) -> None:
         if self.settings.access_log is not None and is_public(rule):

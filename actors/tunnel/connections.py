@@ -141,7 +141,7 @@ class TunnelConnections:
     # --- memory
 
     def holdings(self) -> Iterator[Holding]:
-        """Yield the connections that hold memory in either direction. A login is left out, as it may be its owner's only way in."""
+        """Yield the connections that hold memory in either direction. SSH is left out: it may be the owner's only way in."""
         side_of = {side.socket: side for side in self.sides.values()}
         for sock in self._sockets_in_use():
             unsent_bytes, unread_bytes = sock.count_waiting(in_kernel_too=self.shedding.counts_kernel)

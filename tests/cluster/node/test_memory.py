@@ -167,34 +167,53 @@ async def send_without_end(reader, writer):
             await asyncio.sleep(0)
 
 
-@pytest.mark.parametrize("small_one", ["listening", "dialing"])
-async def test_stalled_downloads_are_ended_but_no_paused_login(tmp_path, stack, small_one):
-    async def stalled(greeting):
-        reader, writer = await connect(stack, port)
-        writer.write(greeting)
-        await reader.readline()
-        writer.transport.pause_reading()
-        return reader, writer
-
+async def open_tunnel(stack, folder, *, processes, small_one=""):
+    """Start the nodes `listening` and `dialing`. Return them, and the port that leads to `send_without_end`."""
     service = await stack.enter_async_context(await asyncio.start_server(send_without_end, "127.0.0.1", 0))
     (port,), target = free_ports(1), service.sockets[0].getsockname()[1]
-    settings = {
-        "listening": f"tunnel: {{rules: [{{name: files, listen: '127.0.0.1:{port}', node: dialing, target: '127.0.0.1:{target}'}}]}}",
-        "dialing": f"tunnel: {{expose: [{{address: 127.0.0.1, ports: ['{target}'], nodes: [listening]}}]}}",
+    sections = {
+        "listening": f"rules: [{{name: files, listen: '127.0.0.1:{port}', node: dialing, target: '127.0.0.1:{target}'}}]",
+        "dialing": f"expose: [{{address: 127.0.0.1, ports: ['{target}'], nodes: [listening]}}]",
     }
     nodes = {}
-    for name, extra in settings.items():
+    for name, section in sections.items():
         environment = {"MAJULA_MEMORY_MIB": "128"} if name == small_one else {}
-        nodes[name] = Node(tmp_path / name, node_id=name, extra=f"processes: single\n{extra}", environment=environment)
+        extra = f"processes: {processes}\ntunnel: {{{section}}}"
+        nodes[name] = Node(folder / name, node_id=name, extra=extra, environment=environment)
     await stack.enter_async_context(linked(*nodes.values()))
+    return nodes, port
+
+
+async def stall_download(stack, port, greeting=b"GET\n"):
+    reader, writer = await connect(stack, port)
+    writer.write(greeting)
+    await reader.readline()
+    writer.transport.pause_reading()
+    return reader, writer
+
+
+async def test_process_of_links_and_tunnels_gives_a_peak_back(tmp_path, stack):
+    nodes, port = await open_tunnel(stack, tmp_path, processes="separate")
+    before_mib = {node: used_mib(node) for node in nodes.values()}
+    writers = [(await stall_download(stack, port))[1] for _ in range(120)]
+    await until(lambda: all(used_mib(node) > mib + 70 for node, mib in before_mib.items()))
+    # Connections that came last keep the top of the heap in use.
+    for writer in writers[:-3]:
+        writer.transport.abort()
+    await until(lambda: all(used_mib(node) < mib + 45 for node, mib in before_mib.items()))
+
+
+@pytest.mark.parametrize("small_one", ["listening", "dialing"])
+async def test_stalled_downloads_are_ended_but_no_paused_login(tmp_path, stack, small_one):
+    nodes, port = await open_tunnel(stack, tmp_path, processes="single", small_one=small_one)
     node = nodes[small_one]
     before_mib = used_mib(node)
 
-    login, login_writer = await stalled(b"SSH-2.0-paused\r\n")
+    login, login_writer = await stall_download(stack, port, b"SSH-2.0-paused\r\n")
     writers = []
     while not node.said("memory.shed"):
         with contextlib.suppress(ConnectionResetError):
-            writers.append((await stalled(b"GET\n"))[1])
+            writers.append((await stall_download(stack, port))[1])
     assert used_mib(node) < 128
     for each in nodes.values():
         assert f"node {small_one}: the node is short of memory" in (await each.until_said("tunnel.failed"))["reason"]
