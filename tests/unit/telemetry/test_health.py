@@ -103,3 +103,33 @@ GROUP = replace(RUNNING, role="raft_group:main", statistics={"is_caught_up": 1})
 )
 def test_node_is_ready_with_its_roles_a_link_and_current_groups(state, lines, dialed, expected):
     assert list(lacking(state, lines, dialed=dialed)) == expected
+
+
+def filled_memory(*, used_mib=300, held_mib=0, raft_mib=0, keys=0, retained_mib=0, topics=0):
+    """Return the texts of `memory_filled` for a node with two gateways and a mark of 375 MiB."""
+    measured = {"node_memory_bytes": used_mib << 20, "memory_mark_bytes": 375 << 20}
+    figures = {
+        "tunnel": measured | {"held_bytes": held_mib << 20},
+        "gateway:1": measured | {"retained": topics},
+        "gateway:2": measured | {"retained": topics},
+        "raft_group:main": {"bytes": raft_mib << 20, "keys": keys},
+        "topic_manager": {"retained_bytes": retained_mib << 20},
+    }
+    lines = [replace(RUNNING, role=role, statistics=statistics) for role, statistics in figures.items()]
+    return [finding.text for finding in node_findings("serving", lines) if finding.code == findings.MEMORY_FILLED.name]
+
+
+@pytest.mark.parametrize(
+    ("node", "data_mib"),
+    [
+        pytest.param({"raft_mib": 100}, (100, 0), id="a third of the memory"),
+        pytest.param({"raft_mib": 99}, None, id="the memory is elsewhere"),
+        pytest.param({"raft_mib": 100, "used_mib": 299}, None, id="far from the mark"),
+        pytest.param({"raft_mib": 100, "held_mib": 1}, None, id="ending connections would help"),
+        pytest.param({"raft_mib": 40, "retained_mib": 20}, (40, 60), id="each gateway has the retained values"),
+        pytest.param({"keys": 1 << 17, "topics": 1 << 15}, (50, 50), id="small entries"),
+    ],
+)
+def test_data_that_keeps_the_node_near_its_mark_is_named(node, data_mib):
+    text = "the node uses 300 MiB, and its mark is 375 MiB: Raft groups take about {} MiB and retained values {} MiB"
+    assert filled_memory(**node) == ([text.format(*data_mib)] if data_mib else [])
