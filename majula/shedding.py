@@ -3,7 +3,7 @@
     8/10 of the mark    large new bodies are refused
     9/10                also those under way; connections that hold memory are ended after a stall of 2 s, the longest first
     the mark            they are ended after 1/4 s
-    11/10               they are ended after 1/20 s; if that is not enough for a second, new clients are refused
+    11/10               they are ended after 1/20 s; after a second also those that move, and new clients are refused
 
 The memory is measured, for all processes of the node together. Each role applies these steps to its own connections. So the
 roles need not agree on an order: the longest stalled connections of all of them go at an earlier step than the others.
@@ -47,7 +47,7 @@ class Holding(NamedTuple):
     held_bytes: int
     """The memory that its end would free."""
     unsent_bytes: int
-    """The bytes in its write buffer. If they become less, its peer reads."""
+    """The bytes in its write buffer and in the kernel. If they become less, its peer reads."""
     progress: int
     """A number that changes with any other progress of the peer."""
     cut_off: Callable[[Overloaded, float], None]
@@ -124,6 +124,8 @@ class Shedding:
     def _choose(self, ranked: list[tuple[float, Holding]]) -> list[Holding]:
         """Return the first holdings of the ranking whose end brings the node back to where it takes large bodies."""
         patience_s = next((patience_s for share, patience_s in _PATIENCES_S if self.is_above(share)), inf)
+        if self.is_exhausted and self.is_above(_EXHAUSTED):
+            patience_s = 0.0  # Enough slow peers fill the memory although each of them moves.
         stalled = [holding for stalled_s, holding in ranked if stalled_s >= max(patience_s, holding.patience_s)]
         sizes = sorted(holding.held_bytes for holding in stalled)
 

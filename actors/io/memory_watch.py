@@ -59,6 +59,7 @@ class MemoryWatch:
         self._memory: NodeMemory
         self._timer: asyncio.TimerHandle | None = None
         self._container_bytes = 0
+        self._processes = 0
         self._limit_bytes = 0
         self._census_at = inf
 
@@ -81,7 +82,7 @@ class MemoryWatch:
     def apply_limit(self, limit_bytes: int) -> None:
         """Follow a changed `limits.memory_bytes`."""
         self._limit_bytes = limit_bytes
-        self._shedding.mark_bytes = mark_bytes(limit_bytes, self._container_bytes)
+        self._shedding.mark_bytes = mark_bytes(limit_bytes, self._container_bytes, processes=self._processes)
 
     def roles_changed(self) -> None:
         """Look for new processes soon."""
@@ -89,6 +90,7 @@ class MemoryWatch:
 
     async def _take_census(self) -> None:
         self._memory, self._container_bytes = await asyncio.to_thread(lambda: (NodeMemory(), container_bytes()))
+        self._processes = self._memory.processes
         self.apply_limit(self._limit_bytes)
         self._others_at = -inf
 

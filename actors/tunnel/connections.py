@@ -144,15 +144,14 @@ class TunnelConnections:
         """Yield the connections that hold memory in either direction. SSH is left out: it may be the owner's only way in."""
         side_of = {side.socket: side for side in self.sides.values()}
         for sock in self._sockets_in_use():
-            unsent_bytes, unread_bytes = sock.count_waiting(in_kernel_too=self.shedding.counts_kernel)
-            held_bytes = unsent_bytes + unread_bytes
-            progress = sock.written_bytes - unsent_bytes
+            held_bytes = sock.count_waiting(in_kernel_too=self.shedding.counts_kernel)
+            sent_bytes = 0
             side = side_of.get(sock)
             if side is not None:
                 held_bytes += side.stream.kept_bytes
-                progress += side.stream.outbound.acked
+                sent_bytes = side.stream.outbound.acked
             if held_bytes >= HOLDING_BYTES and not sock.is_ssh:
-                yield Holding(sock, held_bytes, 0, progress, partial(self._cut_off, sock))
+                yield Holding(sock, held_bytes, 0, sent_bytes + sock.count_delivered(), partial(self._cut_off, sock))
 
     def _cut_off(self, sock: TunnelSocket, error: Overloaded, now: float) -> None:
         """Reset both ends. The programs learn no reason, but both nodes log it."""

@@ -192,14 +192,18 @@ class TunnelSocket(asyncio.Protocol):
         """Whether both ends speak SSH. A stranger cannot feign that to another kind of service."""
         return self._has_read_ssh and self._has_written_ssh
 
-    def count_waiting(self, *, in_kernel_too: bool) -> tuple[int, int]:
-        """Return the bytes that wait for the program to read, and those of the program that this node has not read."""
+    def count_waiting(self, *, in_kernel_too: bool) -> int:
+        """Return the bytes that wait in this socket, for the program or for this node to read."""
         if self._transport is None:
-            return 0, 0
-        unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too)
+            return 0
+        waiting_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too)
         if in_kernel_too and not self._transport.is_closing():
-            return unsent_bytes, unread_bytes(self._socket())
-        return unsent_bytes, 0
+            waiting_bytes += unread_bytes(self._socket())
+        return waiting_bytes
+
+    def count_delivered(self) -> int:
+        """Return the bytes that have reached the program's machine."""
+        return self.written_bytes - (count_unsent(self._transport) if self._transport is not None else 0)
 
     async def connect(self, address: str, port: int) -> None:
         """Dial an IP address. If this is cancelled after `opened` was called, `closed` follows.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import Protocol
 
 import msgspec
@@ -18,6 +19,7 @@ from majula.api.rendering import WRITES, render_each_once
 from majula.errors import MajulaError, Unavailable, from_code
 from majula.gateway.session import Session
 from majula.gateway.transport import GatewayContext
+from majula.inbound.layer import count_unsent
 from majula.wire import headers
 from majula.wire.frames import split_frame, split_run
 from majula.wire.headers import OUTDATED, RETAINED, AnyHeader, Subscribe
@@ -91,6 +93,7 @@ class EventStream:
             MajulaError: the gateway refused it.
         """
         self._session = attach_for(self._context, http, self, surface="sse", label=label)
+        note_reader(self._session, http)
         if subscribe is None:
             self._context.switch.read_messages(self._session, 1)
         else:
@@ -210,6 +213,12 @@ class OpenStream(Protocol):
 
     def finish(self) -> None:
         """End the response after the waiting events."""
+
+
+def note_reader(session: Session, http: web.BaseRequest) -> None:
+    """Let a session see whether the client of this request reads its stream."""
+    if http.transport is not None:
+        session.count_unsent = partial(count_unsent, http.transport)
 
 
 def wake_stream(context: GatewayContext, session: Session, stream: OpenStream) -> None:

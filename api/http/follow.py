@@ -7,7 +7,7 @@ import asyncio
 import msgspec
 from aiohttp import web
 
-from majula.api.http.events import one_line, respond, take_frames, wake_stream
+from majula.api.http.events import note_reader, one_line, respond, take_frames, wake_stream
 from majula.api.http.request_session import attach_for, attached
 from majula.api.http.responses import error_body, json_answer
 from majula.api.packages.followed import batch_for_json
@@ -74,6 +74,7 @@ class _FollowStream:
         context = self._context
         try:
             self._session = attach_for(context, http, self, surface="sse")
+            note_reader(self._session, http)
         except MajulaError as error:
             self._fail(error)
             return

@@ -21,7 +21,7 @@ from contextlib import suppress
 import msgspec
 from aiohttp import web
 
-from majula.api.http.events import one_line, respond, slow_event, take_frames, wake_stream
+from majula.api.http.events import note_reader, one_line, respond, slow_event, take_frames, wake_stream
 from majula.api.http.request_session import asker_of, until_relieved
 from majula.api.http.responses import json_answer
 from majula.api.packages.packages import Packages
@@ -342,6 +342,7 @@ async def events(context: GatewayContext, http: web.Request, request: SessionReq
     session = await http.app[SESSIONS].find(http, request.session)
     last_seen = _last_seen(http)
     _watch_reader(http, context.settings.limits.silent_s)
+    note_reader(session.session, http)
     stream = session.open_stream()
     try:
         return await respond(http, stream, b": open\n\n" + (session.again(last_seen) if last_seen is not None else b""))

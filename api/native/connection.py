@@ -285,24 +285,31 @@ class NativeConnection(asyncio.Protocol):
 
     def holding(self, *, in_kernel_too: bool) -> Holding | None:
         """Return the unsent bytes and the incomplete frame that this connection holds, unless they are small."""
+        session = self._session
+        if session is None or session.is_needed:
+            return None
         # A Unix socket holds 200 kB at most, and no control group counts that as a socket's.
         unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too and not self._is_local)
         held_bytes = unsent_bytes + self._reader.held_bytes
-        if held_bytes < HOLDING_BYTES or self._session is None or self._session.is_needed:
-            return None
-        progress = self._resumptions if unsent_bytes >= HOLDING_BYTES else self._reader.held_bytes
-        return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes), self._session.patience_s)
+        if unsent_bytes >= HOLDING_BYTES:
+            return Holding(self, held_bytes, count_unsent(self._transport), self._resumptions, self._reset, session.patience_s)
+        # A client that the gateway does not read at the moment cannot complete its frame.
+        if self._reader.held_bytes >= HOLDING_BYTES and self._held is None and not meter_of(self._transport).is_waiting:
+            return Holding(self, held_bytes, 0, self._reader.held_bytes, self._cut_off, session.patience_s)
+        return None
 
     # --- inside
 
-    def _cut_off(self, unsent_bytes: int, error: Overloaded, now: float) -> None:
+    def _cut_off(self, error: Overloaded, now: float) -> None:
         self._switch.load.shedding.connections += 1
         if self._session is not None:
             self._context.session_holdings.cut_off(self._session, error, now)
-        # The reason cannot overtake the bytes that the client has not read.
-        if unsent_bytes >= HOLDING_BYTES:
-            self._is_over = True
-            reset(self._transport)
+
+    def _reset(self, error: Overloaded, now: float) -> None:
+        """Cut off a client that does not read. The reason could not overtake the unsent bytes."""
+        self._cut_off(error, now)
+        self._is_over = True
+        reset(self._transport)
 
     def _write_now(self, frame: bytes) -> bool:
         # A closing transport of winloop raises. That must not reach the client or gateway whose frame this is.
@@ -411,6 +418,7 @@ class NativeConnection(asyncio.Protocol):
         self._session = session
         session.speaks_flows = True
         session.askable = self
+        session.count_unsent = partial(count_unsent, self._transport)
         session.write_now = self._write_now
         self._reader.limit_bytes = self._switch.frame_limit_bytes
         self._transport.write(self._switch.welcome(session))

@@ -189,6 +189,7 @@ class WebSocketConnection(asyncio.Protocol):
             self._context.switch.connection_lost(self._session, self._now())
             self._context.wake()
             self._session = None  # A cycle with it would wait for the garbage collector.
+        self._waiting.clear()
         self._reader.discard()
 
     def data_received(self, data: bytes) -> None:
@@ -396,6 +397,7 @@ class WebSocketConnection(asyncio.Protocol):
         self._session = session
         session.speaks_flows = self._dialect.speaks_flows
         session.askable = self
+        session.count_unsent = partial(count_unsent, self._transport)
         self._dialect.bind(
             client_id=session.client_id,
             secret=session.secret,
@@ -473,21 +475,26 @@ class WebSocketConnection(asyncio.Protocol):
             return None
         unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too)
         held_bytes = unsent_bytes + self._reader.held_bytes
-        if held_bytes < HOLDING_BYTES:
-            return None
-        progress = self._resumptions if unsent_bytes >= HOLDING_BYTES else self._reader.held_bytes
         patience_s = self._session.patience_s if self._session is not None else 0.0
-        return Holding(self, held_bytes, unsent_bytes, progress, partial(self._cut_off, unsent_bytes), patience_s)
+        if unsent_bytes >= HOLDING_BYTES:
+            return Holding(self, held_bytes, count_unsent(self._transport), self._resumptions, self._reset, patience_s)
+        # A client that the gateway does not read at the moment cannot complete its message.
+        if self._reader.held_bytes >= HOLDING_BYTES and self._held is None and not self._meter.is_waiting:
+            return Holding(self, held_bytes, 0, self._reader.held_bytes, self._cut_off, patience_s)
+        return None
 
-    def _cut_off(self, unsent_bytes: int, error: Overloaded, now: float) -> None:
+    def _cut_off(self, error: Overloaded, now: float) -> None:
         self._context.switch.load.shedding.connections += 1
         if self._session is not None:
             self._context.session_holdings.cut_off(self._session, error, now)
         else:
             self._close(close_code(error), error.message)
         self._reader.discard()
-        # The reason cannot overtake the bytes that the client has not read.
-        if self._transport is not None and unsent_bytes >= HOLDING_BYTES:
+
+    def _reset(self, error: Overloaded, now: float) -> None:
+        """Cut off a client that does not read. The reason could not overtake the unsent bytes."""
+        self._cut_off(error, now)
+        if self._transport is not None:
             reset(self._transport)
 
     # --- time --------------------------------------------------------------------------------------------------------------

@@ -113,6 +113,7 @@ class Session:
         "backpressure",
         "client_id",
         "connection",
+        "count_unsent",
         "cursor",
         "ended_by",
         "former_who",
@@ -193,6 +194,8 @@ class Session:
         self.node = ""  # of its client, if that is another node
         self.askable: Askable | None = None
         """The connection, if it can ask for a sign of life; set by the transport."""
+        self.count_unsent: Callable[[], int] | None = None
+        """Returns the bytes that have left the outbox, and that the client has not read; set by a transport that has any."""
         self.write_now: Callable[[bytes], bool] | None = None
         """Writes one frame past the empty outbox, or returns False; set by a transport that can."""
         self.on_answer: Callable[[], None] | None = None

@@ -39,7 +39,10 @@ class SessionHoldings:
         for session in self._switch.sessions.values():
             outbox = session.outbox
             if outbox.bytes >= HOLDING_BYTES and not session.is_needed:
-                yield Holding(session, outbox.bytes, 0, outbox.given, partial(self.cut_off, session), session.patience_s)
+                # The outbox stands still while the client reads what is before it.
+                unsent_bytes = session.count_unsent() if session.count_unsent is not None else 0
+                cut_off = partial(self.cut_off, session)
+                yield Holding(session, outbox.bytes, unsent_bytes, outbox.given, cut_off, session.patience_s)
 
     def cut_off(self, session: Session, error: Overloaded, now: float) -> None:
         """End a session, unless it has ended already, and drop the frames that wait for it."""

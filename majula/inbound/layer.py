@@ -48,8 +48,8 @@ class Layer(asyncio.Transport):
         self._below.abort()
 
 
-def count_unsent(transport: asyncio.Transport, *, in_kernel_too: bool) -> int:
-    """Return the bytes that wait for the peer to read."""
+def count_unsent(transport: asyncio.Transport, *, in_kernel_too: bool = True) -> int:
+    """Return the bytes that wait for the peer to read. Without those in the kernel, a slow reader seems to stall for seconds."""
     unsent_bytes = transport.get_write_buffer_size()
     if in_kernel_too and (connection := transport.get_extra_info("socket")) is not None:
         with contextlib.suppress(OSError, ValueError):  # it was closed just now

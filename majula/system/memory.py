@@ -17,6 +17,8 @@ VARIABLE: Final = "MAJULA_MEMORY_MIB"
 # The system reports a little less than a machine is sold with, and not the same at each boot. Steps give both the same budgets.
 _HALVING_BYTES: Final = (2 << 30, 1 << 30, 512 << 20, 256 << 20)
 _MIB: Final = re.compile("[1-9][0-9]{0,8}")
+_LEAST_MARK_BYTES: Final = 64 << 20
+_PROCESS_BYTES: Final = 10 << 20
 _HIGHEST_MARK_BYTES: Final = 1 << 40  # the highest value of `limits.memory_bytes`
 _NO_LIMIT_BYTES: Final = 1 << 62  # version 1 of the control groups writes 2^63 less a page
 
@@ -54,16 +56,19 @@ def usual_mark_bytes() -> int:
     return min(usable_bytes() * 3 // 4 >> 20 << 20, _HIGHEST_MARK_BYTES)
 
 
-def mark_bytes(limit_bytes: int, container_bytes: int) -> int:
+def mark_bytes(limit_bytes: int, container_bytes: int, *, processes: int) -> int:
     """Return the mark below which the node keeps its memory, or 0 if there is none.
 
     Args:
         limit_bytes: `limits.memory_bytes`. A value above the default raises the mark, and 0 removes it.
         container_bytes: the present limit of the control group, or 0.
+        processes: how many the node has.
     """
     if not limit_bytes or not usable_bytes():
         return 0
-    mark = max(usual_mark_bytes(), limit_bytes)
+    # `VARIABLE` may name less than an idle node takes, in order to get the smallest budgets.
+    least_bytes = min(_LEAST_MARK_BYTES + processes * _PROCESS_BYTES, _measured_bytes() * 3 // 4)
+    mark = max(usual_mark_bytes(), limit_bytes, least_bytes)
     return min(mark, container_bytes * 3 // 4) if container_bytes else mark
 
 

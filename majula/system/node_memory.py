@@ -38,6 +38,7 @@ class NodeMemory:
             self._others = {pid: _shared_bytes(root, pid) for pid in _family(root, _main_pid)}
             self._socket_counter = socket_counter(root)
         self._own_shared_bytes = self._others.pop(os.getpid(), 0)
+        self.processes = 1 + len(self._others)
 
     def own_bytes(self) -> int:
         """Return the part of this process."""

@@ -149,6 +149,16 @@ def test_new_clients_are_refused_only_after_a_second_far_above_the_mark_and_unti
     assert seen == [False, False, False, False, False, True, True, False]
 
 
+def test_slow_peers_that_move_are_ended_only_as_the_last_resort(role):
+    peers = role.add(100)
+    seen = []
+    for now, used_mib in [(0.0, 177), (1.0, 177), (1.1, 170), (1.2, 177)]:
+        for peer in peers:
+            peer.progress += 1
+        seen.append(role.look(now, used_mib) // MIB)
+    assert seen == [0, 0, 0, 49]
+
+
 @pytest.mark.parametrize(("is_new", "highest_mib"), [(True, 127), (False, 143)])
 def test_new_body_is_refused_sooner_than_one_under_way(role, is_new, highest_mib):
     role.shedding.body_bytes = 3 * MIB

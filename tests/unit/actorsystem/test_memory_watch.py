@@ -50,6 +50,7 @@ class Role:
             own_bytes=lambda: (self.own_mib + self.freed_mib) * MIB,
             other_bytes=lambda: self.other_mib * MIB,
             socket_bytes=lambda: self.socket_mib * MIB,
+            processes=1,
         )
 
     async def look(self):
@@ -69,7 +70,9 @@ async def role(monkeypatch):
     role = Role()
     monkeypatch.setattr(memory_watch, "NodeMemory", role.take_census)
     monkeypatch.setattr(memory_watch, "container_bytes", lambda: role.container_mib * MIB)
-    monkeypatch.setattr(memory_watch, "mark_bytes", lambda limit_bytes, container_bytes: container_bytes or limit_bytes)
+    monkeypatch.setattr(
+        memory_watch, "mark_bytes", lambda limit_bytes, container_bytes, processes: container_bytes or limit_bytes
+    )
     monkeypatch.setattr(memory_watch, "trim_memory", lambda: setattr(role, "freed_mib", 0))
     monkeypatch.setattr(memory_watch, "time", SimpleNamespace(perf_counter=lambda: 0.0))
     await role.watch.start(LIMIT_BYTES)

@@ -188,3 +188,24 @@ async def test_provider_has_the_longest_patience(served, web):
     page = await open_page(served, {"method": "SUBSCRIBE", "topic": "t"}, {"method": "REGISTER_RPC", "fun": "f"})
     assert [holding.patience_s for holding in await stall(served, web, page.writer)] == [LONGEST_PATIENCE_S] * 2
     page.writer.transport.abort()
+
+
+@pytest.mark.parametrize("surface", ["websocket", "events"])
+async def test_outbox_of_a_subscriber_sees_what_its_connection_has_not_sent(served, web, surface):
+    _, writer = await open_subscriber(served, surface)
+    of_outbox, of_connection = await stall(served, web, writer)
+    assert min(of_outbox.unsent_bytes, of_connection.unsent_bytes) > of_connection.held_bytes
+    writer.transport.abort()
+
+
+async def test_messages_that_wait_for_backpressure_end_with_their_connection(served):
+    page = await open_page(served)
+    resumptions = []
+    served.gateway.switch.session_of("page").backpressure = resumptions.append
+    page.send_json({"method": "BATCH", "packages": [{"method": "PUBLISH", "topic": f"t{n}", "args": {}} for n in range(1_500)]})
+    (resume,) = await until(lambda: resumptions)
+    next(iter(served.transport.websockets)).abort()
+    await until(lambda: not served.transport.websockets)
+    resume()
+    assert served.transport.websocket_tally.failed == 0
+    page.close()

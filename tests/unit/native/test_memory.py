@@ -75,3 +75,22 @@ async def test_client_that_stalls_within_a_frame_is_told_why_it_is_ended(native)
     error, _ = await peer.read()
     assert (error.code, error.message, error.method) == ("overloaded", SHORTAGE.message, "CLOSE")
     await peer.closed()
+
+
+async def test_subscriber_that_reads_a_little_has_not_stalled(native):
+    slow = await stalled_subscriber(native)
+    before = holdings(native)
+    with slow.writer.transport.get_extra_info("socket").dup() as raw:
+        await native.gateway.loop.sock_recv(raw, 100_000)
+    await until(lambda: all(now.unsent_bytes < then.unsent_bytes for now, then in zip(holdings(native), before, strict=True)))
+    slow.writer.transport.abort()
+
+
+async def test_sender_that_the_gateway_holds_back_has_not_stalled(native):
+    peer = await native.client("sender")
+    peer.writer.write(LARGE[:-1])
+    await until(lambda: holdings(native), lambda found: found and found[0].progress == len(LARGE) - 1)
+    native.gateway.switch.session_of("sender").backpressure = lambda resume: None
+    peer.writer.write(LARGE[-1:] + LARGE[:60_000])
+    await until(lambda: native.transport.received_bytes > len(LARGE) + 60_000)
+    assert holdings(native) == []

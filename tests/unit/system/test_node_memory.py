@@ -56,7 +56,14 @@ def test_process_outside_a_node_measures_only_itself(monkeypatch):
 )
 def test_mark_follows_the_memory_the_container_and_a_higher_limit(monkeypatch, limit_mib, container_mib, mark_mib):
     monkeypatch.setenv(memory.VARIABLE, "512")
-    assert memory.mark_bytes(limit_mib * MIB, container_mib * MIB) == mark_mib * MIB
+    assert memory.mark_bytes(limit_mib * MIB, container_mib * MIB, processes=2) == mark_mib * MIB
+
+
+@pytest.mark.parametrize(("machine_mib", "processes", "mark_mib"), [(4_096, 2, 96), (4_096, 13, 194), (200, 13, 150)])
+def test_variable_lowers_the_mark_only_as_far_as_an_idle_node_can_work(monkeypatch, machine_mib, processes, mark_mib):
+    monkeypatch.setenv(memory.VARIABLE, "128")
+    monkeypatch.setattr(memory, "_measured_bytes", lambda: machine_mib * MIB)
+    assert memory.mark_bytes(96 * MIB, 0, processes=processes) == mark_mib * MIB
 
 
 class Group:

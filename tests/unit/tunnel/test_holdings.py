@@ -34,7 +34,7 @@ class Transport:
         """It never pauses its writer."""
 
     def get_extra_info(self, name):
-        return SimpleNamespace(setsockopt=lambda *option: None) if name == "socket" else None
+        return SimpleNamespace(setsockopt=lambda *option: None, fileno=lambda: -1) if name == "socket" else None
 
     def is_closing(self):
         return self.is_aborted
