@@ -1,7 +1,7 @@
 """What a gateway or the tunnel actor gives up when the memory of the node nears its mark.
 
-    8/10 of the mark    large new bodies are refused
-    9/10                also those under way; connections that hold memory are ended after a stall of 2 s, the longest first
+    8/10 of the mark    large new bodies are refused; connections that hold memory are ended after a stall of 10 s
+    9/10                they are ended after 2 s; large bodies under way are refused
     the mark            they are ended after 1/4 s
     11/10               they are ended after 1/20 s; after a second also those that move, and new clients are refused
 
@@ -23,16 +23,18 @@ LARGE_BODY_BYTES: Final = 64 << 10
 HOLDING_BYTES: Final = 32 << 10
 """A connection that holds less is never ended for memory. It would free little more than a new one takes."""
 
-LONGEST_PATIENCE_S: Final = 2.0
+PROVIDER_PATIENCE_S: Final = 2.0
 
 # Shares of the mark.
 WATCHING: Final = 0.5
+_RELIEVED = 0.7
 SHORT: Final = 0.8
 _ENDING = 0.9
 _EXHAUSTED = 1.1
+_MUCH_IN_SOCKETS = 1 / 8
 _SPARED_HOLDINGS = 1 / 16
 _SPARED_BODIES = 1 / 64
-_PATIENCES_S = ((_EXHAUSTED, 0.05), (1.0, 0.25), (_ENDING, LONGEST_PATIENCE_S))
+_PATIENCES_S = ((_EXHAUSTED, 0.05), (1.0, 0.25), (_ENDING, 2.0), (SHORT, 10.0))
 
 # A peak can be over before anybody reads the status. The finding stays this long, which also keeps it from flapping.
 _FINDING_S = 10.0
@@ -72,8 +74,8 @@ class Shedding:
         """The memory of the node at the last measurement."""
         self.measure: Callable[[float], None] = lambda share: None
         """Renews `used_bytes`. At this share of the mark, it first gives freed memory back. The actor sets it."""
-        self.counts_kernel = False
-        """Whether the kernel's buffers of sockets are a considerable part of `used_bytes`, so that holdings include them."""
+        self.socket_bytes = 0
+        """The part of `used_bytes` that is in the kernel's buffers of sockets."""
         self.is_exhausted = False
         """Whether the node is far above its mark although it sheds. That lasts until it is below the mark."""
         self.connections = self.sessions = self.requests = 0
@@ -83,7 +85,13 @@ class Shedding:
         self._held_bytes = 0
         self._stalls: dict[int, _Stall] = {}  # by the `id` of the owner, so that no entry keeps its memory
         self._shed_at = -inf
+        self._used_then_bytes = 0
         self._far_above_at = inf
+
+    @property
+    def counts_kernel(self) -> bool:
+        """Whether holdings include what the kernel holds for them. That costs a system call for each connection."""
+        return self.socket_bytes > self.mark_bytes * _MUCH_IN_SOCKETS
 
     def is_above(self, share: float) -> bool:
         """Return whether the last measurement has reached this share of the mark."""
@@ -102,7 +110,7 @@ class Shedding:
         self.measure(share)
         if self.is_above(share):
             self.requests += 1
-            self._shed_at = now
+            self._note_shedding(now)
             raise _shortage("it takes no large bodies at the moment; try again")
 
     def shed(self, holdings: Iterable[Holding], now: float) -> int:
@@ -112,17 +120,24 @@ class Shedding:
         chosen = self._choose(ranked)
         for holding in chosen:
             holding.cut_off(_shortage("it has ended this connection, which had stalled"), now)
-            self._shed_at = now
+            self._note_shedding(now)
 
-        if self.is_above(_EXHAUSTED):
+        # The kernel throttles sockets by itself. To refuse new clients would not free their buffers, which may be those of nginx.
+        process_bytes = self.used_bytes - self.socket_bytes
+        if 0 < self.mark_bytes * _EXHAUSTED <= process_bytes:
             self._far_above_at = min(self._far_above_at, now)
         else:
             self._far_above_at = inf
-        self.is_exhausted = now - self._far_above_at >= _EXHAUSTED_S or (self.is_exhausted and self.is_above(1.0))
+        is_still_exhausted = self.is_exhausted and 0 < self.mark_bytes <= process_bytes
+        self.is_exhausted = is_still_exhausted or now - self._far_above_at >= _EXHAUSTED_S
         return sum(holding.held_bytes for holding in chosen)
 
+    def _note_shedding(self, now: float) -> None:
+        self._shed_at = now
+        self._used_then_bytes = self.used_bytes
+
     def _choose(self, ranked: list[tuple[float, Holding]]) -> list[Holding]:
-        """Return the first holdings of the ranking whose end brings the node back to where it takes large bodies."""
+        """Return the first holdings of the ranking whose end gives the node room for large bodies again."""
         patience_s = next((patience_s for share, patience_s in _PATIENCES_S if self.is_above(share)), inf)
         if self.is_exhausted and self.is_above(_EXHAUSTED):
             patience_s = 0.0  # Enough slow peers fill the memory although each of them moves.
@@ -130,7 +145,7 @@ class Shedding:
         sizes = sorted(holding.held_bytes for holding in stalled)
 
         # If the stalled ones hold little, the memory is elsewhere. Their end would not cure that, and might hit a healthy one.
-        excess_bytes = min(self.used_bytes - self.mark_bytes * SHORT, sum(sizes) - self.mark_bytes * _SPARED_HOLDINGS)
+        excess_bytes = min(self.used_bytes - self.mark_bytes * _RELIEVED, sum(sizes) - self.mark_bytes * _SPARED_HOLDINGS)
         chosen = []
         for holding in stalled:
             if excess_bytes <= 0:
@@ -159,7 +174,7 @@ class Shedding:
     def findings(self, role: str, now: float) -> Iterator[Finding]:
         """Yield the finding of a role that sheds, or has just done so."""
         if now - self._shed_at < _FINDING_S:
-            use = f"the node uses {self.used_bytes >> 20} MiB, and its mark is {self.mark_bytes >> 20} MiB"
+            use = f"the node used {self._used_then_bytes >> 20} MiB, and its mark is {self.mark_bytes >> 20} MiB"
             yield MEMORY_SHORT(f"{role} refuses large bodies or ends stalled connections for lack of memory: {use}")
 
     def statistics(self) -> dict[str, int]:

@@ -27,9 +27,6 @@ _SHORTEST_PAUSE_S: Final = 0.02
 _PAUSE_FACTOR: Final = 4
 _SLOW_PAUSE_S: Final = 0.1
 
-# From this share of the mark on, it is worth a system call for each connection to ask what the kernel holds for it.
-_SOCKETS_SHARE: Final = 1 / 8
-
 # A census takes milliseconds. It also notices a container that was resized.
 _CENSUS_S: Final = 30.0
 _CENSUS_SOON_S: Final = 1.0
@@ -129,9 +126,8 @@ class MemoryWatch:
             self._census_at = now + _CENSUS_S
             self._actor.spawn(self._take_census(), name="memory.census")
         if now >= self._others_at or shedding.is_above(WATCHING):
-            socket_bytes = self._memory.socket_bytes()
-            shedding.counts_kernel = socket_bytes > shedding.mark_bytes * _SOCKETS_SHARE
-            self._other_bytes = self._memory.other_bytes() + socket_bytes
+            shedding.socket_bytes = self._memory.socket_bytes()
+            self._other_bytes = self._memory.other_bytes() + shedding.socket_bytes
             self._others_at = now + max(1.0, self._pause_s())
         self.collect_after_ends(now)
         self._measure(SHORT)

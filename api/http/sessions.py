@@ -36,6 +36,7 @@ from majula.gateway.operations import (
 )
 from majula.gateway.session import ConnectRequest, Session
 from majula.gateway.transport import GatewayContext, run_steps
+from majula.shedding import HOLDING_BYTES, SHORT
 from majula.system.sockets import limit_silence
 from majula.wire.frames import join_frames
 from majula.wire.headers import Slow
@@ -160,7 +161,15 @@ class HttpSession:
         self._answer_bytes = 0
         frames = take_frames(self._context, self.session, is_last=is_last)
         packages += render_each_once(frames, self._packages.encoding, self._packages.render_frames)
-        return b"".join(map(self._number, packages))
+        events = b"".join(map(self._number, packages))
+        self.spare_memory()
+        return events
+
+    def spare_memory(self) -> None:
+        """Forget most of the kept events if the node is short of memory. A stream that asks for them again gets SLOW."""
+        if self._context.switch.load.shedding.is_above(SHORT):
+            while self._kept_bytes > HOLDING_BYTES:
+                self._kept_bytes -= len(self._kept.popleft()[1])
 
     def _number(self, package: bytes) -> bytes:
         self._last += 1
@@ -292,10 +301,13 @@ class Sessions:
         return session
 
     def sweep(self, now: float) -> None:
-        """Close idle sessions. Called about twice a second."""
+        """Close idle sessions, and let the others spare memory. Called about twice a second."""
         run_steps(self._context, [session.close_if_idle for session in self._sessions.values() if session.is_idle(now)], now)
         for name in [name for name, session in self._sessions.items() if session.is_over]:
             del self._sessions[name]
+        if self._context.switch.load.shedding.is_above(SHORT):
+            for session in self._sessions.values():
+                session.spare_memory()
 
     def drain(self, now: float) -> None:
         """The gateway stops: end all sessions."""

@@ -293,9 +293,10 @@ class NativeConnection(asyncio.Protocol):
         held_bytes = unsent_bytes + self._reader.held_bytes
         if unsent_bytes >= HOLDING_BYTES:
             return Holding(self, held_bytes, count_unsent(self._transport), self._resumptions, self._reset, session.patience_s)
-        # A client that the gateway does not read at the moment cannot complete its frame.
-        if self._reader.held_bytes >= HOLDING_BYTES and self._held is None and not meter_of(self._transport).is_waiting:
-            return Holding(self, held_bytes, 0, self._reader.held_bytes, self._cut_off, session.patience_s)
+        # A client that the gateway holds back cannot complete its frame. For the others, only a whole frame is progress:
+        # frames that grow side by side would fill the memory before any of them stalls.
+        if self._reader.held_bytes >= HOLDING_BYTES and self._held is None:
+            return Holding(self, held_bytes, 0, session.received_frames, self._cut_off, session.patience_s)
         return None
 
     # --- inside

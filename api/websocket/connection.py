@@ -478,9 +478,11 @@ class WebSocketConnection(asyncio.Protocol):
         patience_s = self._session.patience_s if self._session is not None else 0.0
         if unsent_bytes >= HOLDING_BYTES:
             return Holding(self, held_bytes, count_unsent(self._transport), self._resumptions, self._reset, patience_s)
-        # A client that the gateway does not read at the moment cannot complete its message.
-        if self._reader.held_bytes >= HOLDING_BYTES and self._held is None and not self._meter.is_waiting:
-            return Holding(self, held_bytes, 0, self._reader.held_bytes, self._cut_off, patience_s)
+        # A client that the gateway holds back cannot complete its message. For the others, only a whole message is progress:
+        # messages that grow side by side would fill the memory before any of them stalls.
+        if self._reader.held_bytes >= HOLDING_BYTES and self._held is None:
+            received_frames = self._session.received_frames if self._session is not None else 0
+            return Holding(self, held_bytes, 0, received_frames, self._cut_off, patience_s)
         return None
 
     def _cut_off(self, error: Overloaded, now: float) -> None:

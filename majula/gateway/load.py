@@ -42,6 +42,7 @@ class Load:
         self._lags_s: deque[float] = deque(maxlen=_SAMPLES)
         self._memory_bytes = 0
         self._reason = ""
+        self._was_exhausted = False  # at the measurement that has set `_reason`
         self._refused = 0
 
     def measured(self, *, lag_s: float, memory_bytes: int) -> bool:
@@ -54,10 +55,11 @@ class Load:
         if limit_bytes == usual_mark_bytes():
             limit_bytes = 0  # The default is the mark of the node, near which small requests go on.
         former = self._reason
+        self._was_exhausted = self.shedding.is_exhausted
         # The smallest lag: the loop was late all the time.
         if mark_s and len(self._lags_s) == _SAMPLES and min(self._lags_s) > mark_s * relief:
             self._reason = "loop_lag"
-        elif self.shedding.is_exhausted or 0 < limit_bytes * relief < memory_bytes:
+        elif self._was_exhausted or 0 < limit_bytes * relief < memory_bytes:
             self._reason = "memory"
         else:
             self._reason = ""
@@ -69,7 +71,7 @@ class Load:
         return self._reason
 
     def findings(self, role: str) -> Iterator[Finding]:
-        if self._reason == "memory" and self.shedding.is_exhausted:
+        if self._reason == "memory" and self._was_exhausted:
             yield GATEWAY_OVERLOADED(f"{role} refuses new clients: the node is far above its mark of memory")
         elif self._reason:
             limit = "memory_bytes" if self._reason == "memory" else "loop_lag_ms"

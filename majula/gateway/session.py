@@ -17,7 +17,7 @@ from majula.gateway.rates import UNMETERED, Meter
 from majula.gateway.rpc.plans import CallPlan
 from majula.gateway.settings import GatewayLimits
 from majula.rates import Bucket
-from majula.shedding import LONGEST_PATIENCE_S
+from majula.shedding import PROVIDER_PATIENCE_S
 from majula.wire.headers import Register
 
 SubscriptionKey = tuple[str, bool, str]
@@ -234,7 +234,7 @@ class Session:
     @property
     def patience_s(self) -> float:
         """Seconds for which it may stall when memory is short. A provider does not read while it works, and others need it."""
-        return LONGEST_PATIENCE_S if self.functions else 0.0
+        return PROVIDER_PATIENCE_S if self.functions else 0.0
 
     def take_backpressure(self) -> Backpressure | None:
         """Return what the transport must wait for before it reads on, and forget it."""

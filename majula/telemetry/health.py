@@ -18,8 +18,9 @@ _SILENT_S: Final = 2.5
 _WARM_UP_S: Final = 2.0
 _ABSENCES: Final = (findings.ROLE_DOWN.name, findings.ROLE_QUARANTINED.name, findings.ROLE_SILENT.name)
 
-# The memory of a key or a retained value beside its bytes.
-_ENTRY_BYTES: Final = 400
+# The memory of a key of a Raft group, and of a retained value, beside its bytes.
+_KEY_BYTES: Final = 230
+_RETAINED_BYTES: Final = 800
 
 STARTING: Final = "the start of its roles"
 """What a node lacks to be ready, while nothing more is known."""
@@ -65,10 +66,10 @@ def _filled_memory(lines: Sequence[RoleLine]) -> Iterator[Finding]:
     if used_bytes - total(lines, "", "held_bytes") < SHORT * mark_bytes:
         return
 
-    raft_bytes = total(lines, roles.RAFT_GROUPS, "bytes") + _ENTRY_BYTES * total(lines, roles.RAFT_GROUPS, "keys")
+    raft_bytes = total(lines, roles.RAFT_GROUPS, "bytes") + _KEY_BYTES * total(lines, roles.RAFT_GROUPS, "keys")
     # The topic manager and each gateway have a copy.
     retained_bytes = total(lines, roles.TOPIC_MANAGER, "retained_bytes") * (1 + len(gateways))
-    retained_bytes += 2 * _ENTRY_BYTES * total(lines, roles.GATEWAYS, "retained")
+    retained_bytes += _RETAINED_BYTES * total(lines, roles.GATEWAYS, "retained")
     if 3 * (raft_bytes + retained_bytes) >= used_bytes:
         data = f"Raft groups take about {raft_bytes >> 20} MiB and retained values {retained_bytes >> 20} MiB"
         text = f"the node uses {used_bytes >> 20} MiB, and its mark is {mark_bytes >> 20} MiB: {data}"

@@ -56,31 +56,32 @@ def role():
 
 
 @pytest.mark.parametrize(
-    ("used_mib", "spared_s", "ended_s"), [(143, 1e6, None), (145, 1.9, 2.0), (160, 0.24, 0.25), (177, 0.04, 0.05)]
+    ("used_mib", "spared_s", "ended_s"),
+    [(127, 1e6, None), (128, 9.9, 10.0), (145, 1.9, 2.0), (160, 0.24, 0.25), (177, 0.04, 0.05)],
 )
 def test_patience_shrinks_as_the_memory_grows(role, used_mib, spared_s, ended_s):
     peers = role.add(100)
     role.look(0.0)
     assert role.look(spared_s, used_mib) == ended(peers) == 0
     if ended_s is not None:
-        assert role.look(ended_s, used_mib) == ended(peers) * MIB == (used_mib - 128) * MIB
+        assert role.look(ended_s, used_mib) == ended(peers) * MIB == (used_mib - 112) * MIB
         assert "short of memory" in peers[0].error.message and peers[0].error.detail["reason"] == "memory"
 
 
 def test_longest_stalled_go_first_even_if_others_hold_more(role):
-    old = role.add(40)
+    old = role.add(60)
     role.look(0.0)
     larger = role.add(10, mib=1.5)
     role.look(1.0)
     role.look(10.0, used_mib=160)
-    assert (ended(old), ended(larger)) == (32, 0)
+    assert (ended(old), ended(larger)) == (48, 0)
 
 
 def test_of_those_that_stalled_together_the_larger_go_first(role):
     small, large = role.add(30), role.add(30, mib=2)
     role.look(0.0)
     role.look(10.0, used_mib=160)
-    assert (ended(small), ended(large)) == (0, 16)
+    assert (ended(small), ended(large)) == (0, 24)
 
 
 @pytest.mark.parametrize(
@@ -117,10 +118,10 @@ def test_provider_keeps_its_patience_however_short_memory_is(role):
 def test_long_pause_of_a_small_holder_is_not_the_cause(role):
     (paused,) = role.add(1, mib=0.4)
     role.look(0.0)
-    downloads = role.add(50)
+    downloads = role.add(60)
     role.look(1.0)
     role.look(10.0, used_mib=160)
-    assert (paused.error, ended(downloads)) == (None, 32)
+    assert (paused.error, ended(downloads)) == (None, 48)
 
 
 @pytest.mark.parametrize(("stalled", "cut_off"), [(10, 0), (13, 3)])
@@ -149,6 +150,13 @@ def test_new_clients_are_refused_only_after_a_second_far_above_the_mark_and_unti
     assert seen == [False, False, False, False, False, True, True, False]
 
 
+def test_memory_of_sockets_alone_keeps_no_client_out(role):
+    role.shedding.socket_bytes = 30 * MIB
+    for now in (0.0, 5.0):
+        role.look(now, used_mib=200)
+    assert not role.shedding.is_exhausted
+
+
 def test_slow_peers_that_move_are_ended_only_as_the_last_resort(role):
     peers = role.add(100)
     seen = []
@@ -156,7 +164,7 @@ def test_slow_peers_that_move_are_ended_only_as_the_last_resort(role):
         for peer in peers:
             peer.progress += 1
         seen.append(role.look(now, used_mib) // MIB)
-    assert seen == [0, 0, 0, 49]
+    assert seen == [0, 0, 0, 65]
 
 
 @pytest.mark.parametrize(("is_new", "highest_mib"), [(True, 127), (False, 143)])
@@ -185,7 +193,8 @@ def test_finding_lasts_ten_seconds_after_anything_was_shed(role, cause):
             role.check_body(150, is_new=True)
     else:
         role.look(0.0, used_mib=150)
+    role.look(1.0, used_mib=50)
     (finding,) = role.shedding.findings("tunnel", 9.9)
-    assert "tunnel" in finding.text and "uses 150 MiB, and its mark is 160 MiB" in finding.text
+    assert "tunnel" in finding.text and "used 150 MiB, and its mark is 160 MiB" in finding.text
     assert not list(role.shedding.findings("tunnel", 10.0))
-    assert role.shedding.statistics()["held_bytes"] == 50 * MIB
+    assert role.shedding.statistics()["held_bytes"] == (50 - ended(role.peers)) * MIB

@@ -8,10 +8,10 @@ import aiohttp
 import pytest
 
 from majula.errors import Overloaded
-from majula.shedding import LARGE_BODY_BYTES, LONGEST_PATIENCE_S
+from majula.shedding import LARGE_BODY_BYTES, PROVIDER_PATIENCE_S
 from tests.local_gateway import RawWebSocket, body_of, client_frame, request, serve_http, status_of
 from tests.patience import until
-from tests.unit.http.clients import HttpClient
+from tests.unit.http.clients import HttpClient, package
 
 MESSAGES = "/majula/v1/topics/t/messages"
 LARGE = json.dumps({"message": "x" * 900_000}).encode()
@@ -111,8 +111,8 @@ async def test_stalled_upload_holds_its_body_and_is_told_why_it_is_ended(served)
 
 async def open_page(served, *packages):
     page = await RawWebSocket.open(served.port, protocols="majula.v1.json")
-    for package in ({"method": "REGISTER_CLIENT", "args": {"client_id": "page"}}, *packages):
-        page.send_json({"id": 1, **package})
+    for one in ({"method": "REGISTER_CLIENT", "args": {"client_id": "page"}}, *packages):
+        page.send_json({"id": 1, **one})
         assert (await page.receive_json())["method"] == "ACK"
     return page
 
@@ -177,7 +177,7 @@ async def test_page_that_stalls_within_a_message_is_told_why_it_is_ended(served)
     page = await open_page(served)
     page.writer.write(client_frame(1, LARGE)[:-1])
     (holding,) = await until(lambda: holdings(served), lambda found: found and found[0].held_bytes > len(LARGE))
-    assert holding.progress == holding.held_bytes and holding.patience_s == 0
+    assert holding.progress == served.gateway.switch.session_of("page").received_frames and holding.patience_s == 0
     cut_off(served, holding)
     assert (await page.receive_json())["error"] == SHORTAGE.message
     assert (await page.close_code(), holdings(served)) == (1013, [])
@@ -186,7 +186,7 @@ async def test_page_that_stalls_within_a_message_is_told_why_it_is_ended(served)
 
 async def test_provider_has_the_longest_patience(served, web):
     page = await open_page(served, {"method": "SUBSCRIBE", "topic": "t"}, {"method": "REGISTER_RPC", "fun": "f"})
-    assert [holding.patience_s for holding in await stall(served, web, page.writer)] == [LONGEST_PATIENCE_S] * 2
+    assert [holding.patience_s for holding in await stall(served, web, page.writer)] == [PROVIDER_PATIENCE_S] * 2
     page.writer.transport.abort()
 
 
@@ -209,3 +209,20 @@ async def test_messages_that_wait_for_backpressure_end_with_their_connection(ser
     resume()
     assert served.transport.websocket_tally.failed == 0
     page.close()
+
+
+@pytest.mark.parametrize("is_short_at_first", [True, False])
+async def test_http_session_forgets_its_past_events_when_memory_is_short_and_says_so(served, web, is_short_at_first):
+    async def first_again():
+        async with client.events(last=0) as stream:
+            return (await package(stream))["method"]
+
+    client = await HttpClient.open(web)
+    await client.send({"method": "SUBSCRIBE", "topic": "t"})
+    served.shedding.used_bytes = 800 if is_short_at_first else 799
+    async with client.events() as stream:
+        await client.send({"method": "PUBLISH", "topic": "t", "args": {"text": "x" * 40_000}})
+        delivered = (await package(stream))["method"]
+    assert await first_again() == ("SLOW" if is_short_at_first else delivered)
+    served.shedding.used_bytes = 800
+    await until(first_again, lambda method: method == "SLOW")

@@ -70,7 +70,8 @@ async def test_commands_and_roles_are_never_ended(native, agent):
 async def test_client_that_stalls_within_a_frame_is_told_why_it_is_ended(native):
     peer = await native.client()
     peer.writer.write(LARGE[:-1])
-    (holding,) = await until(lambda: holdings(native), lambda found: found and found[0].progress == len(LARGE) - 1)
+    (holding,) = await until(lambda: holdings(native), lambda found: found and found[0].held_bytes == len(LARGE) - 1)
+    assert holding.progress == 0  # A frame that only grows is none.
     holding.cut_off(SHORTAGE, native.gateway.loop.time())
     error, _ = await peer.read()
     assert (error.code, error.message, error.method) == ("overloaded", SHORTAGE.message, "CLOSE")
@@ -89,7 +90,7 @@ async def test_subscriber_that_reads_a_little_has_not_stalled(native):
 async def test_sender_that_the_gateway_holds_back_has_not_stalled(native):
     peer = await native.client("sender")
     peer.writer.write(LARGE[:-1])
-    await until(lambda: holdings(native), lambda found: found and found[0].progress == len(LARGE) - 1)
+    await until(lambda: holdings(native), lambda found: found and found[0].held_bytes == len(LARGE) - 1)
     native.gateway.switch.session_of("sender").backpressure = lambda resume: None
     peer.writer.write(LARGE[-1:] + LARGE[:60_000])
     await until(lambda: native.transport.received_bytes > len(LARGE) + 60_000)
