@@ -32,6 +32,10 @@ STRANGERS_TURN_S: Final = 0.01
 """How long strangers are served in one turn. Then they rest for as long."""
 TRUSTED_TURN_S: Final = 0.05
 
+# The cost of a byte beside the protocol's work. Bytes that are only kept take next to none of that, and one turn would read
+# hundreds of megabytes before any timer can look at the memory.
+_BYTE_S: Final = 2e-9
+
 # The smallest frames and chunks cost about 1 us for each byte.
 _STRANGER_READ_BYTES: Final = 4_096
 TRUSTED_READ_BYTES: Final = 65_536
@@ -255,7 +259,7 @@ class Meter(Layer, asyncio.BufferedProtocol):
         clock = thread_time if share is self._turns.strangers else perf_counter
         began_at = clock()
         self._above.data_received(data)
-        share.left_s -= clock() - began_at
+        share.left_s -= clock() - began_at + len(data) * _BYTE_S
 
     def _is_within_budget(self, read_bytes: int) -> bool:
         loop = self._turns.loop

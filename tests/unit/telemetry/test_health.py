@@ -127,7 +127,7 @@ def filled_memory(*, used_mib=300, held_mib=0, raft_mib=0, keys=0, retained_mib=
         pytest.param({"raft_mib": 100, "used_mib": 299}, None, id="far from the mark"),
         pytest.param({"raft_mib": 100, "held_mib": 1}, None, id="ending connections would help"),
         pytest.param({"raft_mib": 40, "retained_mib": 20}, (40, 60), id="each gateway has the retained values"),
-        pytest.param({"keys": 1 << 17, "topics": 1 << 15}, (50, 50), id="small entries"),
+        pytest.param({"keys": 228_000, "topics": 1 << 15}, (50, 50), id="small entries"),
     ],
 )
 def test_data_that_keeps_the_node_near_its_mark_is_named(node, data_mib):
