@@ -70,6 +70,15 @@ async def test_trusted_connection_that_has_spent_the_time_is_read_on_in_a_later_
     assert len({turn for _, turn, _ in bench.reads}) == len(bench.reads) == 3
 
 
+async def test_bytes_that_cost_the_protocol_nothing_spend_the_time_too(bench):
+    meter, _ = await bench.connect("a", cost_s=0.0, is_trusted=True)
+    reads = 0
+    while not meter.is_waiting and reads < 1_000:
+        meter.buffer_updated(len(meter.get_buffer(-1)))
+        reads += 1
+    assert 20e6 < reads * TRUSTED_READ_BYTES < 30e6
+
+
 async def test_many_strangers_of_one_address_delay_neither_another_address_nor_a_trusted_connection(bench):
     crowd = [await bench.connect("crowd", cost_s=2 * STRANGERS_TURN_S) for _ in range(10)]
     others = [await bench.connect("other", cost_s=0.0), await bench.connect("trusted", cost_s=0.0, is_trusted=True)]
