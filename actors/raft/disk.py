@@ -171,15 +171,15 @@ class RaftDisk:
         self._store = self._lock = None
 
 
-def load_state(store: Store) -> State:
-    """Read the state again, after a snapshot has replaced it."""
+def load_state(store: Store, former: State | None = None) -> State:
+    """Read the state again, after a snapshot has replaced the former one."""
     # The last `freeze` has also caught what else the process held then, such as connections that have ended since.
     gc.unfreeze()
-    return _frozen_state(store)
+    return _frozen_state(store, former)
 
 
-def _frozen_state(store: Store) -> State:
+def _frozen_state(store: Store, former: State | None = None) -> State:
     """Read the state. The garbage collector leaves it alone: a pass over a million keys takes 50 ms."""
-    state = read_state(store)
+    state = read_state(store, former)
     freeze()
     return state

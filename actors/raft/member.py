@@ -33,12 +33,15 @@ from majula.raft.splits import VoterClaim
 from majula.raft.state import FULL, Outcome, Snapshot, State, StateWrite
 from majula.raft.store import Store
 from majula.system import clock
+from majula.system.memory import budget
 from majula.wire.mesh import RAFT_TYPE, SNAPSHOT_TYPE
 
 _BUFFERED_S = 1.0  # after a sleep, what has waited in sockets is read within this time
-# What entries have changed in the state goes to disk together: after this time, or so many entries.
+# What entries have changed in the state goes to disk together: after this time, or so many entries or bytes of them.
+# The next start has all entries since then in memory at once.
 _SAVE_S = 1.0
 _SAVE_ENTRIES = 1_024
+_SAVE_BYTES = budget(128 << 20)
 # While most rows in the file are outdated, the sweep passes so many more bytes at this interval.
 _SWEEP_BYTES = 1 << 20
 _SWEEP_S = 0.1
@@ -78,7 +81,7 @@ class RaftMember:
             me=actor.node_id,
             member=store.file.member,
             peers=settings.peers,
-            stored=store.stored,
+            stored=store.take_stored(),
             timing=Timing(settings.heartbeat_s, settings.election_s),
             random=Random(secrets.randbits(64)),  # noqa: S311 - spreads elections, no secret
             now=transport.now,
@@ -99,7 +102,7 @@ class RaftMember:
         self._write: Write | None = None
         self._store = store
         """The open file. Read it only while the disk is not busy."""
-        self._unsaved = 0
+        self._unsaved = self._unsaved_bytes = 0
         self._save_at = transport.now + _SAVE_S if state.revision else inf  # the file may have room to give back
         self._expiry = Expiry()  # like `freshness`, it runs on `clock.now`
         self._stale_until = -inf  # messages may be from before a sleep
@@ -343,7 +346,7 @@ class RaftMember:
     def _replace_state(self, node: str, part: SnapshotPart) -> None:
         def store_part(store: Store) -> State:
             store.add_part(part.part)
-            return load_state(store)
+            return load_state(store, self.state)
 
         self._disk.run(store_part, partial(self._snapshot_stored, node, part))
 
@@ -352,7 +355,7 @@ class RaftMember:
         if isinstance(state, State):
             revision_before = self.state.revision
             self.state = state
-            self._unsaved = 0
+            self._unsaved = self._unsaved_bytes = 0
             self._save_at = self._transport.now + _SAVE_S
             self.core.installed(part.snapshot, self._transport.now)
             self._on_applied(revision_before)
@@ -442,6 +445,7 @@ class RaftMember:
         state = self.state
         for entry in committed:
             outcome = state.apply(entry)
+            self._unsaved_bytes += len(entry.data)
             if outcome.result == FULL:
                 self.fullness.refused(self._actor.loop.time())
             if entry.index % CHECKPOINT == 0:
@@ -486,7 +490,7 @@ class RaftMember:
 
     def _must_save(self) -> bool:
         """Whether it is time to store what entries have changed in the state."""
-        return self._unsaved >= _SAVE_ENTRIES or self._save_at <= self._transport.now
+        return self._unsaved >= _SAVE_ENTRIES or self._unsaved_bytes >= _SAVE_BYTES or self._save_at <= self._transport.now
 
     def _use_disk_or_crash(self) -> None:
         try:
@@ -501,7 +505,7 @@ class RaftMember:
         changed: StateWrite | None = None
         if self._must_save():
             changed = self.state.take_changed(_SWEEP_BYTES if self._store.has_old_rows else 0)
-            self._unsaved = 0
+            self._unsaved = self._unsaved_bytes = 0
             self._save_at = inf
         write, self._write = self._write, None
         if write is not None or changed is not None:

@@ -16,7 +16,7 @@ in comments are those of the paper, or of Ongaro's thesis. Read in this order:
 
 *What follows from it.*
 
-- `commands`, `rows`, `state`: writes, and the keys and values that they make. `store`, `sqlite`: log and state on disk.
+- `commands`, `rows`, `state`: writes, and the keys and values that they make. `store`, `sqlite`, `pieces`: the file.
 - `expiry`: the timers of keys with a TTL. `scans`: former rows for scans of several pages. `forgotten`: keys of old changes.
 - `snapshots`: the state for members that the log no longer reaches. `comparison`: members compare their states.
 - `operations`: the declared operations. `requests`, `values`: their answers. `watching`: requests that wait for changes.

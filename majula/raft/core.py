@@ -57,6 +57,8 @@ Role = Literal["leader", "follower", "candidate", "learner", "founding", "joinin
 
 # One `Ready` has at most so many committed entries, so that the actor can do other work in between.
 APPLY_MAX = 4_096
+# They end with the one that reaches this size. Their values are in memory twice, until the log and the `Ready` have dropped them.
+APPLY_BYTES = 4 << 20
 # No group gets so many terms ahead of a member.
 TERMS_AHEAD_MAX = 1 << 32
 
@@ -731,8 +733,8 @@ class RaftCore:
         committed: tuple[Entry, ...] = ()
         # Superseded proposals fail first. Otherwise a client could get the result of another leader's entry at its index.
         if apply_until > member.applied and not self._superseded:
-            committed = log.between(member.applied, apply_until)
-            member.applied = apply_until
+            committed = log.between_within(member.applied, apply_until, APPLY_BYTES)
+            member.applied += len(committed)
 
         readable: list[object] = []
         snapshot_for: tuple[str, ...] = ()

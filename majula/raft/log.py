@@ -14,7 +14,7 @@ ENTRY_BYTES = 64
 KEEP_ENTRIES = 50_000
 KEEP_BYTES = budget(32 << 20)
 # While a member gets a snapshot, this much is kept for it.
-HOLD_BYTES = 128 << 20
+HOLD_BYTES = budget(128 << 20)
 
 
 class Log:
@@ -63,6 +63,16 @@ class Log:
     def between(self, after: int, to: int) -> tuple[Entry, ...]:
         """The entries after one index, up to another."""
         return tuple(self._entries[after - self.before_index : to - self.before_index])
+
+    def between_within(self, after: int, to: int, limit_bytes: int) -> tuple[Entry, ...]:
+        """The entries after one index, up to another, or up to the one with which their data reaches the limit."""
+        entries = self.between(after, to)
+        size = 0
+        for count, entry in enumerate(entries, start=1):
+            size += len(entry.data)
+            if size >= limit_bytes:
+                return entries[:count]
+        return entries
 
     def data_bytes(self, after: int, to: int) -> int:
         """The size of the data in the entries after one index, up to another."""

@@ -7,9 +7,11 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Generic, TypeVar
+from zlib import crc32
 
 import msgspec
 
+from majula.raft.pieces import PIECE_BYTES, split_encoded
 from majula.sqlite_file import PAGE_BYTES, placed_crc
 
 SPARE_BYTES: Final = 2 << 20
@@ -17,6 +19,8 @@ SPARE_BYTES: Final = 2 << 20
 
 # A file shrinks by so much at once, as writes wait meanwhile.
 _STEP_BYTES: Final = 32 << 20
+# No row of SQLite is larger.
+_ROW_BYTES_MAX: Final = 1 << 31
 
 T = TypeVar("T")
 
@@ -79,20 +83,44 @@ class LogTable(Generic[T]):
             self.size_bytes -= self._bytes_before(first_kept[0])
             self._run(f"DELETE FROM {self._table} WHERE number < ?", first_kept)
 
-    def read(self, order: str = "ASC") -> Iterator[tuple[int, T]]:
+    def read(self, order: str = "ASC", *, whole_bytes: int = _ROW_BYTES_MAX) -> Iterator[tuple[int, T]]:
         """`last` and value of each row.
 
+        Args:
+            whole_bytes: a larger row is returned as several values. It must have the shape that `split_encoded` reads.
         Raises:
             ValueError: one is missing or damaged.
         """
         former = None
-        for number, last, data, crc in self._run(f"SELECT number, last, data, crc FROM {self._table} ORDER BY number {order}"):
+        # SQLite finds the type and the length of a blob without loading it.
+        is_large = f"typeof(data) = 'blob' AND length(data) > {whole_bytes}"
+        columns = f"number, last, crc, {is_large}, CASE WHEN {is_large} THEN NULL ELSE data END"
+        cursor = self._run(f"SELECT {columns} FROM {self._table} ORDER BY number {order}")
+        for number, last, crc, is_left_out, data in cursor:
             if former is not None and abs(number - former) != 1:
                 raise ValueError(f"rows between {former} and {number} of `{self._table}` are missing")
-            if not isinstance(data, bytes) or crc != placed_crc(number, last, data):
-                raise ValueError(f"row {number} of `{self._table}` has another checksum")
             former = number
-            yield last, self._decode(data)
+            if is_left_out:
+                yield from self._read_pieces(cursor.connection, number, last, crc)
+            elif isinstance(data, bytes) and crc == placed_crc(number, last, data):
+                yield last, self._decode(data)
+            else:
+                raise self._wrong_checksum(number)
+
+    def _read_pieces(self, connection: sqlite3.Connection, number: int, last: int, crc: int) -> Iterator[tuple[int, T]]:
+        with connection.blobopen(self._table, "data", number, readonly=True) as blob:
+            found_crc = placed_crc(number, last, b"")
+            while data := blob.read(PIECE_BYTES):
+                found_crc = crc32(data, found_crc)
+            if found_crc != crc:
+                raise self._wrong_checksum(number)
+
+            blob.seek(0)
+            for piece in split_encoded(blob.read):
+                yield last, self._decode(piece)
+
+    def _wrong_checksum(self, number: int) -> ValueError:
+        return ValueError(f"row {number} of `{self._table}` has another checksum")
 
 
 def free_bytes(connection: sqlite3.Connection, *, live_bytes: int) -> int:

@@ -5,7 +5,8 @@
     store.commit(write, state.take_changed())
 
 Table `about` (name, data, crc) has the `_File`, the `_Saved` and, while a snapshot arrives, the `_Progress`. The others are logs
-(`LogTable`): new rows are appended, the oldest are deleted. So all writes are sequential.
+(`LogTable`): new rows are appended, the oldest are deleted. So all writes are sequential. A large one is several rows
+in one transaction; see `pieces`.
 
     writes   `_Write`: its entries replace all former ones from the first one's index on
     rows     `_Rows`: what changed in the state. For each key the newest one counts
@@ -21,7 +22,7 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any, Final, TypeVar
@@ -33,7 +34,8 @@ from majula.messages.base import DECODE_ERRORS, prepare_for_threads
 from majula.raft.commands import decode_command
 from majula.raft.effects import Stored, Write
 from majula.raft.messages import COMMAND, Entry
-from majula.raft.rows import Row, row_crc
+from majula.raft.pieces import split
+from majula.raft.rows import ROW_BYTES, Row, row_crc
 from majula.raft.splits import SPLIT, VoterClaim
 from majula.raft.sqlite import SPARE_BYTES, LogTable, free_bytes, shrink
 from majula.raft.state import IDS_KEPT, Outcome, Remembered, State, StateWrite, Summary, Sweep, decode_part
@@ -41,6 +43,7 @@ from majula.sqlite_file import DAMAGE_CODES, SqliteFile, log_of, placed_crc
 from majula.storage import not_stored, read_file, sync_directory, write_file
 from majula.system import files
 from majula.system.databases import close_file
+from majula.system.memory import budget
 
 FORMAT: Final = 2
 FILE: Final = "raft.sqlite3"
@@ -55,6 +58,8 @@ _CHECKPOINT_COMMITS: Final = 200
 _WAL_BYTES: Final = 16 << 20
 # Applied entries take no more than the state, or than this. For a member that lacks more, a snapshot is the shorter way.
 _LOG_BYTES: Final = 4 << 20
+# A larger row of `rows` is read in pieces, which is slower.
+_WHOLE_ROW_BYTES: Final = budget(64 << 20)
 
 _NOT_ACCESSIBLE: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_PERM)
 
@@ -225,6 +230,12 @@ class Store:
                 entries[kept:] = write.entries
         return entries
 
+    def take_stored(self) -> Stored:
+        """Return `stored` and forget it, so that each entry is freed when the core drops it."""
+        stored = self.stored
+        self.stored = Stored()
+        return stored
+
     def ids(self) -> list[Remembered]:
         """The outcomes of the last writes."""
         outcomes: list[Remembered] = []
@@ -244,7 +255,7 @@ class Store:
         seen: set[str] = set()
         count = total = 0
         with self._explained():
-            for _, changed in self._rows.read("DESC"):
+            for _, changed in self._rows.read("DESC", whole_bytes=_WHOLE_ROW_BYTES):
                 seen.update(changed.removed)
                 rows = [row for row in changed.rows if row.key not in seen]
                 seen.update(row.key for row in rows)
@@ -270,17 +281,19 @@ class Store:
             self._checkpoint()
             if self._format < FORMAT and write is not None and not _are_plain(write.entries):
                 self._raise_format()
+            writes = _split_write(write)
             if changed is None:
-                if write is not None:
-                    self._append(write)  # one statement: it commits by itself
+                # One statement commits by itself.
+                with self._transaction() if len(writes) > 1 else nullcontext():
+                    self._append(writes)
                 return
             saved = _Saved(changed.summary, changed.sweep, self._saved.ids + len(changed.ids))
             with self._transaction():
-                if write is not None:
-                    self._append(write)
+                self._append(writes)
                 # In an idle group, rows are repeated at the revision that this round of the sweep makes obsolete.
                 last = max(changed.summary.revision, self._saved.sweep.since + 1)
-                self._pages += self._rows.append(last, _Rows(changed.rows, changed.removed))
+                for rows in _split_rows(changed):
+                    self._pages += self._rows.append(last, rows)
                 self._rows.drop(changed.sweep.obsolete + 1)
                 if changed.ids:
                     self._pages += self._ids.append(saved.ids, changed.ids)
@@ -326,14 +339,15 @@ class Store:
         self._run(f"PRAGMA user_version={FORMAT}")
         self._format = FORMAT
 
-    def _append(self, write: Write) -> None:
-        last = write.entries[-1].index if write.entries else self._last
-        before = self._writes.size_bytes
-        self._pages += self._writes.append(last, _Write(write.term, write.vote, write.entries))
-        self._logged_bytes += self._writes.size_bytes - before
-        self._term = write.term
-        self._vote = write.vote
-        self._last = last
+    def _append(self, writes: list[_Write]) -> None:
+        for write in writes:
+            last = write.entries[-1].index if write.entries else self._last
+            before = self._writes.size_bytes
+            self._pages += self._writes.append(last, write)
+            self._logged_bytes += self._writes.size_bytes - before
+            self._term = write.term
+            self._vote = write.vote
+            self._last = last
 
     def _checkpoint(self) -> None:
         """Checkpoint the write-ahead log if it is long.
@@ -468,13 +482,39 @@ class Store:
         return Damaged(f"{self.path} is damaged ({cause})")
 
 
-def read_state(store: Store) -> State:
-    """The state in a store that was just opened, or has got a snapshot."""
+def read_state(store: Store, former: State | None = None) -> State:
+    """The state in a store that was just opened, or has got a snapshot.
+
+    Args:
+        former: the state that the snapshot replaces. Both share their equal rows, which would else be in memory twice.
+    """
     state = State(store.summary, store.ids(), store.sweep)
     for rows in store.read_rows():
-        state.load(rows)
+        state.load(rows if former is None else [_shared(row, former) for row in rows])
     state.load_changes(store.stored.entries)
     return state
+
+
+def _shared(row: Row, former: State) -> Row:
+    known = former.get(row.key)
+    return known if known is not None and known == row else row
+
+
+def _split_write(write: Write | None) -> list[_Write]:
+    if write is None:
+        return []
+    sizes = [len(entry.data) for entry in write.entries]
+    return [_Write(write.term, write.vote, entries) for entries in split(write.entries, sizes)]
+
+
+def _split_rows(changed: StateWrite) -> list[_Rows]:
+    """The changes as rows of the table `rows`. No key is in two of them, so their order means nothing."""
+    sizes = [len(row.key) + len(row.value) + ROW_BYTES for row in changed.rows]
+    pieces = [_Rows(rows) for rows in split(changed.rows, sizes)]
+    if changed.removed:
+        sizes = [len(key) for key in changed.removed]
+        pieces += [_Rows((), keys) for keys in split(changed.removed, sizes)]
+    return pieces
 
 
 def _read_claim(path: Path) -> VoterClaim | None:
