@@ -48,6 +48,9 @@ _PREFIX_VALUE_BYTES: Final = 32 << 20
 _SWEEP_BYTES: Final = 1_024
 _SWEEP_KEYS: Final = 200_000
 
+# The dict of the rows is made anew when it has had so many times as many.
+_SHRINK_FACTOR: Final = 8
+
 Change = Row | Removed
 
 APPLIED: Final = 0
@@ -150,6 +153,7 @@ class State:
         """The keys whose lease has begun or ended, until `Expiry` takes them."""
         self.scans = OpenScans()
         self._rows: dict[str, Row] = {}
+        self._most_rows = 0  # in this dict, before any removal
         self._keys: SortedList[str] = SortedList()
         self._ids: OrderedDict[bytes, Outcome] = OrderedDict(ids)
         self._changes: deque[Change] = deque()
@@ -200,10 +204,9 @@ class State:
         return outcome
 
     def _write(self, command: Command, revision: int) -> Outcome:
-        rows = self._rows
         growth = 0
         for change in command.changes:
-            row = rows.get(change.key)
+            row = self._rows.get(change.key)
             if change.expected is not None and change.expected != (row.revision if row else 0):
                 return Outcome(revision, CONFLICT, change.key, row.revision if row else 0)
             if type(change) is not Put and (result := _unmet(change, row)):
@@ -222,7 +225,7 @@ class State:
             if (new := _made_by(change, revision)) is not None:
                 self._change(new)
             elif type(change) is Renew:
-                self._renew(rows[change.key], revision)
+                self._renew(self._rows[change.key], revision)
             elif type(change) is DeletePrefix:
                 return self._delete_prefix(change.key, revision)
         return Outcome(revision)
@@ -244,10 +247,18 @@ class State:
             if type(new.form) is Leased:
                 self.untimed[key] = new.form
         elif old is not None:
-            del self._rows[key]
-            self._keys.remove(key)
+            self._remove(key)
         self._keep(new)
         self._unsaved_keys.add(key)
+
+    def _remove(self, key: str) -> None:
+        self._most_rows = max(self._most_rows, len(self._rows))
+        del self._rows[key]
+        self._keys.remove(key)
+        # A dict keeps its size when keys are removed: 30 MiB after a million.
+        if len(self._rows) < self._most_rows // _SHRINK_FACTOR:
+            self._rows = dict(self._rows)
+            self._most_rows = 0
 
     def _renew(self, old: Row, revision: int) -> None:
         assert old.lease is not None

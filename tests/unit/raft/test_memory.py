@@ -12,13 +12,13 @@ from types import SimpleNamespace
 import pytest
 
 from majula.actors.raft.member import RaftMember
-from majula.raft.commands import Command, Delete, Put, PutLeased, encode_command
+from majula.raft.commands import Command, Delete, DeletePrefix, Put, PutLeased, encode_command
 from majula.raft.effects import Write
 from majula.raft.messages import COMMAND, Entry
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.state import State
 from majula.raft.store import FILE, Damaged, Store, read_state
-from tests.unit.raft.states import Member, assert_equal, content, write
+from tests.unit.raft.states import Member, assert_equal, burst, content, write
 
 pytestmark = pytest.mark.slow
 
@@ -184,3 +184,19 @@ def test_replay_frees_each_entry_soon_after_it_is_applied(tmp_path: Path, monkey
         assert transient_bytes() < 16 * MIB
         assert used_bytes() < state.size_bytes + 4 * MIB
     assert len(state) == VALUES
+
+
+# --- deleted keys
+
+
+def test_state_keeps_no_room_for_deleted_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("majula.raft.state.CHANGES_KEPT", 10)
+    monkeypatch.setattr("majula.raft.forgotten.BATCHES", 1)
+    monkeypatch.setattr("majula.raft.forgotten.BATCH_BYTES", 50_000)
+    with traced():
+        state = State()
+        burst(state, count=30_000)
+        while len(state):
+            write(state, DeletePrefix("busy/"))
+        state.take_changed()
+        assert used_bytes() < MIB // 2
