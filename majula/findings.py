@@ -121,7 +121,7 @@ MEMORY_FILLED: Final = _declare(
     "memory_filled",
     "problem",
     "Raft groups and retained values keep the node near its mark of memory, so that ending connections would not help.",
-    "Delete keys or retained values, or give the node more memory.",
+    "Give the node more memory, or delete keys or retained values and run `majula restart`.",
 )
 MEMORY_KILLED: Final = _declare(
     "memory_killed",
