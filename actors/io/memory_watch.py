@@ -27,8 +27,11 @@ _SHORTEST_PAUSE_S: Final = 0.02
 _PAUSE_FACTOR: Final = 4
 _SLOW_PAUSE_S: Final = 0.1
 
-# A census takes milliseconds. It also notices a container that was resized.
+# A census takes 3 ms for each process. Far from the mark it is not worth that, so only the container's limit is read each time.
 _CENSUS_S: Final = 30.0
+_CENSUS_SHARE: Final = 0.25
+_FEW_PROCESSES: Final = 2
+_RARE_CENSUS_S: Final = 600.0
 _CENSUS_SOON_S: Final = 1.0
 
 # Fewer connections leave too little behind for a collection.
@@ -59,6 +62,7 @@ class MemoryWatch:
         self._processes = 0
         self._limit_bytes = 0
         self._census_at = inf
+        self._needed_census_at = -inf  # from then on it is not left out
 
         self._other_bytes = 0
         self._others_at = -inf  # when the other processes are measured next
@@ -84,10 +88,15 @@ class MemoryWatch:
     def roles_changed(self) -> None:
         """Look for new processes soon."""
         self._census_at = min(self._census_at, self._actor.loop.time() + _CENSUS_SOON_S)
+        self._needed_census_at = -inf
 
     async def _take_census(self) -> None:
-        self._memory, self._container_bytes = await asyncio.to_thread(lambda: (NodeMemory(), container_bytes()))
-        self._processes = self._memory.processes
+        now = self._actor.loop.time()
+        if now >= self._needed_census_at or self._processes <= _FEW_PROCESSES or self._shedding.is_above(_CENSUS_SHARE):
+            self._needed_census_at = now + _RARE_CENSUS_S
+            self._memory = await asyncio.to_thread(NodeMemory)
+            self._processes = self._memory.processes
+        self._container_bytes = await asyncio.to_thread(container_bytes)
         self.apply_limit(self._limit_bytes)
         self._others_at = -inf
 

@@ -7,7 +7,6 @@ import logging
 import secrets
 import socket
 from contextlib import suppress
-from functools import partial
 from math import inf
 from typing import Protocol, cast
 
@@ -292,7 +291,7 @@ class NativeConnection(asyncio.Protocol):
         unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too and not self._is_local)
         held_bytes = unsent_bytes + self._reader.held_bytes
         if unsent_bytes >= HOLDING_BYTES:
-            return Holding(self, held_bytes, count_unsent(self._transport), self._resumptions, self._reset, session.patience_s)
+            return Holding(self, held_bytes, self._count_unsent(), self._resumptions, self._reset, session.patience_s)
         # A client that the gateway holds back cannot complete its frame. For the others, only a whole frame is progress:
         # frames that grow side by side would fill the memory before any of them stalls.
         if self._reader.held_bytes >= HOLDING_BYTES and self._held is None:
@@ -300,6 +299,9 @@ class NativeConnection(asyncio.Protocol):
         return None
 
     # --- inside
+
+    def _count_unsent(self) -> int:
+        return count_unsent(self._transport)
 
     def _cut_off(self, error: Overloaded, now: float) -> None:
         self._switch.load.shedding.connections += 1
@@ -419,7 +421,7 @@ class NativeConnection(asyncio.Protocol):
         self._session = session
         session.speaks_flows = True
         session.askable = self
-        session.count_unsent = partial(count_unsent, self._transport)
+        session.count_unsent = self._count_unsent
         session.write_now = self._write_now
         self._reader.limit_bytes = self._switch.frame_limit_bytes
         self._transport.write(self._switch.welcome(session))

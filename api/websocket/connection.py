@@ -15,7 +15,6 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import cast
 
 import msgspec
@@ -397,7 +396,7 @@ class WebSocketConnection(asyncio.Protocol):
         self._session = session
         session.speaks_flows = self._dialect.speaks_flows
         session.askable = self
-        session.count_unsent = partial(count_unsent, self._transport)
+        session.count_unsent = self._count_unsent
         self._dialect.bind(
             client_id=session.client_id,
             secret=session.secret,
@@ -477,13 +476,16 @@ class WebSocketConnection(asyncio.Protocol):
         held_bytes = unsent_bytes + self._reader.held_bytes
         patience_s = self._session.patience_s if self._session is not None else 0.0
         if unsent_bytes >= HOLDING_BYTES:
-            return Holding(self, held_bytes, count_unsent(self._transport), self._resumptions, self._reset, patience_s)
+            return Holding(self, held_bytes, self._count_unsent(), self._resumptions, self._reset, patience_s)
         # A client that the gateway holds back cannot complete its message. For the others, only a whole message is progress:
         # messages that grow side by side would fill the memory before any of them stalls.
         if self._reader.held_bytes >= HOLDING_BYTES and self._held is None:
             received_frames = self._session.received_frames if self._session is not None else 0
             return Holding(self, held_bytes, 0, received_frames, self._cut_off, patience_s)
         return None
+
+    def _count_unsent(self) -> int:
+        return count_unsent(self._transport) if self._transport is not None else 0
 
     def _cut_off(self, error: Overloaded, now: float) -> None:
         self._context.switch.load.shedding.connections += 1

@@ -21,6 +21,7 @@ class Role:
         self.due = None
         self.own_mib, self.freed_mib, self.other_mib, self.socket_mib = 10, 0, 20, 0
         self.container_mib = 0
+        self.processes = 2
         self.holdings, self.events, self.crashes, self.tasks, self.censuses = [], [], [], [], []
         self.shedding = Shedding()
         self.watch = memory_watch.MemoryWatch(self, self.shedding, holdings=lambda: self.holdings, connections=lambda: 0)
@@ -50,7 +51,7 @@ class Role:
             own_bytes=lambda: (self.own_mib + self.freed_mib) * MIB,
             other_bytes=lambda: self.other_mib * MIB,
             socket_bytes=lambda: self.socket_mib * MIB,
-            processes=1,
+            processes=self.processes,
         )
 
     async def look(self):
@@ -126,6 +127,16 @@ async def test_census_follows_a_change_of_roles_and_then_notices_a_resized_conta
     role.container_mib = 500
     await role.run(30.0)
     assert (len(role.censuses), role.shedding.mark_bytes) == (3, 500 * MIB)
+
+
+@pytest.mark.parametrize(("own_mib", "censuses"), [(229, 1), (230, 20)])
+async def test_census_of_many_processes_is_rare_far_from_the_mark(role, own_mib, censuses):
+    role.processes, role.own_mib = 3, own_mib
+    role.watch.roles_changed()
+    await role.run(5.0)
+    role.censuses.clear()
+    await role.run(620.0)
+    assert len(role.censuses) == censuses
 
 
 async def test_without_a_mark_a_large_body_costs_no_measurement(role):
