@@ -10,7 +10,6 @@ from majula.system import memory, node_memory
 from majula.system.node_memory import NodeMemory
 
 MIB = 1 << 20
-on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only there has a node several processes, or a control group")
 
 # It shares 64 MiB with a child and a grandchild, and reads a file of 64 MiB through a map.
 FAMILY = """
@@ -29,7 +28,6 @@ sys.stdin.read()
 """
 
 
-@on_linux
 def test_shared_pages_count_once_the_page_cache_not_at_all_and_growth_without_a_new_census(tmp_path, monkeypatch):
     (tmp_path / "file").write_bytes(bytes(64 * MIB))
     with subprocess.Popen([sys.executable, "-c", FAMILY, tmp_path / "file"], stdin=-1, stdout=-1, bufsize=0) as first:
@@ -98,7 +96,6 @@ class Group:
             (self.root / folder / name).write_text(text)
 
 
-@on_linux
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize(("limit_mib", "counted_bytes"), [(512, 1234), (0, 0), (513, 0)])
 def test_sockets_count_in_a_group_whose_limit_bounds_the_node(tmp_path, monkeypatch, version, limit_mib, counted_bytes):
@@ -112,7 +109,6 @@ def texts(kills, now):
     return [finding.text for finding in kills.findings(lambda: now)]
 
 
-@on_linux
 @pytest.mark.parametrize("version", [1, 2])
 def test_kill_is_reported_for_an_hour(tmp_path, version):
     group = Group(tmp_path, version)
@@ -128,7 +124,6 @@ def test_kill_is_reported_for_an_hour(tmp_path, version):
     assert texts(kills, 3_610) == []
 
 
-@on_linux
 @pytest.mark.parametrize(("limit_mib", "is_successor", "is_reported"), [(0, False, False), (0, True, True), (512, False, True)])
 def test_earlier_kills_count_if_they_may_have_hit_this_node(tmp_path, limit_mib, is_successor, is_reported):
     Group(tmp_path, 2, limit_mib=limit_mib).count(kills=2)
