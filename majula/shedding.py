@@ -98,7 +98,7 @@ class Shedding:
         return 0 < self.mark_bytes * share <= self.used_bytes
 
     def check_body(self, now: float, *, is_new: bool) -> None:
-        """Raise Overloaded if the node has no room for a large body, or for the rest of one.
+        """Raise Overloaded if the node lacks the memory for a large body, or for the rest of one.
 
         This measures anew. Hundreds of bodies can be completed in one turn of the loop, and each is then copied several times.
         """
@@ -137,7 +137,7 @@ class Shedding:
         self._used_then_bytes = self.used_bytes
 
     def _choose(self, ranked: list[tuple[float, Holding]]) -> list[Holding]:
-        """Return the first holdings of the ranking whose end gives the node room for large bodies again."""
+        """Return the first holdings of the ranking whose end lets the node take large bodies again."""
         patience_s = next((patience_s for share, patience_s in _PATIENCES_S if self.is_above(share)), inf)
         if self.is_exhausted and self.is_above(_EXHAUSTED):
             patience_s = 0.0  # Enough slow peers fill the memory although each of them moves.

@@ -38,7 +38,7 @@ class HeldTopics:
         return topic in self._by_topic
 
     def add(self, holder: Hashable, topics: Sequence[str]) -> int | None:
-        """Note that a subscription holds these topics too. Returns how many are new to it; None: there is no room for them."""
+        """Add topics to those of a subscription. Return how many are new to it, or None if they would exceed `MAX_TOPICS`."""
         if len(self._by_topic) + len(topics) > MAX_TOPICS:
             return None
         numbers = self._by_holder.setdefault(holder, BitSet())

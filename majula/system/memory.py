@@ -57,7 +57,7 @@ def usual_mark_bytes() -> int:
 
 
 def mark_bytes(limit_bytes: int, container_bytes: int, *, processes: int) -> int:
-    """Return the mark below which the node keeps its memory, or 0 if there is none.
+    """Return the mark, which is the limit for the memory of the node, or 0 without a limit.
 
     Args:
         limit_bytes: `limits.memory_bytes`. A value above the default raises the mark, and 0 removes it.

@@ -70,7 +70,7 @@ _STREAMS: Final[Mapping[str, Metric]] = {
 
 _SHEDDING: Final[Mapping[str, Metric]] = {
     "node_memory_bytes": Metric("Memory of all processes of the node, with shared pages once and without the page cache."),
-    "memory_mark_bytes": Metric("The mark below which the node keeps that memory; 0 if there is none."),
+    "memory_mark_bytes": Metric("The limit for the memory of the node, near which it sheds; 0 without a limit."),
     "held_bytes": Metric("Bytes that the role could free by ending connections; 0 below half of the mark."),
     "shed_connections_total": _count("Connections that were ended for lack of memory."),
 }
