@@ -729,11 +729,16 @@ class GatewayActor(MajulaActor):
         self._send_retained_values()
         for entry in switch.local_requests.take_audit():
             self.audit(entry.who, entry.what, entry.detail, id=entry.id)
-        for role, request in switch.local_requests.take():
-            if not self.send_role(role, request):
-                switch.local_requests.hold(request, now)
+        self.send_requests()
         self.arm_at(switch.next_deadline())
         switch.chores_done()
+
+    def send_requests(self) -> None:
+        """Send the waiting requests of clients to the actors that serve them."""
+        local_requests = self.switch.local_requests
+        for role, request in local_requests.take():
+            if not self.send_role(role, request):
+                local_requests.hold(request, self.loop.time())
 
     def _send_retained_values(self) -> None:
         if roles.TOPIC_MANAGER not in self.roles():

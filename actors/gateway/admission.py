@@ -381,9 +381,11 @@ class SessionAdmission:
         scopes: tuple[str, ...] = ()
         if identity.token is not None and identity.issuer is None:
             scopes = identity.token.scopes
+        # The news follows the requests that were made with the old token. It cannot wait for the next flush: an event stream
+        # may write the answer before that, and the flush would then carry the client's next request too.
+        self._gateway.send_requests()
         for role in session.watched_by:
-            # This runs after the scheduled flush, which sends the requests that were made with the old token.
-            self._gateway.loop.call_soon(self._gateway.send_role, role, SessionRenewed(session.name, identity.who, scopes))
+            self._gateway.send_role(role, SessionRenewed(session.name, identity.who, scopes))
 
     # --- sessions whose client id is only a label
 
