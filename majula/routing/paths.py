@@ -166,6 +166,10 @@ class Topology:
         """The links that a node announces, whether their other ends do or not."""
         return self._said.get(node, {})
 
+    def knows_all_ends(self) -> bool:
+        """Whether each announced link leads to a node that has announced its own links too."""
+        return all(adjacencies.keys() <= self._said.keys() for adjacencies in self._said.values())
+
     def route(self, target: str) -> tuple[str, ...]:
         """All nodes on the path to `target`, both ends included; empty: there is no path."""
         return _route(self._paths, target)

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
+from functools import partial
+
+import pytest
 from msgspec.structs import replace
 
 from majula.errors import DeadlineExceeded, NoSuchNode
@@ -10,6 +14,7 @@ from majula.routing import effects, listing
 from majula.routing.announcements import LINKS
 from majula.routing.forwarding import FORWARDING, FORWARDING_LINKS, decode_hop
 from majula.routing.link_state import Load
+from majula.routing.node import OPEN_AT_LAST_S
 from majula.routing.operations import PingAnswer, TraceAnswer, TraceHop
 from majula.routing.reach import AWAY_S
 from majula.routing.why import why
@@ -247,6 +252,36 @@ def test_router_that_starts_anew_says_nothing_is_acknowledged_before_it_knows_wh
         assert made.now < 4.0
         made.run(made.now + 0.001)
     assert mesh_key("n0", "topic.x") in made.nodes["n1"].tables["mesh.interest"]
+
+
+@pytest.mark.parametrize("starts_s", list(itertools.product((0.0, 0.5, 1.0), repeat=3)))
+def test_routers_that_restart_together_keep_the_far_node_in_their_tables_and_wait_for_it(starts_s) -> None:
+    made = world((0, 1), (1, 2))
+    began = made.now
+    for node, start_s in zip(made.nodes.values(), starts_s, strict=True):
+        node.stop()
+        made.at(began + start_s, partial(made.restart_router, node.name))
+    made.run(began + starts_s[2] + 0.001)
+    near = made.nodes["n2"]
+    heard = listen(near)
+    version = near.want("topic.x", b"1", is_urgent=True)
+
+    while version not in [order.complete.version for order in heard if isinstance(order, effects.SetAcknowledged)]:
+        assert made.now < began + OPEN_AT_LAST_S
+        made.run(made.now + 0.001)
+        assert effects.OpenTables() not in heard or "n0" in near.tables[FORWARDING]
+    assert mesh_key("n2", "topic.x") in made.nodes["n0"].tables["mesh.interest"]
+
+
+def test_a_restarted_router_opens_its_tables_although_a_linked_node_never_announces() -> None:
+    made = world((0, 1), (1, 2))
+    for node in made.nodes.values():
+        node.stop()
+    made.restart_router("n1")
+    made.restart_router("n2")
+    heard = listen(made.nodes["n2"])
+    made.run(made.now + OPEN_AT_LAST_S + 0.5)
+    assert effects.OpenTables() in heard
 
 
 def test_hundred_waiters_share_few_questions() -> None:
