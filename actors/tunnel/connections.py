@@ -151,7 +151,13 @@ class TunnelConnections:
                 held_bytes += side.stream.kept_bytes
                 sent_bytes = side.stream.outbound.acked
             if held_bytes >= HOLDING_BYTES and not sock.is_ssh:
-                yield Holding(sock, held_bytes, 0, sent_bytes + sock.count_delivered(), partial(self._cut_off, sock))
+                yield Holding(
+                    owner=sock,
+                    held_bytes=held_bytes,
+                    unsent_bytes=0,
+                    progress=sent_bytes + sock.count_delivered(),
+                    cut_off=partial(self._cut_off, sock),
+                )
 
     def _cut_off(self, sock: TunnelSocket, error: Overloaded, now: float) -> None:
         """Reset both ends. The programs learn no reason, but both nodes log it."""

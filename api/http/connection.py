@@ -474,11 +474,23 @@ class HttpConnection(asyncio.Protocol):
             return None
         unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too)
         if unsent_bytes >= HOLDING_BYTES:
-            return Holding(self, unsent_bytes, count_unsent(self._transport), self._resumptions, self._cut_off_response)
+            return Holding(
+                owner=self,
+                held_bytes=unsent_bytes,
+                unsent_bytes=count_unsent(self._transport),
+                progress=self._resumptions,
+                cut_off=self._cut_off_response,
+            )
         # A mapped request passes its body on, and the body of an answered request is dropped.
         keeps_body = self._reader.owes_body and self.started > self.finished
         if self._body_bytes >= HOLDING_BYTES and keeps_body and not self.meter.is_waiting:
-            return Holding(self, self._body_bytes, 0, self._body_bytes, self._cut_off_body)
+            return Holding(
+                owner=self,
+                held_bytes=self._body_bytes,
+                unsent_bytes=0,
+                progress=self._body_bytes,
+                cut_off=self._cut_off_body,
+            )
         return None
 
     def _cut_off_response(self, error: Overloaded, now: float) -> None:

@@ -291,11 +291,25 @@ class NativeConnection(asyncio.Protocol):
         unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too and not self._is_local)
         held_bytes = unsent_bytes + self._reader.held_bytes
         if unsent_bytes >= HOLDING_BYTES:
-            return Holding(self, held_bytes, self._count_unsent(), self._resumptions, self._reset, session.patience_s)
+            return Holding(
+                owner=self,
+                held_bytes=held_bytes,
+                unsent_bytes=self._count_unsent(),
+                progress=self._resumptions,
+                cut_off=self._reset,
+                patience_s=session.patience_s,
+            )
         # A client that the gateway holds back cannot complete its frame. For the others, only a whole frame is progress:
         # frames that grow side by side would fill the memory before any of them stalls.
         if self._reader.held_bytes >= HOLDING_BYTES and self._held is None:
-            return Holding(self, held_bytes, 0, session.received_frames, self._cut_off, session.patience_s)
+            return Holding(
+                owner=self,
+                held_bytes=held_bytes,
+                unsent_bytes=0,
+                progress=session.received_frames,
+                cut_off=self._cut_off,
+                patience_s=session.patience_s,
+            )
         return None
 
     # --- inside

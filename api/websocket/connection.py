@@ -476,12 +476,26 @@ class WebSocketConnection(asyncio.Protocol):
         held_bytes = unsent_bytes + self._reader.held_bytes
         patience_s = self._session.patience_s if self._session is not None else 0.0
         if unsent_bytes >= HOLDING_BYTES:
-            return Holding(self, held_bytes, self._count_unsent(), self._resumptions, self._reset, patience_s)
+            return Holding(
+                owner=self,
+                held_bytes=held_bytes,
+                unsent_bytes=self._count_unsent(),
+                progress=self._resumptions,
+                cut_off=self._reset,
+                patience_s=patience_s,
+            )
         # A client that the gateway holds back cannot complete its message. For the others, only a whole message is progress:
         # messages that grow side by side would fill the memory before any of them stalls.
         if self._reader.held_bytes >= HOLDING_BYTES and self._held is None:
             received_frames = self._session.received_frames if self._session is not None else 0
-            return Holding(self, held_bytes, 0, received_frames, self._cut_off, patience_s)
+            return Holding(
+                owner=self,
+                held_bytes=held_bytes,
+                unsent_bytes=0,
+                progress=received_frames,
+                cut_off=self._cut_off,
+                patience_s=patience_s,
+            )
         return None
 
     def _count_unsent(self) -> int:

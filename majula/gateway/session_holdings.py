@@ -42,7 +42,14 @@ class SessionHoldings:
                 # The outbox stands still while the client reads what is before it.
                 unsent_bytes = session.count_unsent() if session.count_unsent is not None else 0
                 cut_off = partial(self.cut_off, session)
-                yield Holding(session, outbox.bytes, unsent_bytes, outbox.given, cut_off, session.patience_s)
+                yield Holding(
+                    owner=session,
+                    held_bytes=outbox.bytes,
+                    unsent_bytes=unsent_bytes,
+                    progress=outbox.given,
+                    cut_off=cut_off,
+                    patience_s=session.patience_s,
+                )
 
     def cut_off(self, session: Session, error: Overloaded, now: float) -> None:
         """End a session, unless it has ended already, and drop the frames that wait for it."""
