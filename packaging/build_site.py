@@ -82,7 +82,7 @@ class SiteSources:
 
 
 def as_python_markdown(prose: str) -> str:
-    """Rewrites the two forms of GitHub's Markdown that Python-Markdown reads differently."""
+    """Rewrites the three forms of GitHub's Markdown that Python-Markdown reads differently."""
     lines: list[str] = []
     is_in_list = False
     for line in prose.split("\n"):
@@ -95,6 +95,8 @@ def as_python_markdown(prose: str) -> str:
 
         if line.startswith("|"):
             lines.append(_CODE.sub(lambda code: code[0].replace(r"\|", "|"), line))  # else a cell would show the backslash
+        elif line.startswith("<details>"):
+            lines.append(line.replace("<details>", "<details markdown>"))  # else its content would stay as it is written
         else:
             lines.append(line)
     return "\n".join(lines)

@@ -8,19 +8,21 @@ from tests.named import REPOSITORY, missing
 
 PROMISES = (REPOSITORY / "docs" / "promises.md").read_text()
 DOCUMENTS = sorted((REPOSITORY / "docs").rglob("*.md"))
-_PROMISE = re.compile(r"^\*\*(P\d+)\. (.*?)(?=^\*\*P\d+\. |^## |\Z)", re.DOTALL | re.MULTILINE)
+_PROMISE = re.compile(r"^\*\*(P\d+)\. ", re.MULTILINE)
+_FOLDED_TESTS = re.compile(r"^- (P\d+): `(?:benchmarks/)?tests/[\w/]+\.py::\w+`$", re.MULTILINE)
 _TEST = re.compile(r"`((?:benchmarks/)?tests/[\w/]+\.py::\w+)`")
 _PATH = re.compile(r"`((?:benchmarks/)?tests/[\w/.]+)[`:]")
 
 
-def test_promises_are_numbered_one_after_the_other() -> None:
-    found = [number for number, _ in _PROMISE.findall(PROMISES)]
-    assert found == [f"P{number}" for number in range(1, len(found) + 1)]
+def test_each_number_belongs_to_one_promise() -> None:
+    found = _PROMISE.findall(PROMISES)
+    assert sorted(found) == sorted(f"P{number}" for number in range(1, len(found) + 1))
     assert len(found) > 20
 
 
 def test_every_promise_names_tests_and_they_are_there() -> None:
-    assert [number for number, text in _PROMISE.findall(PROMISES) if not _TEST.search(text)] == []
+    for section in PROMISES.split("\n### "):
+        assert _FOLDED_TESTS.findall(section) == _PROMISE.findall(section)
     assert missing(_TEST.findall(PROMISES)) == []
 
 
