@@ -1,6 +1,6 @@
 """Majula: programs and devices on many machines talk through one mesh of nodes.
 
-Read `ARCHITECTURE.md` first: it names the packages, the actors and the path of a message. A program begins with `majula.connect`.
+Read `ARCHITECTURE.md` first: it shows the actors, the layers and the path of a message. A program begins with `majula.connect`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The table of private interfaces in ARCHITECTURE.md agrees with the source and with pyproject.toml."""
+"""The table of private interfaces in the documents agrees with the source and with pyproject.toml."""
 
 import ast
 import re
@@ -14,8 +14,8 @@ DOCUMENTED = {"_Pointer", "_asdict", "_current_frames", "_exit", "_fields", "_ge
 
 def column(heading):
     """The code spans in one column of the table."""
-    section = (REPOSITORY / "ARCHITECTURE.md").read_text().partition("## Private interfaces")[2].partition("\n#")[0]
-    headings, *rows = (line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("| "))
+    page = (REPOSITORY / "docs/internals/private-interfaces.md").read_text()
+    headings, *rows = (line.strip("| ").split(" | ") for line in page.splitlines() if line.startswith("| "))
     return {span for row in rows for span in re.findall(r"`([^`]+)`", row[headings.index(heading)])}
 
 

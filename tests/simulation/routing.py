@@ -276,7 +276,7 @@ def run_from(plan: RoutingPlan, seeds: Sequence[int], *, trace: bool = False) ->
 
 
 def row(outcomes: Sequence[RoutingOutcome]) -> str:
-    """The line of ARCHITECTURE.md, "How far this goes", that these runs give."""
+    """The row of the printed table that these runs give."""
     settled = sorted(seconds for outcome in outcomes for seconds in outcome.settled_s)
     mean = [share for outcome in outcomes for share in outcome.mean]
     if not settled:
