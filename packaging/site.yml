@@ -15,6 +15,7 @@ extra_css: [site.css]
 # Only what GitHub has too. With the default list, `^`, `==` or `{…}` in a sentence would be markup.
 markdown_extensions:
   - tables
+  - md_in_html
   - pymdownx.highlight
   - pymdownx.superfences
   - toc:
@@ -123,11 +124,13 @@ nav:
       - docs/reference/bounds.md
   - Guarantees and speed:
       - docs/promises.md
+      - docs/limits.md
       - docs/concepts/security.md
       - docs/operations/faults.md
       - docs/benchmarks.md
   - Development:
       - ARCHITECTURE.md
+      - Inside: [docs/internals/*.md]
       - Decisions: [docs/decisions/*.md]
       - docs/conformance.md
       - CONTRIBUTING.md

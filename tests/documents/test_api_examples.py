@@ -92,7 +92,7 @@ class Reader:
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def pair(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Clone]:
     clone = Clone(tmp_path_factory.mktemp("p"))
-    async with clone.running(section("README.md", "1. Start the actor system from a file")[0], a="18111", b="18112"):
+    async with clone.running(section("README.md", "Start it from a file")[0], a="18111", b="18112"):
         yield clone
 
 

@@ -81,7 +81,7 @@ RUN_BY = {
     "docs/reference/sdk.md": ("unit/sdk/test_reference.py", "text"),
 }
 
-NOT_RUN = 21
+NOT_RUN = 20
 """Blocks that no test runs, each with its reason above it. A new one is a decision: raise this number with it."""
 
 

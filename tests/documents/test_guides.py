@@ -91,7 +91,7 @@ async def test_the_guide_to_following_is_true_after_majula_up(tmp_path_factory: 
 
 
 async def test_the_python_client_of_the_readme_works_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path) -> None:
-    await node_of_up.walk(section("README.md", "4. Use the Python client"), tmp_path)
+    await node_of_up.walk(section("README.md", "A first program"), tmp_path)
 
 
 async def test_the_first_lesson_of_the_api_page_works_after_majula_up(node_of_up: NodeOfUp, tmp_path: Path) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 from pathlib import Path
 
@@ -14,15 +13,16 @@ from tests.documents.clone import Clone
 from tests.documents.walking import environment_of, put_commands, section, walk
 from tests.named import REPOSITORY
 
-PAIR, SIGNALING, TREE = section("README.md", "1. Start the actor system from a file")
+(TREE,) = section("README.md", "The actor system")
+PAIR, SIGNALING = section("README.md", "Start it from a file")
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the documents is curl")
 
 
-async def test_the_pair_links_and_serves_curl_and_a_websocket(tmp_path: Path) -> None:
+async def test_the_pair_links_and_serves_curl_and_the_page_of_the_api(tmp_path: Path) -> None:
     clone = Clone(tmp_path)
     async with clone.running(PAIR, a="18111", b="18112") as (node, _), aiohttp.ClientSession() as http:
-        await walk(section("README.md", "2. Use curl or a WebSocket"), clone.folder, clone.environment, clone.ports)
+        await walk(section("README.md", "Use curl or a WebSocket"), clone.folder, clone.environment, clone.ports)
         await node.play("…\n  http, ws  http://127.0.0.1:18111/majula …")
         async with http.get(f"http://127.0.0.1:{clone.ports['18111']}/majula", headers={"Accept": "text/html"}) as page:
             assert "<title>Majula: HTTP API" in await page.text()
@@ -42,10 +42,10 @@ async def test_nodes_without_addresses_find_each_other_at_their_server(tmp_path:
 
 def test_the_tree_has_every_kind_of_role() -> None:
     kinds = {roles.kind_of(name) for name in (*roles.KINDS, roles.RUNNER, roles.SUPERVISORS)}
-    names = [re.split(" {2,}", line.lstrip(" │├└─"))[0] for line in TREE.text.splitlines()]
+    names = [line.lstrip(" │├└─") for line in TREE.text.splitlines()]
     assert {roles.kind_of(name) for line in names for name in line.split(", ")} == kinds
 
 
 async def test_the_fault_tests_of_an_actor_pass(tmp_path: Path) -> None:
     environment = environment_of(put_commands(tmp_path / "bin"), PYTEST_ADDOPTS="-p no:cacheprovider --color=no")
-    await walk(section("README.md", "3. Inject faults into each actor"), REPOSITORY, environment, {})
+    await walk(section("README.md", "Inject faults into each actor"), REPOSITORY, environment, {})

@@ -1,4 +1,4 @@
-"""The WebSocket examples of the README and the guide hear every message of a burst."""
+"""The WebSocket examples of the guide hear every message of a burst."""
 
 import re
 
@@ -10,6 +10,7 @@ from tests.documents.blocks import blocks_of
 from tests.patience import PATIENCE_S
 from tests.releases import REPOSITORY
 
+GUIDE = REPOSITORY / "docs/guides/websocket.md"
 END = "\n\n\nasyncio.run(main())"
 BURST = list(range(400))
 
@@ -20,12 +21,9 @@ def node():
         yield started
 
 
-@pytest.mark.parametrize(
-    ("page", "index", "asks_for_batches"),
-    [("README.md", 0, False), ("docs/guides/websocket.md", 0, False), ("docs/guides/websocket.md", 1, True)],
-)
-def test_example_hears_each_message_of_a_burst(node, tmp_path, monkeypatch, *, page, index, asks_for_batches):
-    examples = [block.text for block in blocks_of((REPOSITORY / page).read_text()) if "ws_connect" in block.text]
+@pytest.mark.parametrize(("index", "asks_for_batches"), [(0, False), (1, True)])
+def test_example_hears_each_message_of_a_burst(node, tmp_path, monkeypatch, *, index, asks_for_batches):
+    examples = [block.text for block in blocks_of(GUIDE.read_text()) if "ws_connect" in block.text]
     program = re.sub(r"127\.0\.0\.1:\d+", f"127.0.0.1:{node.ports[0]}", examples[index])
     (tmp_path / "lamp.token").write_text(node.connect().create_token(scopes=["publish:>", "subscribe:>", "call:add"]).secret)
     monkeypatch.chdir(tmp_path)

@@ -26,7 +26,8 @@ for name in [name for name in os.environ if name.startswith("MACHINE_")]:
 def readme_lines(*, is_windows: bool) -> list[list[list[str]]]:
     """The line of the demo and that of the tests. Each has three commands, as words: make the environment, install, and run."""
     python, separator = ("python", "; ") if is_windows else ("python3", " && ")
-    lines = re.findall(rf"^{python} -m venv .*", (REPOSITORY / "README.md").read_text("utf-8"), re.MULTILINE)
+    page = REPOSITORY / ("docs/guides/install.md" if is_windows else "README.md")
+    lines = re.findall(rf"^{python} -m venv .*", page.read_text("utf-8"), re.MULTILINE)
     return [[shlex.split(command) for command in line.replace("\\", "/").split(separator)] for line in lines]
 
 

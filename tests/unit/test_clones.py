@@ -87,6 +87,7 @@ def test_script_beside_a_folder_majula_imports_the_package_and_nothing_else_of_t
 
 def test_hosted_workflow_runs_the_lines_of_the_readme():
     (job,) = yaml.safe_load((ROOT / ".github/workflows/systems.yml").read_bytes())["jobs"].values()
-    lines = [line for line in (ROOT / "README.md").read_text("utf-8").splitlines() if " -m venv " in line]
+    pages = (ROOT / "README.md").read_text("utf-8") + (ROOT / "docs/guides/install.md").read_text("utf-8")
+    lines = [line for line in pages.splitlines() if line.startswith(("python -m venv ", "python3 -m venv "))]
     assert len(lines) == 4
     assert [step["run"] for step in job["steps"] if "if" in step] == lines
