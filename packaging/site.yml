@@ -122,6 +122,7 @@ nav:
       - docs/reference/events.md
       - docs/reference/metrics.md
       - docs/reference/bounds.md
+      - docs/reference/versions.md
   - Guarantees and speed:
       - docs/promises.md
       - docs/limits.md

@@ -7,6 +7,7 @@ from functools import cache
 from pathlib import Path
 
 from tests.documents.blocks import blocks_of
+from tests.documents.pages import PAGES
 from tests.named import REPOSITORY
 
 DOCUMENTS = sorted(
@@ -148,3 +149,10 @@ def test_every_document_is_reached_from_the_index() -> None:
 def test_no_document_names_a_path_of_one_machine() -> None:
     found = {name_of(path): re.findall(r"(?<![\w.])/(?:home|root|work|Users)/\S*", path.read_text()) for path in DOCUMENTS}
     assert {name: paths for name, paths in found.items() if paths} == {}
+
+
+def test_guides_and_reference_leave_releases_to_the_page_of_mixed_versions() -> None:
+    allowed = {"docs/reference/versions.md", "docs/reference/data-directory.md", *PAGES}
+    pages = [*REPOSITORY.glob("docs/guides/*.md"), *REPOSITORY.glob("docs/reference/*.md"), REPOSITORY / "docs/promises.md"]
+    found = {name_of(page): re.findall(r"(?<![\d.])0\.[1-9]\.0(?!\.?\d)", page.read_text()) for page in pages}
+    assert {name: releases for name, releases in found.items() if releases and name not in allowed} == {}
