@@ -10,12 +10,14 @@ it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends
 - `monitoring`: clients, topics, services, events, metrics, audit.
 - `mesh`: nodes, links, routes, why. `ping`: ping, trace. `top`. `channels`, `cluster`, `config`, `token`, `debug` (and log).
 - `access`: expose, share, allow, deny. `tunnels`. `raft`, `raft_members`. `election`: elect.
+- `duty`: what `elect join` and `raft lock` do, with `duty_job` (their command) and `duty_check` (its check).
 - `ssh`, with `ssh_config` (its settings, `--config`) and `ssh_keys` (names of host keys).
 - `node`: run, stop, join, forget, unit, init. A process of the runner does the work: this package also works where only the
   client is wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
   `actors` draws the same answer as a tree.
 - `machine`: up, restart, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.
-- `store`. `transfers`: cp, ls, transfers. `signaling`. `removing`: remove.
+- `store`, with `store_creation` and `store_worker`. `command_runner` and `user_command` run the commands of users.
+- `transfers`: cp, ls, transfers. `signaling`. `removing`: remove.
 - `proxies` with `proxy_ports`, and `serve` with `serve_target`; both use `passwords`.
 - `logins`: asks before a command cuts the remote login in which it is typed.
 - `demo`: two private nodes and their traffic.

@@ -16,6 +16,9 @@ HTTP), `stores` (jobs), `follow` (a log as events), `webhooks` (a whole body as 
 API. `pages` has the files of `documentation`, which shows that document, and of the web `console`.
 `examples` and `lessons` have the commands on that page, and `text_page` shows them without a browser.
 `javascript_client` makes `/majula/client.js`.
+
+The Go API's routes for features are in `election`, `frp`, `mappings`, `raft`, `signaling` and `transfer`. `service_connection`
+joins a mapped request to its service. `portable_schemas` adapts the document for generators of clients.
 """
 
 from majula.api.http.transport import HttpTransport

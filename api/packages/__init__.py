@@ -3,4 +3,5 @@
 Read `package` (one package), then `packages` (the translation for one connection). `publications` translates many publications at
 once, `private` private messages, `results` those of calls. `recent` caches the texts of payloads. `frp`, `mappings`, `transfer`,
 `raft`, `election` and `signaling` turn the Go API's methods into operations.
+`envelopes` has the fields that each method accepts, and `followed` writes the news of a log.
 """

@@ -13,7 +13,7 @@ Longer tasks, and the objects that these methods return, have modules of their o
 - `store`: messages on disk, `client.store(name)`. `consumer`: a worker that fetches and handles them. `jobs`: what its
   handler gets and raises. `verdicts`: what it tells the store. `awaited_threads`: work that outlasts a cancelled handler.
   `failures`: what it reads from an exception. `children`: its child processes. `child`: the inside of one.
-  `prefetch`: how many short jobs it fetches for them in advance.
+  `prefetch`: how many short jobs it fetches for them in advance. `job_deletion`: finds the node that can delete a job.
 - `follower`: what `store.follow` and `store.history` return. `feeds`: the requests and frames that keep a follower supplied.
 - `backup_file`: the file that the backup of a store or a Raft group is written to.
 - `store_operations`: the steps of a store's creation, of a retry of dead letters, and of a backup.
@@ -26,6 +26,7 @@ continues in `calls` (open calls and their frames) and takes the same way out. R
 and go to:
 
 - `interests`, which finds the subscriptions of a publication, and `subscription`, which hands over each `message`.
+  `last_values` keeps a subscription from getting a retained value twice.
 - `provider`, which runs the functions that this program offers; `functions` derives their description from their signatures.
   `signatures` resolves their annotations, `conversion` converts values to these types.
   `incoming` tells a handler about its call. `streams` runs the generators among them. `answers` keeps results that cannot be
@@ -41,10 +42,11 @@ function that blocks the event loop. `contexts` keeps the context variables of c
 
 `session_core` is the pure state machine below `session`: greeting, restoring subscriptions and functions, heartbeats,
 reconnecting. `events` has its inputs and outputs, `state` what the program is told: changes, counters, log lines.
+`silence` decides when the client leaves a silent gateway, and `failover` probes for another.
 
 `address` finds the node, `trust` checks the gateway and reads the token. `tokens` asks a file or function for it, and `renewal`
 replaces it in an open session. `transport` chooses among `native` (Unix socket, TCP), `websocket` and `http`; the latter two
-translate frames to JSON by `packages`. `payloads` encodes and decodes values.
+translate frames to JSON by `packages`. `payloads` encodes and decodes values. `shape` keeps a released name.
 
 Measured, and easy to undo by a change: async handlers run on long-lived tasks, because creating a task costs 4.5 us per message
 and awaiting a coroutine 0.09 us. Messages travel in runs, and large chunks are served in parts of 16 frames with a flush after

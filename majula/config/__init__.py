@@ -14,6 +14,7 @@
 - `watched`: the files and folders that the main process checks. `families`: listening on IPv4 and IPv6 at once.
 - `named_rights`, `offers`: what a configuration gives to other nodes.
 - `operations`: the declared operations; `template`: the commented templates, from the schema.
+- `budgets`: defaults that depend on the machine's memory. `descriptors`: whether the system allows `limits.connections`.
 """
 
 from importlib import import_module

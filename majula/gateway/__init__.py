@@ -22,4 +22,5 @@ Read in this order:
 - `traffic_log`: calls and publications in the log, at the level `debug`.
 - `transport`: the interface between a gateway and its transports (HTTP, native port). `exchange`: request and answer over a
   session.
+- `probes`: the answer to a client that asks about its silent connection.
 """

@@ -13,4 +13,5 @@ Read in this order:
 - `addresses`, `address_operations`: the authority's notice that the public node has moved, which travels with the removals.
 - `operations`, `decisions`: what clients can ask, and the answers and changes that follow.
 - `files`: all of it on disk. `boot_epoch`: the number of a start, which the main process chooses without loading cryptography.
+- `clocks`: what a node knows of the time if its own clock is behind.
 """

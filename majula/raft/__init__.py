@@ -25,6 +25,7 @@ in comments are those of the paper, or of Ongaro's thesis. Read in this order:
 - `view`: which group of a name a gateway uses. `splits`: what a member does about another group of its name.
 - `restore`: a new group from a backup. `successors`: what one of `majula restore` waits for.
 - `copies`: files that no member uses. `fullness`: the finding for a group at its limit.
+- `lanes`: which of a leader's messages are bulk.
 
 `tests/simulation/raft.py` runs whole groups with loss, crashes and lost disks.
 """

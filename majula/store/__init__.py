@@ -21,6 +21,7 @@ are those of calls. In reading order:
     receipts     how it names a delivery
     scans        how it reads a log for followers; `cursors` are their places, and `topic_index` finds their messages
     database     its transactions; `file` is the format and its damage, `lineage` tells its write-ahead log from another
+    deaths       the workers that have fallen silent before their first success
     backup       a copy of the file while the store runs
     closed_file  the file of a store that is removed, or has changed its engine
     salvage      what a damaged file still has

@@ -8,4 +8,7 @@ numbers. `saved_text` decodes what a user has saved in a file. `calls` has the m
 form of a JWT, `users` that of its user in a name. `addresses` writes hosts and ports. `docs/protocol.md` describes the whole
 protocol, with test vectors. `mistakes` explains why the parameters of a request were refused, and `options` omits the
 unused ones.
+
+`probes`, `deadlines` and `draining` have the frames for silent gateways, late calls and stopping tunnels. `backup` is the file
+of a Raft group's backup, and `outcomes` says whether a failed write may have happened.
 """

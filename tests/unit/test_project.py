@@ -191,6 +191,19 @@ def test_every_module_has_a_docstring() -> None:
     assert [str(path.relative_to(ROOT)) for path in bare] == []
 
 
+def test_docstring_of_each_package_names_its_modules() -> None:
+    """The two top folders are left out, because the documents have their table."""
+    omitted = []
+    for path in sources(*FOLDERS.values()):
+        entry = path.parent if path.name == "__init__.py" else path
+        if entry.parent in (ROOT, ROOT / "majula", ROOT / "actors") or entry.name == "__main__.py":
+            continue
+        docstring = (entry.parent / "__init__.py").read_text().split('"""')[1]
+        if not re.search(rf"\b{entry.stem}\b", docstring):
+            omitted.append(str(entry.relative_to(ROOT)))
+    assert omitted == []
+
+
 def test_no_file_outgrows_its_subject() -> None:
     texts = {str(path.relative_to(ROOT)): path.read_text() for path in sources(*CODE)}
     lines = {name: text.count("\n") for name, text in texts.items() if "\n# Written by `" not in text[:200]}  # not generated

@@ -5,4 +5,5 @@
 - `background`: a node that outlives its command; `service`: one that systemd, launchd or the Task Scheduler starts.
 - `restart`: how a running node is replaced, in a process of `detached`.
 - `address_change`: a new address of the public node.
+- `first_layout`: the layout of a new node on a small or old machine.
 """

@@ -9,4 +9,5 @@
   the group, `logins` would end a login.
 - `sections`: operations as changes, by `access` (shares and scopes), `tunnels` and `learners`.
 - `temporary`: tunnels that are not in the file.
+- `rival_stores`: a new store must not have the name of another node's.
 """

@@ -1,6 +1,7 @@
 """What a command has of its user: the standard streams, Ctrl-C and other signals, and the shell.
 
 `posix` says what each function promises, `windows` only what differs. Both import next to nothing: a command needs them first.
+`logins` finds the SSH logins in which a command may have been typed.
 """
 
 from __future__ import annotations
