@@ -96,11 +96,6 @@ majula_servers:
 #  body_stall_s: 10s
 ##   Deepest nesting of JSON and msgpack values. Type: whole number, 4 to 512.
 #  nesting_depth: 64
-##   Maximum number of messages that one flow keeps for replay. Beyond it, the sender gets `overloaded`. Type:
-##   whole number, 1 to 1000000. Not active yet.
-#  replay_messages: 1024
-##   Maximum number of bytes that one flow keeps for replay. Type: size, 4 KiB to 1 GiB. Not active yet.
-#  replay_bytes: 4 MiB
 ##   Maximum total size of the retained values of the node. This key is allowed only in the node's `limits`.
 ##   Type: size, 0 to 4 GiB.
 #  retained_bytes: 64 MiB

@@ -197,6 +197,8 @@ def _struct(
         if info.cls in _WHOLE and key not in example:
             continue
         kind, extra, meaning = unwrapped(field.type)
+        if extra.get("inactive"):
+            continue
         if indent == 0:
             yield ""
         yield from _words(_said(kind, extra, meaning), indent)
@@ -253,7 +255,7 @@ def _said(kind: inspect.Type, extra: Mapping[str, Any], meaning: str) -> str:
     words = f"{meaning} Type: {shown_type(kind, dict(extra))}."
     if extra.get("shown"):
         words += f" Default: {extra['shown']}."
-    return words + (" Not active yet." if extra.get("inactive") else "")
+    return words
 
 
 def _default(field: inspect.Field) -> Any:

@@ -64,6 +64,7 @@ def meta(
 ) -> Meta:
     """Metadata of one field. kind: a reader in `values`. shown: the default in the reference, as Markdown.
 
+    inactive: the key has no effect, so templates leave it out.
     applies: also holds for the keys below this one that declare nothing. Without any declaration a key needs a restart.
     """
     extra: dict[str, Any] = {"kind": kind, "shown": shown, "inactive": inactive, "applies": applies}

@@ -17,11 +17,11 @@ are those of calls. In reading order:
     tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
     shares       how it divides a fetch among retries, delayed and new messages
     workers      what it allows each worker, and which worker it holds back; `worker_ids` tells workers apart on any engine
+    deaths       the workers that have fallen silent before their first success
     job_states   what it tells a `peek` about the jobs of a queue
     receipts     how it names a delivery
     scans        how it reads a log for followers; `cursors` are their places, and `topic_index` finds their messages
     database     its transactions; `file` is the format and its damage, `lineage` tells its write-ahead log from another
-    deaths       the workers that have fallen silent before their first success
     backup       a copy of the file while the store runs
     closed_file  the file of a store that is removed, or has changed its engine
     salvage      what a damaged file still has

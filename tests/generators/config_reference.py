@@ -46,7 +46,6 @@ drain_s: 20
 - A *secret* is given literally, or as a reference: `file:PATH` or `env:NAME`. The file must have mode 0600 or 0400. On Linux
   it may instead belong to root and a group of the node's process, with mode 0440.
 - A change of a gateway's `limits` takes effect like one of the node's `limits`.
-- *Not active yet* means that this version checks the key, but does not use it.
 """
 
 _SERVER_HEAD = """\
@@ -96,8 +95,6 @@ def _section(kind: inspect.Type, title: str, sections: list[str], seen: set[type
                 is_list = isinstance(inner, inspect.VarTupleType)
                 name = f"{field.encode_name}[]" if is_list else field.encode_name
                 deeper.append((f"`{name}`" if is_top else f"{title[:-1]}.{name}`", struct))
-        if extra.get("inactive"):
-            meaning += " *Not active yet.*"
         rows.append(f"| `{field.encode_name}` | {shown_type(inner, extra)} | {_default(field, extra)} | {meaning} |")
     sections.append("\n".join(rows) + "\n")
     for name, struct in deeper:

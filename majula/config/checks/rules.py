@@ -439,6 +439,7 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
     """Add warnings: settings that work but are risky."""
     if isinstance(config, ServerNode):
         warn_server(config.signaling, places, found)
+    _warn_of_unused_limits(config, places, found)
     for at, gateway in enumerate(config.majula_servers):
         here = ("majula_servers", at)
         if gateway.auth == "none" and not isinstance(config, ServerNode):
@@ -487,6 +488,15 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
         found.add(places.mark("token"), f"{weakness}: replace it before you link other machines")
     elif weakness:
         found.add(places.mark("token"), f"{weakness}: use 22 or more random letters and digits")
+
+
+def _warn_of_unused_limits(config: NodeConfig, places: Places, found: Problems) -> None:
+    sections = [("limits",), *(("majula_servers", at, "limits") for at in range(len(config.majula_servers)))]
+    for key in ("replay_messages", "replay_bytes"):
+        # A gateway inherits the node's key with its place, so the same place is named once.
+        marks = {places.mark(*section, key) for section in sections if places.is_given(*section, key)}
+        for mark in sorted(marks):
+            found.add(mark, f"limits.{key} has no effect: remove it")
 
 
 def token_bits(token: str) -> int:

@@ -26,6 +26,8 @@ from majula.link.settings import DEAD_AFTER_S
 from majula.system import CAN_FORK_ROLES
 from majula.wire.sizes import MAX_MESSAGE_BYTES
 
+_NO_EFFECT = "This key has no effect. It is accepted, with a warning, so that earlier files still load."
+
 
 class SlowConsumer(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Limits of the queue to a client that reads more slowly than its messages arrive."""
@@ -84,27 +86,8 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         float, meta("Longest pause while the body of a request is received.", "duration", ge=0.1, le=600, applies="to_new")
     ] = 10.0
     nesting_depth: Annotated[int, meta("Deepest nesting of JSON and msgpack values.", ge=4, le=512, applies="to_new")] = 64
-    replay_messages: Annotated[
-        int,
-        meta(
-            "Maximum number of messages that one flow keeps for replay. Beyond it, the sender gets `overloaded`.",
-            ge=1,
-            le=1_000_000,
-            inactive=True,
-            applies="restart",
-        ),
-    ] = 1_024
-    replay_bytes: Annotated[
-        int,
-        meta(
-            "Maximum number of bytes that one flow keeps for replay.",
-            "size",
-            ge=4 * KIB,
-            le=1 * GIB,
-            inactive=True,
-            applies="restart",
-        ),
-    ] = 4 * MIB
+    replay_messages: Annotated[int, meta(_NO_EFFECT, ge=1, le=1_000_000, inactive=True)] = 1_024
+    replay_bytes: Annotated[int, meta(_NO_EFFECT, "size", ge=4 * KIB, le=1 * GIB, inactive=True)] = 4 * MIB
     retained_bytes: Annotated[
         int,
         meta(

@@ -371,7 +371,7 @@ async def share_and_key_are_added_while_the_node_runs(stage):
     Expected(findings.KEY_READABLE, "runner", "identity.key (mode 0644)"),
     Expected(findings.FILE_DAMAGED, "runner", "boot_epoch is damaged"),
     Expected(findings.CONFIG_REFUSED, "config", "drian_s"),
-    Expected(findings.RESTART_NEEDED, "config", "limits.replay_messages"),
+    Expected(findings.RESTART_NEEDED, "config", "mesh.metered"),
     Expected(findings.VERSION_OUTDATED, "runner", "but 99.0.0 is installed"),
 )
 async def problems_and_warnings_pile_up(stage):
@@ -385,7 +385,7 @@ async def problems_and_warnings_pile_up(stage):
     share.rmdir()
     (node.data_dir / "identity.key").chmod(0o644)
     (node.data_dir / "boot_epoch").write_bytes(b"")
-    await client.change_config({"limits": {"replay_messages": 77}})
+    await client.change_config({"mesh": {"metered": True}})
     node.config.write_text(f"{node.config.read_text()}\ndrian_s: 5\n")
     with pytest.raises(ConfigError):
         await client.reload_config()
@@ -411,7 +411,7 @@ async def package_is_removed_and_majula_is_installed_again(stage):
 
 @scene(
     Expected(findings.RUN_DIR_GONE, "runner", "run is gone"),
-    Expected(findings.RESTART_NEEDED, "config", "limits.replay_messages"),
+    Expected(findings.RESTART_NEEDED, "config", "mesh.metered"),
     Expected(findings.VERSION_OUTDATED, "runner", "but 99.0.0 is installed"),
     without={SOCKET: "it was in the run directory", **RESTARTED},
 )
@@ -419,7 +419,7 @@ async def only_a_restart_helps(stage):
     installation = Installation(stage.folder)
     node = await stage.start(stage.node(**installation.options))
     yield
-    await (await node.connect()).change_config({"limits": {"replay_messages": 77}})
+    await (await node.connect()).change_config({"mesh": {"metered": True}})
     installation.install("99.0.0")
     shutil.rmtree(node.run_dir)
     yield

@@ -42,9 +42,9 @@ def keys(kind: inspect.Type) -> set[str]:
 @pytest.mark.parametrize(
     ("kind", "text"), [(NodeConfig, node_template()), (SignalingServerConfig, signaling_template())], ids=["node", "signaling"]
 )
-def test_every_setting_is_in_the_template(kind: type[Struct], text: str) -> None:
+def test_every_setting_that_has_an_effect_is_in_the_template(kind: type[Struct], text: str) -> None:
     missing = {key for key in keys(inspect.type_info(kind)) if not re.search(rf"^#? *(?:- )?{key}:", text, re.MULTILINE)}
-    assert missing == set()
+    assert missing == ({"replay_messages", "replay_bytes"} if kind is NodeConfig else set())
 
 
 def test_template_of_a_node_with_every_setting_in_force_is_a_node(files: Files) -> None:

@@ -116,3 +116,18 @@ def test_answer_says_that_a_listener_still_lacks_its_certificate(live, tmp_path)
 def test_change_does_not_wait_for_the_writer_of_a_pipe(live, tmp_path):
     os.mkfifo(tmp_path / "fifo")
     assert "is a pipe" in change(live, proxy={"ca_file": "fifo"}).warnings[-1]
+
+
+@pytest.mark.parametrize(("key", "value"), [("replay_messages", 7), ("replay_bytes", "1 MiB")])
+def test_limit_without_effect_gets_one_warning_and_needs_no_restart(live, tmp_path, key, value):
+    answer = change(live, limits={key: value})
+    assert "restart" not in effects(answer)
+    assert [f"limits.{key} has no effect" in warning for warning in answer.warnings] == [True]
+    checked = check_file(tmp_path / "node.yaml")
+    assert checked.starts
+    assert [f"limits.{key} has no effect" in warning for warning in checked.warnings] == [True]
+
+
+def test_limit_without_effect_is_also_named_at_a_gateway(live):
+    (warning,) = change(live, majula_servers={"18080": {"limits": {"replay_messages": 7}}}).warnings
+    assert "limits.replay_messages has no effect" in warning
