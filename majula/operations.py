@@ -255,6 +255,8 @@ class ConfigChangeAnswer(msgspec.Struct, frozen=True):
     reachable: One line for each listener after the change, with its address, who can reach it, and its protection. A line that is
         not true yet begins with `only after a restart`.
     dry_run: Whether this was a dry run, which changes nothing.
+    newly_reachable: The lines of `reachable` that were not true before the change, or still wait for a restart. It is null if the
+        node does not say.
     """
 
     revision: int
@@ -262,6 +264,7 @@ class ConfigChangeAnswer(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...] = ()
     reachable: tuple[str, ...] = ()
     dry_run: bool = False
+    newly_reachable: tuple[str, ...] | None = None
 
 
 def all_operations() -> tuple[Operation, ...]:

@@ -6,7 +6,6 @@ import os
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from fnmatch import fnmatchcase
-from functools import partial
 from typing import Any
 
 import click
@@ -73,7 +72,7 @@ def expose(
         to, takes_access = _new_list(options, target, _names(to), adds=add)
     request = tunnel.ExposeRequest(target, to, remove, dry_run)
     confirm_change(options, tunnel.EXPOSE, request, yes=yes, otherwise=_LOST_CONNECTIONS if takes_access else "")
-    show(options, tunnel.EXPOSE, request, partial(show_changes, about=": tunnels of nodes "))
+    show(options, tunnel.EXPOSE, request, show_changes)
 
 
 def _is_exposing_node(options: NodeOptions, name: str) -> bool:

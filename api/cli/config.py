@@ -148,22 +148,19 @@ def _print_revisions(answer: config_operations.RevisionsAnswer) -> None:
     print_table(("revision", "at", "who", "source"), rows)
 
 
-def show_changes(answer: config_operations.ConfigChangeAnswer, *, about: str = "", with_listeners: bool = True) -> None:
-    """Print the changes that were made, or with --dry-run would be.
-
-    Args:
-        about: of the listeners, print only those whose line contains this. The answer has them only as lines for people.
-        with_listeners: false for a change that concerns no listener.
-    """
+def show_changes(answer: config_operations.ConfigChangeAnswer) -> None:
+    """Print the changes that were made, or with --dry-run would be, and what they make reachable."""
     if not answer.items:
         click.echo("nothing changes")
     else:
         words = {"applied": "would be applied"} if answer.dry_run else {}
         rows = ((item.path, _short(item.old), _short(item.new), words.get(item.effect, item.effect)) for item in answer.items)
         print_table(("key", "old", "new", "effect"), rows)
-    for line in answer.reachable:
-        if with_listeners and about in line:
-            click.echo(f"reachable: {printable(line)}")
+    listeners = answer.newly_reachable
+    if listeners is None:  # a node before 0.6.0 does not say which lines are new
+        listeners = answer.reachable
+    for line in listeners:
+        click.echo(f"reachable: {printable(line)}")
     print_warnings(answer.warnings)
     click.echo(f"revision {answer.revision}" + (" stays: nothing was changed" if answer.dry_run else ""))
 

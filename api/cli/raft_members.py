@@ -267,7 +267,7 @@ def _change_entry(
             steps = MemberChange(group, client.ask, options.timeout_s)
             answer = await change(client, steps)
             if not options.as_json:  # also if the reading fails: the file has changed
-                show_changes(answer, with_listeners=False)
+                show_changes(answer)
             return answer, None if answer.dry_run else await read(steps)
 
     answer, membership = asyncio.run(run())

@@ -109,7 +109,7 @@ def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> N
                 return await change(dry_run=True)
             return await create_patiently(name, change, partial(client.status, node=options.node, timeout_s=options.timeout_s))
 
-    print_answer(options, asyncio.run(run()), partial(show_changes, with_listeners=False))
+    print_answer(options, asyncio.run(run()), show_changes)
 
 
 @store.command("remove")

@@ -6,7 +6,6 @@ import asyncio
 import sys
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
@@ -68,7 +67,7 @@ def add_tunnel(options: NodeOptions, listen: str, target: str, **more: Any) -> N
     `:PORT` listens on all IPv4 addresses. For IPv6, add a second tunnel on `[::]:PORT`.
     """
     request = tunnel.TunnelAddRequest(listen, target, **more)
-    show(options, tunnel.ADD, request, partial(show_changes, about=f"tunnel {request.new_name} "))
+    show(options, tunnel.ADD, request, show_changes)
     if not request.dry_run and not _check(options, request.new_name):
         click.echo(f"The tunnel stays. `majula tunnels remove {request.new_name}` closes its port.", err=True)
     if not request.dry_run:
@@ -216,7 +215,7 @@ def _repeated_options(options: NodeOptions, made: tunnel.TunnelAddRequest) -> It
 def remove_tunnel(options: NodeOptions, name: str, dry_run: bool) -> None:
     """Remove the tunnel NAME and close its port."""
     lines = asyncio.run(_visible_tunnels(options))
-    show(options, tunnel.REMOVE, tunnel.TunnelRemoveRequest(name, dry_run), partial(show_changes, about=f"tunnel {name} "))
+    show(options, tunnel.REMOVE, tunnel.TunnelRemoveRequest(name, dry_run), show_changes)
     removed_ports = [_port_of(line) for line in lines if line.name == name]
     for line in lines:
         if line.name != name and _port_of(line) in removed_ports:

@@ -35,7 +35,7 @@ from majula.config.changes.rival_stores import ClaimStores, FindOffers, StoreCon
 from majula.config.changes.temporary import TemporaryTunnels
 from majula.config.changes.validation import ChangeValidator, Proposal, count_nothing
 from majula.config.checks.check import Certificate
-from majula.config.checks.reach import reachable_until_restart
+from majula.config.checks.reach import reachable, reachable_until_restart
 from majula.config.derive import settings_of
 from majula.config.descriptors import with_shortages
 from majula.config.document import by_key
@@ -368,6 +368,8 @@ class LiveConfiguration:
         if name:
             warnings = self._rename_file(warnings, name)
 
+        reachable_before = set(reachable(self._running))
+
         # The text may be the same while a secret that it refers to has changed.
         is_new = not is_dry and (text != self.newest.text or bool(items))
         with self._bind_listeners(proposal):
@@ -381,8 +383,15 @@ class LiveConfiguration:
         if not is_dry:  # without a new revision too, a key file may have broken or got its former content back
             self.newest = dataclasses.replace(self.newest, unusable_keys=wanted.unusable_keys)
 
-        reachable = reachable_until_restart(active_config(self._running, wanted.config), wanted.config)
-        answer = ConfigChangeAnswer(self.revision, items, warnings=tuple(map(str, warnings)), reachable=reachable, dry_run=is_dry)
+        listeners = reachable_until_restart(active_config(self._running, wanted.config), wanted.config)
+        answer = ConfigChangeAnswer(
+            self.revision,
+            items,
+            warnings=tuple(map(str, warnings)),
+            reachable=listeners,
+            newly_reachable=tuple(line for line in listeners if line not in reachable_before),
+            dry_run=is_dry,
+        )
         answer = with_shortages(answer, proposal.active_after, self._descriptors)
         if is_dry:
             return Outcome(answer, is_new, settings={})

@@ -18,13 +18,10 @@ def test_new_channel_is_told_by_what_its_entry_says(capsys: pytest.CaptureFixtur
     assert "listen_addr" not in shown
 
 
-def test_change_of_one_tunnel_shows_who_reaches_that_one(capsys: pytest.CaptureFixture[str]) -> None:
-    listeners = ("tunnel db 127.0.0.1:5432: programs on this machine", "tunnel db-2 0.0.0.0:5433: other machines, too")
-    show_changes(ConfigChangeAnswer(revision=2, items=(), reachable=listeners), about="tunnel db ")
-    assert capsys.readouterr().out == f"nothing changes\nreachable: {listeners[0]}\nrevision 2\n"
+LISTENERS = ("tunnel db 127.0.0.1:5432: programs on this machine", "tunnel db-2 0.0.0.0:5433: other machines, too")
 
 
-def test_change_that_concerns_no_listener_shows_none(capsys: pytest.CaptureFixture[str]) -> None:
-    listeners = ("tunnel db 127.0.0.1:5432: programs on this machine",)
-    show_changes(ConfigChangeAnswer(revision=2, items=(), reachable=listeners), with_listeners=False)
-    assert capsys.readouterr().out == "nothing changes\nrevision 2\n"
+@pytest.mark.parametrize(("new", "printed"), [(LISTENERS[:1], LISTENERS[:1]), ((), ()), (None, LISTENERS)])
+def test_only_new_listeners_are_printed_if_the_node_names_them(capsys, new, printed) -> None:
+    show_changes(ConfigChangeAnswer(revision=2, items=(), reachable=LISTENERS, newly_reachable=new))
+    assert capsys.readouterr().out.splitlines() == ["nothing changes", *(f"reachable: {line}" for line in printed), "revision 2"]

@@ -93,6 +93,7 @@ def test_each_answer_says_that_tls_waits_for_a_restart(live):
     for answer in answers:
         assert answer.reachable[0].startswith("gateway http://") and answer.reachable[0].endswith("not encrypted")
         assert answer.reachable[-1].startswith("only after a restart: gateway https://")
+        assert answer.newly_reachable == answer.reachable[-1:]
     for answer in answers[1:]:
         assert answer.warnings == ("not in force until the node restarts: majula_servers[0].tls",)
     assert not change(live, majula_servers={"18080": {"tls": None}}).warnings
@@ -131,3 +132,13 @@ def test_limit_without_effect_gets_one_warning_and_needs_no_restart(live, tmp_pa
 def test_limit_without_effect_is_also_named_at_a_gateway(live):
     (warning,) = change(live, majula_servers={"18080": {"limits": {"replay_messages": 7}}}).warnings
     assert "limits.replay_messages has no effect" in warning
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_answer_tells_the_lines_of_its_own_change_from_the_others(live, dry_run):
+    change(live, files=[{"path": "/srv/a"}])
+    assert change(live, drain_s=1).newly_reachable == ()
+    request = ConfigChangeRequest(change={"files": [{"path": "/srv/a"}, {"path": "/srv/b"}]}, dry_run=dry_run)
+    answer = live.change(request, who="", at=3.0).answer
+    assert [line.partition(":")[0] for line in answer.newly_reachable] == ["folder /srv/b"]
+    assert any(line.startswith("folder /srv/a") for line in answer.reachable)
