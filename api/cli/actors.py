@@ -25,10 +25,10 @@ _IN_ASCII = str.maketrans("├└│─", "|`|-")
 @WATCH
 @mesh_options
 def actors(options: NodeOptions, run_dir: Path | None, watch: bool) -> None:
-    """Show the tree of a node's actors, and why they restarted.
+    """Show the tree of a node's roles, and why they restarted.
 
-    Each actor stands below its supervisor. A restart is a fault, or planned because a setting changed. Your programs are not
-    actors: `majula clients` lists them. With --json it prints the same as `majula status`.
+    Each role stands below its supervisor. A restart is a fault, or planned because a setting changed. Your programs are not
+    roles: `majula clients` lists them. With --json it prints the same as `majula status`.
     """
     encoding = getattr(sys.stdout, "plain", sys.stdout).encoding or ""  # past `start.EscapingTerminal`
     is_ascii = not encoding.lower().startswith("utf")

@@ -559,10 +559,10 @@ EVENTS: Final[Mapping[str, EventType]] = {
     "transfer.not_stored": EventType(
         "warning", "The record of a file transfer cannot be written or read.", {"reason": "the reason, as text"}
     ),
-    "tree.died": EventType("error", "The whole tree of actors has ended.", {"reason": "the reason"}),
+    "tree.died": EventType("error", "The whole tree of roles has ended.", {"reason": "the reason"}),
     "tree.restarting": EventType(
         "warning",
-        "The tree of actors is being restarted.",
+        "The tree of roles is being restarted.",
         {"reason": "why it has ended", "in_s": "seconds until the restart"},
     ),
     "tunnel.closed": EventType("info", "The port of a temporary tunnel was closed.", _TEMPORARY),

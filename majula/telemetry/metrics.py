@@ -40,19 +40,19 @@ def _count(description: str, *labels: str) -> Metric:
 _TARGET: Final = ("proxy", "node", "url")
 
 ACTOR: Final[Mapping[str, Metric]] = {
-    "messages_received": _count("Messages received from other actors."),
+    "messages_received": _count("Messages received from other roles."),
     "messages_undelivered": _count("Messages that were returned: their target had ended or its queue was full."),
-    "messages_held": Metric("Messages that arrived before the actor was ready, and wait."),
+    "messages_held": Metric("Messages that arrived before the role was ready, and wait."),
     "batches_lost": _count("Batches of frames that were lost between this process and others."),
-    "tasks": Metric("Tasks of the actor."),
+    "tasks": Metric("Tasks of the role."),
 }
 """The metrics of every actor: `majula_actor_<name>`."""
 
 TABLE: Final[Mapping[str, Metric]] = {
     "entries": Metric("Entries of the table."),
-    "bytes": Metric("Bytes of the table's entries, at the actor that publishes it."),
+    "bytes": Metric("Bytes of the table's entries, at the role that publishes it."),
     "version": Metric("Version of the table, which grows with each change."),
-    "holders": Metric("Actors that hold a copy, at the actor that publishes it."),
+    "holders": Metric("Roles that hold a copy, at the role that publishes it."),
     "behind": Metric("Holders that have not acknowledged the newest version."),
     "tokens": Metric("Requests that wait until all holders have acknowledged a change."),
 }
@@ -63,7 +63,7 @@ _STREAMS: Final[Mapping[str, Metric]] = {
     "unacknowledged_bytes": Metric("Bytes that are kept until the other node acknowledges them."),
     "unread_bytes": Metric("Received bytes that wait for their reader."),
     "malformed_frames_total": _count("Malformed frames of streams."),
-    "bad_batches_total": _count("Malformed batches of other actors."),
+    "bad_batches_total": _count("Malformed batches of other roles."),
     "foreign_frames_total": _count("Frames that were returned by a link, or did not come from this role of another node."),
     "refused_batches_total": _count("Batches that could not be passed to a link."),
 }
@@ -96,7 +96,7 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "wanted": Metric("Announcements that were requested and have not arrived."),
         "frames_refused": _count("Refused frames of other nodes' routers."),
         "has_backlog": Metric("1 while messages of the links wait in the router."),
-        "stray_frames": _count("Frames of an actor that is unknown or has ended."),
+        "stray_frames": _count("Frames of a role that is unknown or has ended."),
         "refused_malformed": _count("Malformed announcements."),
         "refused_unsound": _count("Announcements with contradictory content."),
         "refused_wrong_signature": _count("Announcements that their origin has not signed."),
@@ -336,8 +336,8 @@ METRICS: Final[Mapping[str, Mapping[str, Metric]]] = {
         "queue_bytes": Metric("Bytes that wait for peers."),
         "queue_frames": Metric("Frames that wait for peers."),
         "internal_errors_total": _count("Connections that ended because of an internal error."),
-        "bad_batches_total": _count("Malformed batches of other actors."),
-        "stray_batches_total": _count("Batches of an actor that is unknown or has ended."),
+        "bad_batches_total": _count("Malformed batches of other roles."),
+        "stray_batches_total": _count("Batches of a role that is unknown or has ended."),
         "cookies_total": _count("First datagrams of unknown senders, which a KCP channel has answered with a cookie."),
         "datagrams_invalid_total": _count("Datagrams that a KCP channel has dropped as malformed or outside the window."),
         "relayed_peers": Metric("Peers whose link passes the signaling server."),
@@ -435,7 +435,7 @@ NODE: Final[Mapping[str, Metric]] = {
     "up_seconds": Metric("Seconds since the node was started."),
     "degraded": Metric("1 while `majula status` says `degraded`: the node has a finding that is a problem."),
     "insecure_listeners": Metric("Listeners without the protection that they could have."),
-    "trees_total": _count("Starts of the whole tree of actors."),
+    "trees_total": _count("Starts of the whole tree of roles."),
 }
 """The metrics of the node: `majula_node_<name>`, without labels."""
 
