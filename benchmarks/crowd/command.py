@@ -2,10 +2,15 @@
 
 Each client has a personal and a shared topic, at one of two linked servers. No role may restart, all must get in and stay,
 no message may be missing, nothing may be shed for lack of memory, and the health check must answer within a second.
-The command exits with 1 if a must is missed.
+No message may be surplus either, and the CPU has limits. The command exits with 1 if a must is missed.
 The musts apply to clients that ask for BATCH; `unbatched` shows the default layout with clients that do not.
 The scene `arrival` needs a cgroup, and so usually root.
 In the scene `follow`, 2,000 plain clients follow one room of a log. It is played once, at the first layout of `--servers`.
+There, no message may be out of sequence, no gap may be told, and a single message may cost at most 1.5 times a publication.
+
+With `--javascript`, after `make node`, the crowd has the JavaScript client and signed tokens. That run leaves out NATS,
+`unbatched`, `follow` and the limits of CPU. Its one process of Node.js needs more CPU than the node, so its times say little
+about the gateway.
 """
 
 from __future__ import annotations

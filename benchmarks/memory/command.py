@@ -3,7 +3,8 @@
 Each scene starts a new node by `majula up`, in a memory cgroup if the machine allows one. All clients run outside of it.
 Nothing may be killed, and the healthy programs and a paused ssh must keep their connections. Within 30 s after the event, a new
 client must be admitted, and the node must be within 100 MiB of its size before. During `copy`, nothing may be shed; it is played
-only at the smallest size. The command exits with 1 if a must is missed.
+only at the smallest size. The command exits with 1 if a must is missed, or a role restarts.
+Where no cgroup can be made, `MAJULA_MEMORY_MIB` tells the node its limit, and a peak above it fails the run.
 """
 
 from __future__ import annotations
