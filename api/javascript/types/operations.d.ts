@@ -1673,6 +1673,11 @@ interface ConfigChangeAnswer {
   readonly reachable: readonly string[];
   /** Whether this was a dry run, which changes nothing. */
   readonly dry_run: boolean;
+  /**
+   * The lines of `reachable` that were not true before the change, or still wait for a restart. It is null if the
+   * node does not say.
+   */
+  readonly newly_reachable: readonly string[] | null;
 }
 /** A configuration. Its secrets are shown as `***`. */
 interface ConfigDocument {
