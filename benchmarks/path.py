@@ -18,6 +18,8 @@ from contextlib import closing
 import msgspec
 
 from benchmarks import machine, report
+from majula.api.rendering import WRITES
+from majula.api.sdk.address import parse_address
 from majula.api.sdk.outbox import BUFFER_BYTES, Outbox
 from majula.api.sdk.packages import JsonPackages
 from majula.api.sdk.payloads import Codec, encoder
@@ -33,6 +35,7 @@ from majula.wire.websocket import Text
 from tests.unit.gateway.world import Client, Node
 
 _PATTERN = "bench.*"
+_UNUSED_ADDRESS = parse_address("unix:unused")  # a client needs one, although this one never connects
 _TOPICS = 16
 _FUNCTION = "echo"
 _ROUNDS = 9  # over all steps, because a shared machine is slow for seconds at a time
@@ -65,7 +68,7 @@ class _Subscriber(Topics):
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(
-            (),
+            (_UNUSED_ADDRESS,),
             client_id="",
             token="",
             trust=Trust(),
@@ -176,12 +179,17 @@ def _json(payload: bytes, topics: list[str], codec: Codec) -> dict[tuple[str, st
     frames = [chunk[start:end] for chunk, spans, _, _ in map(gateway.receive, map(Text, texts)) for start, _, end in spans]
     delivered = _text_in(gateway.render(frames))
     assert delivered.count(b'"SUB_RESULT"') == len(topics)
+
+    def write_packages() -> bytes:
+        WRITES.clear()  # else the gateway would only look up what it has written before
+        return gateway.render(frames)
+
     steps: dict[str, Callable[[], object]] = {
         "publisher encodes and queues": lambda: _publish(outbox, topics, value),
         "publisher writes packages": lambda: client.render(*published),
         "gateway unmasks": lambda: [unmask(text, b"mask") for text in texts],
         "gateway reads packages": lambda: [gateway.receive(Text(text)) for text in texts],
-        "gateway writes packages": lambda: gateway.render(frames),
+        "gateway writes packages": write_packages,
         "subscriber reads packages": lambda: client.receive(delivered),
     }
     return {(f"JSON, codec {codec}", what): _us(work, len(topics)) for what, work in steps.items()}
