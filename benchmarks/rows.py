@@ -83,6 +83,7 @@ KEPT = {
     "slowcall": Row("2 Mbit/s, a call beside a copy", _PATHS, "slow", "call ms", _TIME),
     "slowput": Row("2 Mbit/s, a put beside a copy", _PATHS, "slow", "put ms", _TIME),
     "linecall": Row("20 Mbit/s, a call beside a copy", _PATHS, "beside20", "call ms", _TIME),
+    "linebbr": Row("20 Mbit/s with BBR, one download", _PATHS, "linebbr", "CPU ms/MB", targets.LINE_CPU_BBR),
     "fartunnel": Row("100 ms, one download", _PATHS, "tunnel", "MB/s", _RATE),
     "farcopy": Row("100 ms, one copy", _PATHS, "copy", "MB/s", _RATE),
     "kcp": Row("KCP on loopback", _KCP, "loopback", "Mbit/s", _RATE),

@@ -105,6 +105,7 @@ PROXY_LINKED = Target(title="requests/s: ours at a linked node / nginx before ss
 PROXY_LINKED_P99 = Target(title="p99: ours at a linked node / nginx before ssh -L", better_by=KEPT, goal=1.5, is_ceiling=True)
 TRANSFER_FOLDER_RSYNC = Target(title="majula / rsync: time for small files", better_by=KEPT, goal=0.8, is_ceiling=True)
 
+LINE_CPU_BBR = Target(title="CPU for each MB at 20 Mbit/s with BBR: tunnel / ssh -L", better_by=KEPT, goal=2.0, is_ceiling=True)
 HELD_LOCKS = Target(title="CPU for 100 held locks", better_by=KEPT, goal=1.0, is_ceiling=True, unit=" %")
 RATE_KEPT = Target(title="a rate", better_by=KEPT)
 TIME_KEPT = Target(title="a time", better_by=KEPT, is_ceiling=True)

@@ -37,6 +37,7 @@ _SSHD_PORT, _FORWARDED_PORT = 7022, 7023
 _PATIENCE_S = 30.0
 _TURN_QUEUE_MS, _TURN_S, _TURN_MB = 100.0, 4.0, 60
 _LINE_MBIT, _LINE_MB = 20.0, 15
+_LINE_CONGESTION = {"line": "cubic", "linebbr": "bbr"}
 _BESIDE_COPY_MBIT = {"slow": 2.0, "beside20": _LINE_MBIT}
 
 
@@ -114,9 +115,9 @@ def run(arguments: argparse.Namespace) -> None:
 
 
 def take_turn(order: TurnOrder) -> Slices:
-    """The parts `slow` and `beside20`, beside a copy; `line`; and `tunnel` and `copy` on the long path. All use CUBIC.
+    """The parts `slow` and `beside20`, beside a copy; `line` and `linebbr`; and `tunnel` and `copy` on the long path.
 
-    Only `line` has the way `ssh -L` too.
+    All but `linebbr` use CUBIC. Only the two lines have the way `ssh -L` too.
     """
     if reason := missing():
         raise StartFailed(reason)
@@ -126,10 +127,12 @@ def take_turn(order: TurnOrder) -> Slices:
             with Scope() as scope, far_nodes.slow_path(mbit_per_s, _TURN_QUEUE_MS, "cubic", passes_udp=True) as places:
                 (slow,) = asyncio.run(_on_slow_path(scope, places, ("cubic", "tcp", mbit_per_s), [("copy", "a")], _TURN_S))
             parts.append(Part(name, {"call ms": slow.call_ms, "put ms": slow.put_ms}))
-    if "line" in order.parts:
-        on_line = _ssh_on_line if order.way == "ssh -L" else _ours_on_line
-        with Scope() as scope, far_nodes.slow_path(_LINE_MBIT, _TURN_QUEUE_MS, "cubic", passes_udp=True) as places:
-            parts.append(asyncio.run(on_line(scope, places)))
+    on_line = _ssh_on_line if order.way == "ssh -L" else _ours_on_line
+    for name, congestion in _LINE_CONGESTION.items():
+        if name in order.parts:
+            with Scope() as scope, far_nodes.slow_path(_LINE_MBIT, _TURN_QUEUE_MS, congestion, passes_udp=True) as places:
+                figures = asyncio.run(on_line(scope, places))
+            parts.append(Part(name, figures))
     if names := [name for name in order.parts if name in ("tunnel", "copy")]:
         with Scope() as scope, far_nodes.long_path(_ROUND_TRIP_MS, "cubic") as places:
             parts += asyncio.run(_ours_on_long_path(scope, places, names))
@@ -250,18 +253,18 @@ class _Probes:
 # --- the CPU time of a download on a limited line
 
 
-async def _ours_on_line(scope: Scope, places: tuple[Place, Place]) -> Part:
+async def _ours_on_line(scope: Scope, places: tuple[Place, Place]) -> dict[str, float]:
     async with far_nodes.linked(scope.directory, places, "tcp", groups=()):
         return await _download_at_both_ends(places, TUNNEL_PORT)
 
 
-async def _ssh_on_line(scope: Scope, places: tuple[Place, Place]) -> Part:
+async def _ssh_on_line(scope: Scope, places: tuple[Place, Place]) -> dict[str, float]:
     async with far_nodes.serving(places[0]), far_nodes.serving(places[1]):
         await asyncio.to_thread(_start_ssh, scope, *places)
         return await _download_at_both_ends(places, _FORWARDED_PORT)
 
 
-async def _download_at_both_ends(places: tuple[Place, Place], port: int) -> Part:
+async def _download_at_both_ends(places: tuple[Place, Place], port: int) -> dict[str, float]:
     """One end after the other, through this local port. All processes count but this one, which is client and service."""
     address = ("127.0.0.1", port)
     for place in places:
@@ -272,7 +275,7 @@ async def _download_at_both_ends(places: tuple[Place, Place], port: int) -> Part
         await far_nodes.download(place, _LINE_MB * 1_000_000, address)
     seconds, cpu_s = time.monotonic() - began, machine.cpu_s(pids) - before_s
     mb = _LINE_MB * len(places)
-    return Part("line", {"CPU ms/MB": 1e3 * cpu_s / mb, "MB/s": mb / seconds})
+    return {"CPU ms/MB": 1e3 * cpu_s / mb, "MB/s": mb / seconds}
 
 
 # --- the long path
