@@ -96,6 +96,8 @@ nav:
       - docs/reference/links.md
       - docs/reference/signaling.md
       - docs/reference/operations.md
+      - docs/reference/configuration-details.md
+      - docs/reference/cli-details.md
       - docs/reference/data-directory.md
       - docs/reference/python.md
       - docs/reference/topics.md

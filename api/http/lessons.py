@@ -47,7 +47,7 @@ SUBJECTS: Mapping[str, str] = {
     "events": "See what has happened.",
     "metrics": "Read the node's figures.",
     "log": "Change a log level for a time.",
-    "debug": "Look into a running actor.",
+    "debug": "Look into a running role.",
     "audit": "See who has changed what.",
 }
 """The purpose of each subject, in the order in which a newcomer needs them."""

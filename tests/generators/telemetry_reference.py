@@ -36,7 +36,7 @@ _METRICS_HEAD = """\
 
 Every gateway serves `GET /metrics` in the Prometheus text format; with authentication it needs the scope `observe:metrics`.
 `majula status --json` shows the same values. Names are `majula_<group>_<name>`; counters end in `_total`. The label `role` names
-the actor, `table` a table, `channel` and `peer` a link (1,024 at most). Apart from proxies and their targets, nothing that a
+the role, `table` a table, `channel` and `peer` a link (1,024 at most). Apart from proxies and their targets, nothing that a
 client chooses becomes a label. The values are at most a second old.
 
 In addition, every [event](events.md) is a counter since the start of the role `telemetry`: `client.slow` is
@@ -68,8 +68,8 @@ def metrics() -> str:
     lines = [_METRICS_HEAD]
     lines += _section("The node", "node", NODE)
     lines.insert(-1, f"| `{FINDING_NAME}` | {FINDING.kind} | {_meaning(FINDING)} See [findings](findings.md). |")
-    lines += _section("Every role (label `role`)", "role", ROLE)
-    lines += _section("Every actor (label `role`)", "actor", ACTOR)
+    lines += _section("State of every role (label `role`)", "role", ROLE)
+    lines += _section("Messages and tasks of every role (label `role`)", "actor", ACTOR)
     lines += _section("Tables (labels `role`, `table`)", "table", TABLE)
     lines += _section("Links to other nodes (labels `channel`, `peer`)", "peer", PEER)
     for group, declared in METRICS.items():

@@ -628,9 +628,9 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Literal["separate", "compact", "single"],
         meta(
             "Process layout of the node. With `separate`, each role has its own process. With `compact`, which suits small"
-            " machines, the actors below each supervisor share one process. The node then needs less memory, and calls between"
-            " nodes are faster. But the actors of a process restart together, all traffic uses one core, and the process that"
-            " serves clients holds the node's keys. With `single`, all actors share one process below a watchdog. This layout"
+            " machines, the roles below each supervisor share one process. The node then needs less memory, and calls between"
+            " nodes are faster. But the roles of a process restart together, all traffic uses one core, and the process that"
+            " serves clients holds the node's keys. With `single`, all roles share one process below a watchdog. This layout"
             " needs the least memory, and is the only one on Windows and macOS.",
             shown="`separate` on Linux, else `single`",
         ),
