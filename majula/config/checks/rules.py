@@ -494,8 +494,8 @@ def _warn_of_unused_limits(config: NodeConfig, places: Places, found: Problems) 
     sections = [("limits",), *(("majula_servers", at, "limits") for at in range(len(config.majula_servers)))]
     for key in ("replay_messages", "replay_bytes"):
         # A gateway inherits the node's key with its place, so the same place is named once.
-        marks = {places.mark(*section, key) for section in sections if places.is_given(*section, key)}
-        for mark in sorted(marks):
+        marks = [places.mark(*section, key) for section in sections if places.is_given(*section, key)]
+        for mark in dict.fromkeys(marks):
             found.add(mark, f"limits.{key} has no effect: remove it")
 
 

@@ -129,9 +129,14 @@ def test_limit_without_effect_gets_one_warning_and_needs_no_restart(live, tmp_pa
     assert [f"limits.{key} has no effect" in warning for warning in checked.warnings] == [True]
 
 
-def test_limit_without_effect_is_also_named_at_a_gateway(live):
+def test_limit_without_effect_is_also_named_at_a_gateway(live, tmp_path):
     (warning,) = change(live, majula_servers={"18080": {"limits": {"replay_messages": 7}}}).warnings
     assert "limits.replay_messages has no effect" in warning
+
+    change(live, limits={"replay_messages": 8})
+    at_both_places = check_file(tmp_path / "node.yaml").warnings
+    assert len(set(at_both_places)) == 2
+    assert all("limits.replay_messages has no effect" in warning for warning in at_both_places)
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
