@@ -25,8 +25,8 @@ raft: [{group: g, peers: [n]}]
 signaling_server: {enabled: true}
 proxy: {http: '127.0.0.1:4'}
 """
-# Loading copies `limits` to the gateways, the channel has TCP, and the runner reads `drain_s`.
-NOT_DERIVED = ("limits.", "majula_servers.limits.retained_bytes", "channels.kcp.", "drain_s")
+# Loading copies `limits` to the gateways, the channel has TCP, the runner reads `drain_s`, and nothing reads `replay_*`.
+NOT_DERIVED = ("limits.", "majula_servers.limits.retained_bytes", "majula_servers.limits.replay_", "channels.kcp.", "drain_s")
 
 
 def variants(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
