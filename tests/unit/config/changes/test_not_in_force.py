@@ -147,3 +147,16 @@ def test_answer_tells_the_lines_of_its_own_change_from_the_others(live, dry_run)
     answer = live.change(request, who="", at=3.0).answer
     assert [line.partition(":")[0] for line in answer.newly_reachable] == ["folder /srv/b"]
     assert any(line.startswith("folder /srv/a") for line in answer.reachable)
+
+
+def test_restarted_config_actor_compares_with_the_active_lines_and_not_with_those_of_the_start(tmp_path):
+    first, second = {"path": "/srv/a"}, {"path": "/srv/b"}
+    (tmp_path / "node.yaml").write_text("node_id: n1\nfiles: [{path: /srv/a}]\n")
+    former = start(tmp_path)
+    started = former.newest
+    change(former, files=[second])
+    live = LiveConfiguration(file=former.file.path, started=started, read=former.read, store=former.store)
+    live.begin(is_first=False, at=3.0)
+
+    answer = change(live, files=[second, first])
+    assert [line.partition(":")[0] for line in answer.newly_reachable] == ["folder /srv/a"]
