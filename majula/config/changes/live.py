@@ -368,7 +368,8 @@ class LiveConfiguration:
         if name:
             warnings = self._rename_file(warnings, name)
 
-        reachable_before = set(reachable(self._running))
+        # After a restart of this actor, `_running` lacks the changes that were applied since the node's start.
+        reachable_before = set(reachable(active_config(self._running, self.newest.config)))
 
         # The text may be the same while a secret that it refers to has changed.
         is_new = not is_dry and (text != self.newest.text or bool(items))
