@@ -89,7 +89,10 @@ def _expose(request: ExposeRequest, there: list[dict[str, Any]]) -> list[dict[st
     entry = {"address": service[0], "ports": service[1], "nodes": nodes}
     if nodes == ["*"]:
         del entry["nodes"]
-    return [*others, entry]
+
+    # A service keeps its place. If it moved, the table of changed keys would show its neighbours as changed too.
+    place = next((at for at, known in enumerate(there) if _service(known) == service), len(there))
+    return [*others[:place], entry, *others[place:]]
 
 
 def exposed_service(target: str) -> tuple[str, list[str]]:

@@ -131,9 +131,9 @@ def test_exposed_service_is_a_further_entry(request_: ExposeRequest, entry: dict
     assert after(request_, text)["expose"] == [*before, entry]
 
 
-def test_service_that_is_exposed_again_has_one_entry() -> None:
+def test_service_that_is_exposed_again_has_one_entry_at_its_place() -> None:
     first, second = after(ExposeRequest("8080", ("c",)))["expose"]
-    assert (first["address"], second) == ("10.0.0.0/8", {"address": "127.0.0.1", "ports": ["8080"], "nodes": ["c"]})
+    assert (first, second["address"]) == ({"address": "127.0.0.1", "ports": ["8080"], "nodes": ["c"]}, "10.0.0.0/8")
 
 
 def test_exposed_service_is_withdrawn() -> None:
