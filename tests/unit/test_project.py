@@ -199,7 +199,8 @@ def test_docstring_of_each_package_names_its_modules() -> None:
         if entry.parent in (ROOT, ROOT / "majula", ROOT / "actors") or entry.name == "__main__.py":
             continue
         docstring = (entry.parent / "__init__.py").read_text().split('"""')[1]
-        if not re.search(rf"\b{entry.stem}\b", docstring):
+        # A name counts as code, or at the start of a row. A mere word of the text does not.
+        if not re.search(rf"`{entry.stem}(\.py|/)?`|^    {entry.stem}  ", docstring, re.MULTILINE):
             omitted.append(str(entry.relative_to(ROOT)))
     assert omitted == []
 
