@@ -186,7 +186,7 @@ async def _show(home: _Node, laptop: _Node, echo: Echo) -> None:
     for node in (home, laptop):
         processes = {line.pid for line in (await node.status()).roles}
         where = f"{len(processes)} supervised processes" if len(processes) > 1 else "one process, below a watchdog"
-        echo(f"node {node.name} is serving: its actors run in {where}")
+        echo(f"node {node.name} is serving: its roles run in {where}")
     async with await home.connect("weather") as weather, await laptop.connect("reader") as reader:
         await _show_link(weather, reader, echo)
         await _show_topics(weather, reader, echo)
@@ -271,7 +271,7 @@ async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None
     os.kill(killed, programs.KILL)
     restarted = await home.pid_of(role, other_than=killed)
     is_single = not system.CAN_FORK_ROLES or system.lacks_pidfd()
-    what = f"killed pid {killed}, the process with all actors" if is_single else f"kill -9 {killed}, the actor {role}"
+    what = f"killed pid {killed}, the process with all roles" if is_single else f"kill -9 {killed}, the role {role}"
     echo(f"crash    {what} of home: it is back as pid {restarted}")
     entry = None
     while entry is None:

@@ -28,12 +28,11 @@ class StoredMessage(msgspec.Struct, frozen=True):
     sequence: Its number in the store, from 1.
     attempt: The number of this delivery to this consumer, counted from 1. It is 0 in the result of `peek`.
     receipt: The name of this delivery at the store. It is empty in the result of `peek`.
-    stored_at: The time at which it was appended, in seconds since 1970. A node of version 0.2 reports 0.
+    stored_at: The time at which it was appended, in seconds since 1970.
     due_at: In the result of `peek`, the time at which its retry, or else its delay, is due. Otherwise it is 0.
     alone: Whether two of its workers fell silent, so that it may have killed them. `consume` runs no other message beside it.
     failures: The number of its earlier deliveries that count against the store's `attempts`.
-    is_last_attempt: Whether a failure now makes it a dead letter, unless the store holds the worker back by then. It is always
-        false from a node of version 0.3.
+    is_last_attempt: Whether a failure now makes it a dead letter, unless the store holds the worker back by then.
     source_node: The node whose program or `forward` has appended it. The mesh proves it, and no sender can set it. It is empty
         for a captured message, and for one that a node of version 0.3 has stored.
     source_stored_at: The time at which the forwarding store got it, by the clock of that node. It is 0 if the message was not

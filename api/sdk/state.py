@@ -42,7 +42,7 @@ class State(Struct, frozen=True):
     topic: The subscription whose queue was full, for `slow`. It is empty if the gateway dropped the messages.
     code: The code of the error that has closed the client, for `closed`. It is `unauthorized` if its token is no longer accepted.
     between_nodes: For `slow`, whether the messages were lost on the way from another node, and this program was not too slow.
-        Their topics are not known, so it may have missed none. A gateway up to 0.4.0 never sets this.
+        Their topics are not known, so it may have missed none.
     count_unknown: For `slow`, whether the number of lost messages is unknown. It may even be 0. `dropped` is then at least 1, but
         is not their number.
     """

@@ -78,7 +78,7 @@ class Requests(Session):
     def debug_tap(
         self, role: str, *, for_s: float = 5.0, limit: int = 256, node: str = "", timeout_s: float = ASK_S
     ) -> TapAnswer:
-        """Record the messages between a role and other actors. Payloads are never shown.
+        """Record the messages between a role and the others. Payloads are never shown.
 
         Args:
             role: The name of the role.

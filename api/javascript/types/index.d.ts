@@ -92,7 +92,7 @@ export interface State {
   readonly topic: string;
   /**
    * For `slow`: the messages were lost on the way from another node, and this program was not too slow. Their topics are not
-   * known, so it may have missed none. A gateway up to 0.4.0 never sets this.
+   * known, so it may have missed none.
    */
   readonly betweenNodes: boolean;
   /** For `slow`: any number of messages may be lost, also none. `dropped` is at least 1, but is not their number. */

@@ -46,7 +46,7 @@ def test_node_without_pidfd_is_restarted_and_stopped(tmp_path, refused):
 
 def test_demo_runs_without_pidfd(tmp_path):
     said = LimitedHome(tmp_path, OLD_KERNEL).run("majula demo")
-    assert "one process, below a watchdog" in said and "the process with all actors" in said
+    assert "one process, below a watchdog" in said and "the process with all roles" in said
 
 
 @pytest.mark.parametrize("layout", ["separate", "compact"])
