@@ -21,12 +21,13 @@ from tests.cluster.rigs.sleep_rig import SYSTEMS, Clocks, Nat, asleep
 
 _PEERS = ("tcp", "kcp", "dialer", "relay")
 _QUIET_S = 5.0  # links become quiet, and then notice a loss late
+_STOPPED_S = 30.0  # a peer gives up a quiet link after 26 s; before that, the link would only resume
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.sleep", description=__doc__)
     parser.add_argument("--processes", default="separate", help="the layout of the laptop (default separate)")
-    parser.add_argument("--secs", type=float, default=25.0, help="how long it really stops (default 25)")
+    parser.add_argument("--secs", type=float, default=_STOPPED_S, help=f"how long it really stops (default {_STOPPED_S:g})")
     parser.add_argument("--offline", type=float, nargs="+", default=[0.0, 5.0], help="seconds without a network after waking")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
