@@ -19,6 +19,7 @@ from math import inf
 from typing import assert_never
 
 import msgspec
+from thespian.actors import ActorAddress
 
 from majula import findings, roles
 from majula.actors.io.waiting import until_set
@@ -145,7 +146,7 @@ class ElectionGroupActor(MajulaActor):
         if gateway == self._request_gateway:
             self._core.requests_lost(clock.now())
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         now = self.loop.time()
         match message:
             case SessionEnded():
@@ -157,7 +158,7 @@ class ElectionGroupActor(MajulaActor):
                 answer = None if message.code else message.answer
                 self._core.answered(message.number, answer, clock.now(), code=message.code, message=message.message)
 
-        table_effects = self._tables.receive(message, sender, now)
+        table_effects = self._tables.receive(message, sender.actorAddressString, now)
         if table_effects is None:
             table_effects = []
         self._step(table_effects)
@@ -463,7 +464,7 @@ class ElectionGroupActor(MajulaActor):
         )
         if not self.send_role(self._request_gateway, request):
             # The failure reaches the core as a message, like any other response.
-            self.send(self.address, OperationResponse(effect.number, code="unavailable", message="no gateway runs"))
+            self.send(self.myAddress, OperationResponse(effect.number, code="unavailable", message="no gateway runs"))
 
     def _alert_links(self, alert: Alert) -> None:
         """Tell the links whether this node has candidates, if that has changed.

@@ -25,6 +25,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 import msgspec
+from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.io.last_seen import LastSeenFile
@@ -308,14 +309,14 @@ class RouterActor(MajulaActor):
                 self._core.link_message(role, message, now)
         self._step(self._tables.role_changed(role, address, incarnation, now))
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         now = self.loop.time()
-        table_effects = self._tables.receive(message, sender, now)
+        table_effects = self._tables.receive(message, sender.actorAddressString, now)
         if table_effects is not None:
             self._step(table_effects)
             return
 
-        link = self._links.get(sender)
+        link = self._links.get(sender.actorAddressString)
         if link is not None:
             due_messages = self._backlog.add(link, message)
             self._handle_link_messages(due_messages)
@@ -340,9 +341,9 @@ class RouterActor(MajulaActor):
                 self._core.duplicated(message, now)
                 self._step()
             case Up() | Down() | ChannelState() | WayChanged() | Listed() | Located() | NodeKeyClaim():
-                self._keep_early_message(message, sender)
+                self._keep_early_message(message, sender.actorAddressString)
             case ClientIdClaim() | Release():
-                self._handle_gateway_message(message, sender, now)
+                self._handle_gateway_message(message, sender.actorAddressString, now)
 
     def _handle_link_messages(self, messages: list[tuple[Role, Message]]) -> None:
         self._core.has_backlog = bool(self._backlog)

@@ -14,6 +14,8 @@ from __future__ import annotations
 
 import secrets
 
+from thespian.actors import ActorAddress
+
 from majula import roles
 from majula.actorsystem.actor import MajulaActor, NoConfig
 from majula.messages.base import Address, Message, Role
@@ -42,8 +44,8 @@ class RpcBrokerActor(MajulaActor):
         self._services = ServiceMerge()
         self._tables.gather_with_nodes(REGISTRATIONS, of=roles.GATEWAYS, into=SERVICES, merge=self._services, mesh="services")
         # The config actor makes one change at a time, so only its last request of each kind can be open.
-        self._open_search: tuple[FindClaims, Address] | None = None
-        self._open_announcement: tuple[AnnounceClaims, Address] | None = None
+        self._open_search: tuple[FindClaims, ActorAddress] | None = None
+        self._open_announcement: tuple[AnnounceClaims, ActorAddress] | None = None
         self._last_confirmation = 0
 
         self._groups = GroupMerge()
@@ -66,7 +68,7 @@ class RpcBrokerActor(MajulaActor):
                 self._outdated_members.add(role)
         self._step(self._tables.role_changed(role, address, incarnation, self.loop.time()))
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         match message:
             case GroupDestroyed():
                 changes = self._groups.destroy(message.group, message.identities)
@@ -77,7 +79,7 @@ class RpcBrokerActor(MajulaActor):
                 self._open_search = (message, sender)
                 self._answer_search()
             case _:
-                table_effects = self._tables.receive(message, sender, self.loop.time())
+                table_effects = self._tables.receive(message, sender.actorAddressString, self.loop.time())
                 if table_effects is None:
                     table_effects = []
                 self._step(table_effects)
@@ -95,7 +97,7 @@ class RpcBrokerActor(MajulaActor):
             "groups_unreadable": self._groups.unreadable,
         }
 
-    def _announce_claims(self, request: AnnounceClaims, sender: Address) -> None:
+    def _announce_claims(self, request: AnnounceClaims, sender: ActorAddress) -> None:
         """Send the claims of this node to the others, and ask for their acknowledgements if the sender waits for them."""
         now = self.loop.time()
         self._open_search = None

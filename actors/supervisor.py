@@ -17,12 +17,14 @@ from collections import deque
 from typing import assert_never
 
 import msgspec
+from thespian.actors import ActorAddress, ActorExitRequest, ChildActorExited, WakeupMessage
 
 from majula import roles
 from majula.actorsystem.activity import activity_of
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.loading import load_actor, loader_of
 from majula.actorsystem.process import STOPPED, EndedBadly, describe, freeze
+from majula.actorsystem.reference import ChildEnded
 from majula.messages.auth import Audit, Audited, Noted, Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Settings, SettingsApplied
@@ -36,10 +38,10 @@ from majula.messages.supervision import (
     RoleEntry,
     Roles,
     RoleSubtree,
+    Start,
     Started,
     StartFailed,
     StatusRequest,
-    Stop,
 )
 from majula.supervision import SupervisorCore, SupervisorSettings
 from majula.supervision.audit_copies import AuditCopies
@@ -100,7 +102,7 @@ class SupervisorActor(MajulaActor):
         self._watcher = config.watcher
         if config.is_root:
             self._parent = config.watcher
-            root_entry = RoleEntry(address=self.address, incarnation=self.incarnation, pid=os.getpid())
+            root_entry = RoleEntry(address=self.myAddress.actorAddressString, incarnation=self.incarnation, pid=os.getpid())
         else:
             self._parent = self.parent
             root_entry = None
@@ -110,7 +112,7 @@ class SupervisorActor(MajulaActor):
 
         # The children that have not ended yet, and the address of the newest one of each role.
         self._children: dict[Address, _Child] = {}
-        self._addresses: dict[Role, Address] = {}
+        self._addresses: dict[Role, ActorAddress] = {}
         # A child says why its start has failed before it ends. That text becomes the reason of its end.
         self._start_errors: dict[Role, str] = {}
 
@@ -159,21 +161,28 @@ class SupervisorActor(MajulaActor):
 
     # --- messages
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message | ChildEnded | WakeupMessage, sender: ActorAddress) -> None:
+        child = self._children.get(sender.actorAddressString)
         match message:
+            case ChildActorExited():
+                self._handle_exit(message)
+            case WakeupMessage():
+                self._handle_exit(message.payload)  # `_kill` has set this wakeup.
             case StatusRequest():
                 self.send(sender, self._core.status(message.number, os.getpid(), self.loop.time()))
             case Audit():
                 self._audit_copies.keep(message)
                 self.send(sender, Noted(message.id))
             case Audited():
-                self._audit_copies.written(message, sender)
-            case _ if sender in self._children:
-                self._handle_child_message(message, self._children[sender].role)
+                self._audit_copies.written(message, sender.actorAddressString)
+            case _ if child is not None:
+                self._handle_child_message(message, child.role)
             case Drained():
                 pass  # The drain does not wait for the roles of another supervisor; see `DrainStage.notifies`.
             case _:
-                _log.warning("%s: %s from %s, which is not its child", self.role, type(message).__name__, sender)
+                _log.warning(
+                    "%s: %s from %s, which is not its child", self.role, type(message).__name__, sender.actorAddressString
+                )
 
     def _handle_child_message(self, message: Message, role: Role) -> None:
         match message:
@@ -223,41 +232,32 @@ class SupervisorActor(MajulaActor):
 
     # --- children that end
 
-    def on_child_exited(self, address: Address, reason: str) -> None:
-        self._handle_exit(address, reason, is_bystander=False)
-
-    def on_bystander_exited(self, address: Address, reason: str) -> None:
-        self._handle_exit(address, reason, is_bystander=True)
-
-    def _handle_exit(self, address: Address, reason: str, *, is_bystander: bool) -> None:
-        child = self._children.pop(address, None)
+    def _handle_exit(self, ended: ChildEnded) -> None:
+        child = self._children.pop(ended.childAddress.actorAddressString, None)
         if child is None:
-            return  # Both `_abandon` and the real end report a killed child, and only the first report counts.
-        if self._addresses.get(child.role) == address:
+            return  # Both the wakeup of `_kill` and the real end report a killed child, and only the first report counts.
+        if self._addresses.get(child.role) == ended.childAddress:
             del self._addresses[child.role]
 
-        is_normal = reason == STOPPED
         start_error = self._start_errors.pop(child.role, "")
-        if start_error:
-            reason = start_error
-        self._step(
-            ChildExited(
-                role=child.role, incarnation=child.incarnation, reason=reason, normal=is_normal, is_bystander=is_bystander
-            )
+        exited = ChildExited(
+            role=child.role,
+            incarnation=child.incarnation,
+            reason=start_error or ended.reason,
+            normal=ended.reason == STOPPED,
+            is_bystander=ended.is_bystander,
         )
+        self._step(exited)
 
     def _kill(self, role: Role) -> None:
-        address = self._addresses.get(role, "")
+        address = self._addresses.get(role)
+        if address is None:
+            return
         self.kill_child(address)
+        # A process with a thread that waits for a stalled disk ends only when the disk answers. It runs no more code, so a stop
+        # counts it as ended.
         if self._is_stopping:
-            self.loop.call_later(_KILL_TIMEOUT_S, self._abandon, address)
-
-    def _abandon(self, address: Address) -> None:
-        """Count a killed child as ended, even if its process still exists.
-
-        A process with a thread that waits for a stalled disk ends only when the disk answers. It runs no more code.
-        """
-        self.on_child_exited(address, "killed, but it waits for a disk")
+            self.wakeupAfter(_KILL_TIMEOUT_S, ChildEnded(address, "killed, but it waits for a disk"))
 
     # --- effects
 
@@ -285,7 +285,7 @@ class SupervisorActor(MajulaActor):
             case PingChild(role=role, sequence=sequence):
                 self._send_to_child(role, Ping(sequence=sequence))
             case StopChild(role=role):
-                self._send_to_child(role, Stop())
+                self._send_to_child(role, ActorExitRequest())
             case DrainChild():
                 self._send_drain(effect)
             case SendSettings(role=role):
@@ -333,20 +333,15 @@ class SupervisorActor(MajulaActor):
             if issubclass(actor_class, SupervisorActor):
                 config = self._add_supervisor_state(config, effect.incarnations)
             config = self._add_unstored_state(config, spec.role)
-            address = self.create_child(
-                actor_class,
-                role=spec.role,
-                node_id=self.node_id,
-                incarnation=effect.incarnation,
-                config=config,
-                isolation=spec.isolation,
-            )
+            child = self.createActor(actor_class, {"role": spec.role, "isolation": spec.isolation})
         except (EndedBadly, OSError, ImportError, AttributeError, TypeError, ValueError) as error:
             return ChildExited(role=spec.role, incarnation=effect.incarnation, reason=describe(error))
+        self.send(child, Start(spec.role, self.node_id, effect.incarnation, config))
 
+        address = child.actorAddressString
         self._children[address] = _Child(spec.role, effect.incarnation)
-        self._addresses[spec.role] = address
-        return ChildCreated(role=spec.role, incarnation=effect.incarnation, address=address, pid=self.child_pid(address))
+        self._addresses[spec.role] = child
+        return ChildCreated(role=spec.role, incarnation=effect.incarnation, address=address, pid=self.child_pid(child))
 
     def _add_supervisor_state(self, config: bytes, incarnations: dict[Role, int]) -> bytes:
         """Complete the encoded settings of a supervisor below, so that it goes on where its predecessor has stopped."""
@@ -379,7 +374,7 @@ class SupervisorActor(MajulaActor):
         if entry is not None:
             self.send(entry.address, drain)
 
-    def _send_to_child(self, role: Role, message: Message) -> None:
+    def _send_to_child(self, role: Role, message: Message | ActorExitRequest) -> None:
         """Send a message to a child. If the child is gone or does not read, the pings will detect that."""
         address = self._addresses.get(role)
         if address is not None:

@@ -19,6 +19,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from math import inf
 
+from thespian.actors import ActorAddress
+
 from majula import roles
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
@@ -77,7 +79,7 @@ class TopicManagerActor(MajulaActor):
 
         # Until the gateways' copy is loaded, requests wait here with their senders.
         self._is_loaded = False
-        self._early_requests: list[tuple[Retain, Address]] = []
+        self._early_requests: list[tuple[Retain, ActorAddress]] = []
         # The start waits for the values of other nodes until this time. It is infinite before and after that wait.
         self._mesh_deadline = inf
 
@@ -90,7 +92,7 @@ class TopicManagerActor(MajulaActor):
         self._backlog_done.set()
 
         # The sender and number of each request whose change the gateways have yet to acknowledge, by its token.
-        self._pending_requests: dict[int, tuple[Address, int]] = {}
+        self._pending_requests: dict[int, tuple[ActorAddress, int]] = {}
         self._last_token = 0
         self._refused_count = 0
 
@@ -126,8 +128,8 @@ class TopicManagerActor(MajulaActor):
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._step(self._tables.role_changed(role, address, incarnation, self.loop.time()))
 
-    def on_message(self, message: Message, sender: Address) -> None:
-        table_effects = self._tables.receive(message, sender, self.loop.time())
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
+        table_effects = self._tables.receive(message, sender.actorAddressString, self.loop.time())
         if table_effects is not None:
             self._step(table_effects)
             return
@@ -173,7 +175,7 @@ class TopicManagerActor(MajulaActor):
             # Let the actor handle other messages between two batches.
             await asyncio.sleep(0)
 
-    def _retain(self, request: Retain, sender: Address) -> None:
+    def _retain(self, request: Retain, sender: ActorAddress) -> None:
         """Store or remove a retained value. A success is answered when all gateways have acknowledged the change."""
         now = self.loop.time()
         proposal = Proposal(request.sequence, request.is_informed)

@@ -75,11 +75,11 @@ class Player(MajulaActor):
         self._report_to: Address = ""
         self._latencies: list[float] = []
         self._order: Order | None = None
-        self._driver: Address = ""
+        self._driver: ActorAddress | Address = ""
         self._thrown = 0
         self._thrown_at = self._began = 0.0
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, Ball):
             self._ball(message, sender)
         elif isinstance(message, Order):
@@ -96,7 +96,7 @@ class Player(MajulaActor):
             self._report_to = message.report_to
             self.send(sender, Result(0.0, [], 0, 0))
 
-    def _ball(self, ball: Ball, sender: Address) -> None:
+    def _ball(self, ball: Ball, sender: ActorAddress) -> None:
         if self._expected:
             self._seen += 1
             if ball.number != self._next:
@@ -158,7 +158,8 @@ class Stage(MajulaActor):
 
     async def on_start(self, config: object) -> None:
         for role in ("one", "two", "three"):
-            self.create_child(Player, role=role, node_id="bench", incarnation=1, config=b"\x80")
+            player = self.createActor(Player, {"role": role, "isolation": "process"})
+            self.send(player, Start(role, "bench", incarnation=1, config=b"\x80"))
 
 
 class StockPartner(Actor):  # type: ignore[misc]  # Thespian has no types
@@ -263,7 +264,7 @@ def _measure_ours(round_trips: int, flood: int) -> dict[str, float]:
     run_dir = Path(tempfile.mkdtemp(prefix="bench-"))
     system = System(run_dir)
     try:
-        root = system.create_root(Stage)
+        root = system.createActor(Stage).actorAddressString
         return asyncio.run(_play(run_dir, root, round_trips, flood))
     finally:
         system.kill()

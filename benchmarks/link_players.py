@@ -8,6 +8,8 @@ import itertools
 import time
 from collections.abc import Callable
 
+from thespian.actors import ActorAddress
+
 from majula.actorsystem.actor import MajulaActor
 from majula.messages import link as links
 from majula.messages.base import Address, Message
@@ -61,7 +63,7 @@ class Player(MajulaActor):
         self._latencies_us: list[float] = []
         self._came = asyncio.Event()
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, Order):
             self.spawn(self._flood(message, sender), name="player")
         elif isinstance(message, Trickle):
@@ -96,7 +98,7 @@ class Player(MajulaActor):
             await asyncio.sleep(0)
         await self._came.wait()
 
-    async def _flood(self, order: Order, sender: Address) -> None:
+    async def _flood(self, order: Order, sender: ActorAddress) -> None:
         target = self.roles()[order.link]
         body = b"?" + bytes(order.body_bytes - 1)
         await self._ask(target, b"!")
@@ -128,7 +130,7 @@ class Router(MajulaActor):
         self._is_up = asyncio.Event()
         self._latencies_us: list[float] = []
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         match message:
             case links.Up(peer=peer, connection=number):
                 self._transmit = lambda body: self.send(sender, links.Transmit(peer, number, body))
@@ -144,7 +146,7 @@ class Router(MajulaActor):
             case Tally():
                 self.send(sender, Result(0, time.monotonic(), self._latencies_us))
 
-    async def _answer_when_up(self, sender: Address) -> None:
+    async def _answer_when_up(self, sender: ActorAddress) -> None:
         await self._is_up.wait()
         self.send(sender, Peered())
 

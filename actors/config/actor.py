@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from msgspec import Struct, msgpack
+from thespian.actors import ActorAddress
 
 from majula import findings, roles
 from majula.actors.config.disk import ConfigDisk
@@ -119,10 +120,10 @@ class ConfigActor(MajulaActor):
             self._withdrawals.role_started(role)
         self._rollout.role_changed(role, address)
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         match message:
             case SettingsApplied():
-                self._rollout.settings_applied(message, sender)
+                self._rollout.settings_applied(message, sender.actorAddressString)
             case Withdrawn():
                 pass  # nobody waits for that of a role that has just started
             case TrustChanged():
@@ -136,12 +137,12 @@ class ConfigActor(MajulaActor):
             case ClosedListeners():
                 self._live.validator.closed_roles = message.roles
             case Attach():
-                self._runner.attach(sender)
+                self._runner.attach(sender.actorAddressString)
                 self._rollout.send_settings(self._live.changed())
             case Reload():
                 self._transactions.reload_soon(message.source)
             case _:
-                self._tokens.receive(message, sender)
+                self._tokens.receive(message, sender.actorAddressString)
 
     def on_writable(self, target: Address) -> None:
         self._tokens.writable(target)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from msgspec.structs import asdict
+from thespian.actors import ActorAddress
 
 from majula.actors.config.temporary import TemporaryPorts
 from majula.actors.config.tokens import TokenWriter
@@ -11,7 +12,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import serves
 from majula.auth import operations as auth
 from majula.auth.registry import Revoke
-from majula.messages.base import Address, Role
+from majula.messages.base import Role
 from majula.messages.link import TrustApplied, TrustChanged
 from majula.messages.operations import Caller
 
@@ -41,7 +42,7 @@ class Revocations:
         silent_gateways = await self._tokens.end_sessions()
         return (*sorted(silent_gateways), *await self._end_withdrawn())
 
-    async def trust_changed(self, change: TrustChanged, sender: Address) -> None:
+    async def trust_changed(self, change: TrustChanged, sender: ActorAddress) -> None:
         """End what removed nodes have started, and confirm it."""
         if change.removed_names != self._withdrawals.removed_nodes:
             self._withdrawals.removed_nodes = change.removed_names

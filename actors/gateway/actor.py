@@ -21,6 +21,8 @@ from itertools import groupby
 from math import inf
 from typing import assert_never
 
+from thespian.actors import ActorAddress
+
 from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
 from majula.actors.gateway.periodic import Housekeeping
@@ -134,7 +136,7 @@ class GatewayActor(MajulaActor):
             READING: self._exchange.publish(READING, to=roles.ROUTER, needs_holder=True),
         }
         self._hold_tables()
-        self._exchange.role_changed(self.role, self.address, self.incarnation, now)
+        self._exchange.role_changed(self.role, self.myAddress.actorAddressString, self.incarnation, now)
         self._stream_readers = Readers()  # the gateways at which event streams read the messages to a client id
 
         # The transports start when these tables have arrived.
@@ -306,7 +308,7 @@ class GatewayActor(MajulaActor):
             self._gateways[address] = role
             self.switch.set_peer(role, incarnation, now)
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         now = self.loop.time()
         if isinstance(message, operations.OperationResponse):
             # With Raft groups, responses are as frequent as calls. So they skip `_finish_event`, and `_flush` sets the timer
@@ -314,13 +316,13 @@ class GatewayActor(MajulaActor):
             self.switch.local_requests.receive_response(message, now)
             self.wake()
             return
-        table_effects = self._exchange.receive(message, sender, now)
+        table_effects = self._exchange.receive(message, sender.actorAddressString, now)
         if table_effects is not None:
             self._carry_out(table_effects, now)
         elif isinstance(message, AdmissionMessage):
-            self._admission.receive(message, sender)
+            self._admission.receive(message, sender.actorAddressString)
         else:
-            self._dispatch_message(message, sender, now)
+            self._dispatch_message(message, sender.actorAddressString, now)
         self._finish_event()
 
     def _dispatch_message(self, message: Message, sender: Address, now: float) -> None:

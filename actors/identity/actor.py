@@ -19,6 +19,7 @@ from typing import TypeVar
 
 from msgspec import msgpack
 from msgspec.structs import replace
+from thespian.actors import ActorAddress
 
 from majula import findings, roles
 from majula.actors.identity.addresses import Addresses
@@ -172,12 +173,12 @@ class IdentityActor(MajulaActor):
         self._trust_sender.role_changed(role, address)
         self._carry_out(self._tables.role_changed(role, address, incarnation, self.loop.time()))
 
-    def on_message(self, message: Message, sender: Address) -> None:
-        effects = self._tables.receive(message, sender, self.loop.time())
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
+        effects = self._tables.receive(message, sender.actorAddressString, self.loop.time())
         if effects is not None:
             self._carry_out(effects)
         elif isinstance(message, TrustApplied):
-            self._trust_sender.applied(message, sender)
+            self._trust_sender.applied(message, sender.actorAddressString)
         elif isinstance(message, Seen):
             self._keys_changed(self._known.seen(message.node_id, message.key, message.address, time.time()))
         elif isinstance(message, ClockHeard) and self._schedule is not None:

@@ -75,7 +75,7 @@ class LinkedStreams:
         now = actor.loop.time()
         self.tables = TableExchange(role=actor.role, incarnation=actor.incarnation, random32=secrets.randbits(32), now=now)
         self.tables.hold(FORWARDING_LINKS, of=roles.ROUTER)
-        self.tables.role_changed(actor.role, actor.address, actor.incarnation, now)
+        self.tables.role_changed(actor.role, actor.myAddress.actorAddressString, actor.incarnation, now)
         self._hops: dict[str, Hop] = {}
         self.stalled: set[str] = set()
         """The nodes that have no path only because of a stall."""

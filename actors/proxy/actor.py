@@ -14,6 +14,7 @@ from itertools import islice
 from pathlib import Path
 
 from msgspec.structs import replace
+from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.io.access_file import AccessFile
@@ -140,7 +141,7 @@ class ProxyManagerActor(MajulaActor):
             self._reconciler.request_round()  # A change may have failed because the tunnel actor was down.
         self._mapped_paths.role_changed(role, address, incarnation)
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, DialFailed):
             self._targets.suspect(message)
         elif isinstance(message, NodeChanged):
@@ -150,7 +151,7 @@ class ProxyManagerActor(MajulaActor):
         elif isinstance(message, SessionRenewed):
             self.spawn(self._mapped_paths.session_renewed(message), name="proxy.session_renewed")
         else:
-            self._mapped_paths.receive(message, sender)
+            self._mapped_paths.receive(message, sender.actorAddressString)
 
     def on_writable(self, target: Address) -> None:
         self._mapped_paths.writable(target)

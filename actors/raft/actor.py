@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
+from thespian.actors import ActorAddress
 
 from majula import findings, roles
 from majula.actors.io.node_requests import NodeRequests
@@ -200,7 +201,7 @@ class RaftGroupActor(MajulaActor):
             self._watched_voters = None
             self._announce_soon()
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, OtherMembers):
             self._splits.see(message.entries)
             self._check_splits_soon()
@@ -208,7 +209,7 @@ class RaftGroupActor(MajulaActor):
             self._bottlenecks = message.machines
             self._announce_soon()
         else:
-            self._transport.receive(message, sender)
+            self._transport.receive(message, sender.actorAddressString)
 
     def on_frames(self, frames: bytes, sender: Address) -> None:
         self.gather(lambda: self._transport.receive_frames(frames, sender))

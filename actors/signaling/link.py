@@ -19,6 +19,8 @@ from math import inf
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from thespian.actors import ActorAddress
+
 from majula import roles
 from majula.actors.io.dialing import DIAL_S, describe, joined
 from majula.actors.io.resolving import ServerName
@@ -110,7 +112,7 @@ class SignalingLinkActor(LinkActor):
                 if path.reported is not None:
                     self.send(address, path.reported)
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, link.Unregister):
             self._client.leave()
             return
@@ -119,7 +121,7 @@ class SignalingLinkActor(LinkActor):
                 if path.peer in message.nodes:
                     self._port_searches.sent_to(path)
             return
-        super().on_message(message, sender)
+        super().receiveMessage(message, sender)
         if isinstance(message, link.Dial):
             self._remembered.hurry(message.peer)
         elif isinstance(message, link.TrustChanged):

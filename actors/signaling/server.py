@@ -17,6 +17,7 @@ from typing import Any, cast
 
 import psutil
 from aiohttp import web
+from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.io.dialing import joined
@@ -32,7 +33,7 @@ from majula.identity.verdicts import DUPLICATE_KEY
 from majula.inbound.meter import Meter, Turns, meter_of
 from majula.link.admission import ConnectionAdmission, counted_as
 from majula.link.handshake import HANDSHAKE_S, PROOF_BYTES
-from majula.messages.base import Address, Message
+from majula.messages.base import Message
 from majula.messages.link import Duplicated, TrustApplied, TrustChanged
 from majula.messages.operations import Caller
 from majula.nat import netcheck
@@ -164,7 +165,7 @@ class SignalingActor(MajulaActor):
             else:
                 self._servers.append(await self.loop.create_server(self._new_connection, sock=bound, backlog=_BACKLOG))
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, TrustChanged):
             self.spawn(self._apply_trust(message, sender), name="signaling.trust")
 
@@ -175,7 +176,7 @@ class SignalingActor(MajulaActor):
             self._registry.forget_offline(now)
         self.arm(self.loop.time() + _ANNOUNCE_S)
 
-    async def _apply_trust(self, change: TrustChanged, sender: Address) -> None:
+    async def _apply_trust(self, change: TrustChanged, sender: ActorAddress) -> None:
         self._trust.apply(change)
         if any(self._trust.refusal(node.node, node.key) for node in self._connections):
             await asyncio.sleep(_LAST_WORD_S)

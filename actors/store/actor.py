@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from thespian.actors import ActorAddress
 
 from majula import findings
 from majula.actors.io.nats import NatsConnection
@@ -34,7 +35,7 @@ from majula.api.sdk.state import State
 from majula.errors import Conflict, Draining, InvalidRequest, MajulaError, Unavailable
 from majula.findings import Finding
 from majula.inventory import store_entry
-from majula.messages.base import Address, Message
+from majula.messages.base import Message
 from majula.messages.config import CountWaiting
 from majula.messages.operations import Caller
 from majula.messages.store import DescribeStore, StoreDescribed
@@ -376,16 +377,16 @@ class StoreActor(MajulaActor):
     def _problem(self) -> str:
         return findings.joined([finding.text for finding in findings.of_role(self.role, self._faults())])
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, DescribeStore):
             self.spawn(self._describe(message.number, sender), name="store.describe")
         elif isinstance(message, CountWaiting):
             self.spawn(self._count_waiting(message.number, sender), name="store.count")
 
-    async def _count_waiting(self, number: int, sender: Address) -> None:
+    async def _count_waiting(self, number: int, sender: ActorAddress) -> None:
         self.send(sender, await self._other_engine.count(number))
 
-    async def _describe(self, number: int, sender: Address) -> None:
+    async def _describe(self, number: int, sender: ActorAddress) -> None:
         """Answer a DescribeStore. While the engine fails or hangs, the figures are the last known ones."""
         try:
             async with asyncio.timeout(_DESCRIBE_S):

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TypeVar
 
 import msgspec
+from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.telemetry.gateways import ClientCollector, EventPublisher
@@ -155,14 +156,14 @@ class TelemetryActor(MajulaActor):
         self._tick_at = min(self._tick_at, self.loop.time() + SOON_S)
         self._arm()
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         match message:
             case Event():
                 self._add_event(message)
             case EventsLost(counts=counts):
                 self._publisher.count_lost(counts)
             case Measured():
-                role = self._names.get(sender)
+                role = self._names.get(sender.actorAddressString)
                 if role is not None and role.startswith(roles.LINKS):
                     self._links.update(role, message, self.loop.time())
             case Status():
@@ -173,7 +174,7 @@ class TelemetryActor(MajulaActor):
             case NodeFacts():
                 if message.state != self._facts.state:
                     self._first_of_state = self._ask_supervisors()
-                self._facts, self._runner = message, sender
+                self._facts, self._runner = message, sender.actorAddressString
                 if self._needs_level(roles.RUNNER):
                     self._send_levels([roles.RUNNER])
         self._arm()

@@ -16,6 +16,7 @@ from random import Random
 
 import msgspec
 from msgspec.structs import replace
+from thespian.actors import ActorAddress
 
 from majula import findings
 from majula.actors.io.streams import LinkedStreams
@@ -124,8 +125,8 @@ class TransferActor(MajulaActor):
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._streams.role_changed(role, address, incarnation)
 
-    def on_message(self, message: Message, sender: Address) -> None:
-        self._streams.receive(message, sender)
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
+        self._streams.receive(message, sender.actorAddressString)
         if self._streams.knows_paths:
             self._paths_known.set()
 

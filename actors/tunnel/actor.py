@@ -15,6 +15,7 @@ from datetime import datetime
 from typing import assert_never
 
 from msgspec.structs import replace
+from thespian.actors import ActorAddress
 
 from majula.actors.io.access_file import AccessFile
 from majula.actors.io.memory_watch import MemoryWatch
@@ -182,7 +183,7 @@ class TunnelActor(MajulaActor):
         self._memory_watch.roles_changed()
         self._remote.roles_or_paths_changed(self._streams)
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, OperationResponse):
             self._remote.receive(message)
         elif isinstance(message, OpenSockets):
@@ -192,7 +193,7 @@ class TunnelActor(MajulaActor):
         elif isinstance(message, ProxyStops):
             self._visitors.proxy_stops()
         else:
-            self._streams.receive(message, sender)
+            self._streams.receive(message, sender.actorAddressString)
             self._checks.paths_changed()
             self._remote.roles_or_paths_changed(self._streams)
 

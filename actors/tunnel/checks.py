@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from thespian.actors import ActorAddress
+
 from majula.actors.io.streams import LinkedStreams
 from majula.actors.tunnel.dialer import ServiceDialer
 from majula.actors.tunnel.remote_listeners import RemoteListening
@@ -17,7 +19,6 @@ from majula.actors.tunnel.tcp import TunnelSocket, why_unexposed
 from majula.actors.tunnel.udp_services import UdpServices
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import DeadlineExceeded, MajulaError
-from majula.messages.base import Address
 from majula.messages.proxy import CheckService, Outcome
 from majula.stream import Stream
 from majula.tunnel.failures import NODE_AWAY, Failure
@@ -77,7 +78,7 @@ class ServiceChecks:
             return ""
         return failure.reason
 
-    async def answer(self, check: CheckService, sender: Address) -> None:
+    async def answer(self, check: CheckService, sender: ActorAddress) -> None:
         """Check a service for another actor, and send it the outcome."""
         rule = Rule(name=check.name[:128], listen="", node=check.node, target=check.target, protocol=check.protocol, at=check.at)
         try:

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import asyncio
 
+from thespian.actors import ActorAddress
+
 from majula.actors.io.loopback import listening
 from majula.actors.tunnel.acceptor import Acceptor
 from majula.actors.tunnel.tcp import ActiveTunnel, describe
 from majula.actorsystem.actor import MajulaActor
-from majula.messages.base import Address
 from majula.messages.proxy import OpenSockets, Outcome, ProxySocket
 from majula.tunnel.request import split_target
 from majula.tunnel.settings import Rule
@@ -35,7 +36,7 @@ class ProxyListeners:
         # Each open port has a tunnel, under the name that the proxy manager has given to its socket.
         self._tunnels: dict[str, ActiveTunnel] = {}
 
-    async def open_sockets(self, request: OpenSockets, sender: Address) -> None:
+    async def open_sockets(self, request: OpenSockets, sender: ActorAddress) -> None:
         """Listen on exactly the requested sockets, and send the outcome. If several fail, it names the last one."""
         problem = ""
         async with self._lock:

@@ -10,24 +10,19 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from math import inf
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 import msgspec
+from thespian.actors import Actor, ActorAddress, ActorExitRequest
 
-from majula.actorsystem.mailbox import ActorMailbox, Children
+from majula.actorsystem.mailbox import ActorMailbox
+from majula.actorsystem.reference import BASE_NAME, Reference, Requirements
 from majula.actorsystem.replies import Ask, Reply
 from majula.auth.withdrawal import Withdrawals
 from majula.findings import Finding
 from majula.messages.auth import Audit
 from majula.messages.base import Address, Message, Role
-from majula.messages.supervision import Start
-
-if TYPE_CHECKING:
-
-    class Actor:
-        """Thespian has no types, and a base of type Any would hide every misspelled attribute."""
-else:
-    from thespian.actors import Actor
+from majula.messages.supervision import Stop
 
 _SIGKILL = 9  # Python on Windows does not define `signal.SIGKILL`.
 
@@ -42,8 +37,13 @@ class NoConfig(msgspec.Struct):
 class MajulaActor(Actor):
     """The base class of all actors.
 
-    A subclass overrides the `on_...` methods. Its methods that are marked with `serving.serves` answer operations of clients.
-    An exception in any of them, or in a task of `spawn`, ends the actor. Its supervisor then decides whether to restart it.
+    A subclass overrides `receiveMessage` and the `on_...` methods. Its methods that are marked with `serving.serves` answer
+    operations of clients. An exception in any of them, or in a task of `spawn`, ends the actor. Its supervisor then decides
+    whether to restart it.
+
+    From Thespian it inherits `myAddress`, `wakeupAfter` and `createActor`, whose requirements `reference.Requirements` lists.
+    A new actor waits for the message Start. An `ActorAddress` cannot be hashed or encoded, so tables, messages and the `on_...`
+    methods use its `actorAddressString`, which has the type `Address`.
 
     Attributes:
         config_type: The type of the actor's configuration.
@@ -62,15 +62,25 @@ class MajulaActor(Actor):
     incarnation: int = 0
 
     _mailbox: ActorMailbox
-    _child_actors: Children | None = None
+    _myRef: Reference
+
+    @staticmethod
+    def actorSystemCapabilityCheck(capabilities: Mapping[str, object], requirements: object) -> bool:
+        """Tell Thespian where it can create this actor: only on our base, and not in a host. An exception counts as False."""
+        is_our_base = capabilities.get("Thespian ActorSystem Name") == BASE_NAME
+        return is_our_base and msgspec.convert(requirements, Requirements).isolation == "process"
 
     # --- to override
 
     async def on_start(self, config: Any) -> None:
         """Start the actor. It is ready when this returns, and messages wait until then. An exception fails the start."""
 
-    def on_message(self, message: Message, sender: Address) -> None:
-        """Handle a message."""
+    def receiveMessage(self, message: Any, sender: ActorAddress) -> None:
+        """Handle a message, unless the mailbox turns it into one of the other calls.
+
+        An override declares the type: `Message`, and also `ChildEnded` if the actor creates children, and `WakeupMessage` if it
+        calls `wakeupAfter`. A child answers its Start with Started or StartFailed, and its `ChildEnded` follows all its messages.
+        """
 
     def on_settings(self, config: Any) -> None:
         """Apply a changed configuration as far as that is possible without a restart."""
@@ -132,16 +142,6 @@ class MajulaActor(Actor):
     async def on_stop(self) -> None:
         """Clean up. The actor ends when this returns."""
 
-    def on_child_started(self, address: Address) -> None:
-        """Handle a child whose `on_start` has returned."""
-
-    def on_child_exited(self, address: Address, reason: str) -> None:
-        """Handle the end of a child. The reason is a text such as `killed by SIGKILL`, `ValueError: bad topic` or `stopped`."""
-
-    def on_bystander_exited(self, address: Address, reason: str) -> None:
-        """Handle the end of a child that was not at fault: another child has ended the process that they shared."""
-        self.on_child_exited(address, reason)
-
     def statistics(self) -> Mapping[str, int | float | str]:
         """Return the actor's figures for `status` and metrics. Each ping calls this, so it must be cheap."""
         return {}
@@ -151,11 +151,6 @@ class MajulaActor(Actor):
         return ()
 
     # --- to use
-
-    @property
-    def address(self) -> Address:
-        """The address of this actor."""
-        return self._mailbox.address
 
     @property
     def run_dir(self) -> str:
@@ -177,12 +172,19 @@ class MajulaActor(Actor):
         for part in parts:
             self._mailbox.operations.add(part)
 
-    def send(self, target: Address, message: Message) -> bool:
+    def send(self, target: ActorAddress | Address, message: Message | ActorExitRequest) -> bool:
         """Queue a message, and return whether it was queued. This never blocks, and keeps the order for each target.
 
         A message that was not queued comes back to `on_undeliverable`, unless it is `droppable` and found the outbox full.
         A queued message can still be lost: if the target dies, so do the messages in the kernel's buffer.
+
+        Raises:
+            TypeError: The message has another type. It would need a pickle.
         """
+        if isinstance(target, ActorAddress):
+            target = target.actorAddressString
+        if not isinstance(message, Message):
+            message = _typed_form(message)
         mailbox = self._mailbox
         return mailbox.endpoint.send_message(target, mailbox.local_id, message)
 
@@ -208,8 +210,8 @@ class MajulaActor(Actor):
 
         Args:
             request: A function that makes the message from its number, which is never 0. It is called when the message is sent.
-            reply: The type of the reply, which repeats that number in its field `number`. From now on, `on_message` gets no
-                message of this type. A reply that no request waits for is dropped.
+            reply: The type of the reply, which repeats that number in its field `number`. From now on, `receiveMessage` gets
+                no message of this type. A reply that no request waits for is dropped.
             across_restarts: Whether to wait for a role that is down, and repeat the request to each successor, instead of
                 raising Unavailable. The request must be idempotent.
             address: The address of a role that the registry does not list, such as the runner.
@@ -316,56 +318,22 @@ class MajulaActor(Actor):
         """End this actor with this exception."""
         self._mailbox.crash(error)
 
-    def stop(self) -> None:
-        """Stop this actor, as the message Stop does."""
-        self._mailbox.stop()
-
     # --- children
 
-    def create_child(
-        self,
-        cls: type[MajulaActor],
-        *,
-        role: Role,
-        node_id: str,
-        incarnation: int,
-        config: msgspec.Struct | bytes,
-        isolation: str = "process",
-    ) -> Address:
-        """Create a child, in a new process or in a host, and start it.
-
-        `on_message` gets the child's Started or StartFailed. `on_child_started` and `on_child_exited` are called too.
-
-        Args:
-            config: An instance of the child's `config_type`, or its encoding in MessagePack.
-            isolation: With `process`, the child gets a process of its own. Children with the same `host:NAME` share a
-                process, which the first of them creates. In a node of one process, this has no effect.
-        Raises:
-            OSError: No process could be started.
-            ValueError: The isolation is invalid.
-        """
-        if not isinstance(config, bytes):
-            config = msgspec.msgpack.encode(config)
-        start = Start(role, node_id, incarnation, config)
-        return self._own_children().create(cls, start, isolation)
-
-    def kill_child(self, address: Address, number: int = _SIGKILL) -> None:
-        """Send a signal to the process of a child.
+    def kill_child(self, child: ActorAddress, number: int = _SIGKILL) -> None:
+        """Send a signal to the process of a child. Unlike `ActorExitRequest`, this also ends a child that hangs.
 
         A child in a shared process is ended by its host instead. If the host does not answer, it is killed.
         """
-        self._own_children().kill(address, number)
+        self._mailbox.children().kill(child.actorAddressString, number)
 
-    def child_pid(self, address: Address) -> int:
+    def child_pid(self, child: ActorAddress) -> int:
         """Return the pid of a child's process, or 0 for an address that is not a child."""
-        return self._own_children().pid(address)
+        return self._mailbox.children().pid(child.actorAddressString)
 
-    def _own_children(self) -> Children:
-        # Most actors never have children, so this object is created at its first use.
-        if self._child_actors is None:
-            self._child_actors = self._mailbox.owner.children_of(self._mailbox)
-        return self._child_actors
 
-    def receiveMessage(self, msg: object, sender: object) -> None:
-        """Refuse an untyped message. The process answers Thespian's own messages, and typed ones go to `on_message`."""
-        raise TypeError(f"{type(self).__name__} takes typed messages only, not {type(msg).__name__}")
+def _typed_form(message: object) -> Message:
+    """Return the typed message that stands for one of Thespian's."""
+    if isinstance(message, ActorExitRequest):
+        return Stop()
+    raise TypeError(f"a MajulaActor sends only a Message or an ActorExitRequest, not {type(message).__name__}")

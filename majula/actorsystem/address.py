@@ -1,4 +1,4 @@
-"""Names of actors within a run directory.
+"""Names of actors within a run directory. A name is the file name of a socket, and the content of Thespian's `ActorAddress`.
 
 No name is used twice in a run directory: the parent names a child by its own name and a counter, and each start of a system has a
 new epoch. So if a connection is refused, that actor has ended for good, and no list of dead actors is necessary.
@@ -16,33 +16,6 @@ from majula.actorsystem.frames import FrameError
 ADMIN: Final = "admin"
 
 _NAME: Final = re.compile(rb"[A-Za-z0-9][A-Za-z0-9.-]{0,63}")
-
-
-class SocketAddress:
-    """The content of Thespian's `ActorAddress`: the file name of the actor's socket in the run directory."""
-
-    __slots__ = ("name",)
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, SocketAddress) and other.name == self.name
-
-    def __hash__(self) -> int:
-        return hash(self.name)
-
-    def __str__(self) -> str:
-        return self.name
-
-    def __repr__(self) -> str:
-        return f"SocketAddress({self.name!r})"
-
-    def __getstate__(self) -> str:
-        return self.name
-
-    def __setstate__(self, state: str) -> None:
-        self.name = state
 
 
 def admin_name(port: int | None) -> str:

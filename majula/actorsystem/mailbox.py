@@ -18,6 +18,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
+from thespian.actors import ActorAddress, ActorSystemMessage
 
 from majula import roles
 from majula.actorsystem.auditing import AuditTrail
@@ -26,6 +27,7 @@ from majula.actorsystem.heap import HEAP
 from majula.actorsystem.inspector import Inspector, Tap, size_of
 from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.process import describe, set_title
+from majula.actorsystem.reference import ChildEnded, Reference, Requirements
 from majula.actorsystem.replies import Replies
 from majula.actorsystem.serving import OperationServer
 from majula.findings import Finding, of_role
@@ -64,6 +66,8 @@ _CLOCK_TICK_S: Final = 0.001
 # A longer gap between two pings counts as a sleep of the machine. A supervisor that stalls for so long looks the same.
 _SLEEP_GAP_S: Final = 2.5
 
+_Held = Message | ActorSystemMessage | bytes
+
 
 class State(IntEnum):
     """The stage of an actor's life. It only moves forward."""
@@ -76,9 +80,9 @@ class State(IntEnum):
 
 
 class Children(Protocol):
-    """The children of one actor. `MajulaActor` documents the first three methods."""
+    """The children of one actor. `Reference` and `MajulaActor` document the first three methods."""
 
-    def create(self, cls: type[MajulaActor], start: Start, isolation: str) -> Address: ...
+    def create(self, cls: type[MajulaActor], requirements: Requirements) -> Address: ...
 
     def kill(self, address: Address, number: int) -> None: ...
 
@@ -99,7 +103,7 @@ class Owner(Protocol):
 
 
 class ActorMailbox:
-    """Implements `local.Mailbox` for one `MajulaActor`.
+    """Implements `local.Mailbox` for one `MajulaActor`, and attaches itself to that actor.
 
     Args:
         local_id: The number of the actor within its process. The first actor has 0, and hosts the others.
@@ -117,6 +121,9 @@ class ActorMailbox:
             self.address = f"{endpoint.name}#{local_id}"
         self.parent: Address = ""
         self.log_level = _initial_log_level(endpoint)
+        self._children: Children | None = None
+        actor._mailbox = self
+        actor._myRef = Reference(self)
 
         self.state = State.NEW
         self.has_started = False
@@ -149,7 +156,7 @@ class ActorMailbox:
         }
 
         # These messages and batches wait for the return of `on_start`.
-        self._held: deque[tuple[Message | bytes, Address]] = deque()
+        self._held: deque[tuple[_Held, Address]] = deque()
         self._held_batches = 0
         self._has_logged_overflow = False
         self._early = EarlyBatches()
@@ -184,9 +191,19 @@ class ActorMailbox:
             if handler is not None:
                 handler(message, sender)
             elif self._is_open:
-                self.actor.on_message(message, sender)
+                self.actor.receiveMessage(message, ActorAddress(sender))
             else:
                 self._hold(message, sender)
+        except BaseException as error:
+            self.crash(error)
+
+    def deliver(self, message: Message | ActorSystemMessage, sender: Address) -> None:
+        """Pass a message straight to `receiveMessage`, or hold it until the actor runs. It is neither counted nor tapped."""
+        if not self._is_open:
+            self._hold(message, sender)
+            return
+        try:
+            self.actor.receiveMessage(message, ActorAddress(sender))
         except BaseException as error:
             self.crash(error)
 
@@ -230,7 +247,7 @@ class ActorMailbox:
         except BaseException as error:
             self.crash(error)
 
-    def _hold(self, item: Message | bytes, sender: Address) -> None:
+    def _hold(self, item: _Held, sender: Address) -> None:
         """Queue a message or a batch until `on_start` returns. If the queue is full, drop it."""
         if self.state == State.ENDED:
             return  # Nothing will deliver it.
@@ -247,7 +264,7 @@ class ActorMailbox:
         if is_batch:
             self._held_batches += 1
 
-    def _count_overflow(self, item: Message | bytes, sender: Address) -> None:
+    def _count_overflow(self, item: _Held, sender: Address) -> None:
         if isinstance(item, bytes):
             self.endpoint.batches_lost += 1
         # A busy sender would flood the log, so only the first drop is logged.
@@ -303,8 +320,27 @@ class ActorMailbox:
             item, sender = self._held.popleft()
             if isinstance(item, bytes):
                 self.receive_frames(item, sender)
-            else:
+            elif isinstance(item, Message):
                 self.receive(item, sender)
+            else:
+                self.deliver(item, sender)
+
+    # --- children
+
+    def children(self) -> Children:
+        """Return the object that creates and ends the actor's children. Most actors have none, so it is made at its first use."""
+        if self._children is None:
+            self._children = self.owner.children_of(self)
+        return self._children
+
+    def child_ended(self, child: Address, reason: str, *, is_bystander: bool = False) -> None:
+        """Tell the actor that one of its children has ended."""
+        self.deliver(ChildEnded(ActorAddress(child), reason, is_bystander=is_bystander), child)
+
+    def abandon_children(self, reason: str) -> None:
+        """End all children, because the actor has ended and its process goes on."""
+        if self._children is not None:
+            self._children.abandon(reason)
 
     # --- the registry of roles
 

@@ -16,8 +16,9 @@ from majula.actorsystem.address import split
 from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.actorsystem.process import STOPPED, Dropped, EndedBadly, describe
+from majula.actorsystem.reference import Requirements
 from majula.messages.base import Address, Role
-from majula.messages.supervision import HostedEnded, Start, Started
+from majula.messages.supervision import HostedEnded
 
 if TYPE_CHECKING:
     from majula.actorsystem.actor import MajulaActor
@@ -49,10 +50,11 @@ class SingleSystem:
         """
         if reason := self._quarantine_reason(role):
             raise EndedBadly(reason)
-        local_id, actor = next(self._endpoint.local_ids), cls()
-        self._endpoint.mailboxes[local_id] = actor._mailbox = ActorMailbox(actor, self._endpoint, local_id, self)
+        local_id = next(self._endpoint.local_ids)
+        mailbox = ActorMailbox(cls(), self._endpoint, local_id, self)
+        self._endpoint.mailboxes[local_id] = mailbox
         self._creators[local_id] = creator
-        return actor.address
+        return mailbox.address
 
     def whose(self, frames: Iterable[FrameType]) -> ActorMailbox | None:
         """The running actor for which these frames work, the innermost first; None: they do not tell. Any thread may ask.
@@ -81,8 +83,7 @@ class SingleSystem:
         reason = STOPPED if error is None else str(error) if isinstance(error, Dropped) else describe(error)
         if error is not None and mailbox.has_started and actor.ends_its_host and self._on_fatal_crash(actor.role, reason):
             return
-        if actor._child_actors is not None:
-            actor._child_actors.abandon(f"{actor.role} ended: {reason}")
+        mailbox.abandon_children(f"{actor.role} ended: {reason}")
         # By the queue, so that it comes after the last messages of the actor.
         self._endpoint.send_message(creator, mailbox.local_id, HostedEnded(mailbox.local_id, reason))
 
@@ -93,13 +94,11 @@ class _LocalChildren:
     def __init__(self, system: SingleSystem, mailbox: ActorMailbox) -> None:
         self._system, self._mailbox = system, mailbox
         self._addresses: set[Address] = set()
-        mailbox.immediate[Started] = self._started
         mailbox.immediate[HostedEnded] = self._ended
 
-    def create(self, cls: type[MajulaActor], start: Start, isolation: str) -> Address:
-        address = self._system.create(cls, self._mailbox.address, start.role)
+    def create(self, cls: type[MajulaActor], requirements: Requirements) -> Address:
+        address = self._system.create(cls, self._mailbox.address, requirements.role)
         self._addresses.add(address)
-        self._mailbox.endpoint.send_message(address, self._mailbox.local_id, start)
         return address
 
     def kill(self, address: Address, number: int) -> None:
@@ -119,12 +118,7 @@ class _LocalChildren:
             child.crash(Dropped(reason))
         return child is not None
 
-    def _started(self, started: Started, sender: Address) -> None:
-        if sender in self._addresses:
-            self._mailbox.actor.on_child_started(sender)
-            self._mailbox.actor.on_message(started, sender)
-
     def _ended(self, ended: HostedEnded, sender: Address) -> None:
         if sender in self._addresses:
             self._addresses.remove(sender)
-            self._mailbox.actor.on_child_exited(sender, ended.reason)
+            self._mailbox.child_ended(sender, ended.reason)

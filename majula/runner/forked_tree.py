@@ -51,10 +51,11 @@ class ForkedTree(Tree):
         except (ActorSystemException, OSError) as error:
             raise TreeEnded(f"the actor system did not start: {describe(error)}") from error
         try:
-            self._root = self._system.create_root(SupervisorActor)
+            root = self._system.createActor(SupervisorActor, {"role": start.role, "isolation": "process"})
         except (ActorSystemException, OSError) as error:
             self._system.kill()  # else its admin would run beside that of the next tree
             raise TreeEnded(f"the root supervisor did not start: {describe(error)}") from error
+        self._root = root.actorAddressString
         self._client = ActorClient(run_dir, self._take)
         super().__init__(start, callbacks, self._client)
         self._pings = PingSettings()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from thespian.actors import ActorAddress
+
 from majula.actorsystem.actor import MajulaActor
-from majula.messages.base import Address, Message
+from majula.messages.base import Message
 from tests.actors.hunger import starve
 
 
@@ -16,9 +18,9 @@ class Fail(Message, frozen=True, array_like=True, tag="tests.Fail"):
 class Fragile(MajulaActor):
     """Before the real actor, for the message `Fail` alone."""
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if not isinstance(message, Fail):
-            super().on_message(message, sender)
+            super().receiveMessage(message, sender)
         elif message.where == "handler":
             raise RuntimeError("told to fail in a handler")
         elif message.where == "memory":

@@ -5,6 +5,8 @@ from __future__ import annotations
 import secrets
 from typing import ClassVar
 
+from thespian.actors import ActorAddress
+
 from majula.actorsystem.actor import MajulaActor, NoConfig
 from majula.messages.base import Address, Message, Role, decode, encode
 from majula.tables import Acknowledged, Changed, Effect, TableExchange
@@ -90,15 +92,15 @@ class Probe(MajulaActor):
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._step(self._tables.role_changed(role, address, incarnation, self.loop.time()))
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         now = self.loop.time()
-        effects = self._tables.receive(message, sender, now)
+        effects = self._tables.receive(message, sender.actorAddressString, now)
         if effects is not None:
             self._step(effects)
             return
         match message:
             case Listen():
-                self._reports_to = sender
+                self._reports_to = sender.actorAddressString
                 early, self._early = self._early, []
                 for report in early:
                     self.send(sender, report)

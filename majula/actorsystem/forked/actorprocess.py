@@ -1,7 +1,7 @@
 """The process of one `MajulaActor`: its loop, its endpoint, and the few messages of Thespian that it answers.
 
-If the parent is Thespian's (the admin, for the root supervisor), the process reports its start and its end to it, and ends on
-ActorExitRequest.
+If the parent is Thespian's (the admin, for the root supervisor), the process reports its start to it. Every parent learns of the
+end, and of its reason, from the process itself.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ import socket
 from collections.abc import Callable
 from typing import Any, Final
 
-from thespian.actors import ActorAddress, ActorExitRequest, ChildActorExited
+from thespian.actors import ActorExitRequest
 from thespian.system.messages.multiproc import EndpointConnected
 from thespian.system.messages.status import Thespian_ActorStatus, Thespian_StatusReq
 
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.address import SocketAddress
 from majula.actorsystem.forked.children import ForkedChildren
 from majula.actorsystem.forked.endpoint import Endpoint
 from majula.actorsystem.forked.forking import watch_main
 from majula.actorsystem.forked.host import Host
+from majula.actorsystem.frames import PLAIN
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.actorsystem.process import error_of_callback, set_title
 from majula.actorsystem.thespian import pickling
@@ -64,9 +64,8 @@ class ActorProcess:
         self._endpoint.on_plain = self._plain
         self._error: BaseException | None = None
         self._reserve = untouched_memory(_RESERVE_BYTES)
-        self._thespian_parent = thespian_parent
         actor = cls()
-        self._mailbox = actor._mailbox = ActorMailbox(actor, self._endpoint, 0, self)
+        self._mailbox = ActorMailbox(actor, self._endpoint, 0, self)
         if isinstance(actor, Host):
             actor.attach(self._mailbox)
         self._endpoint.mailboxes[0] = self._mailbox
@@ -83,9 +82,6 @@ class ActorProcess:
         self._loop.add_signal_handler(signal.SIGTERM, self._mailbox.stop)
         try:
             self._loop.run_forever()
-            if self._thespian_parent is not None:
-                own = ActorAddress(SocketAddress(self._endpoint.name))
-                self._send_plain(self._thespian_parent[0], ChildActorExited(own), lambda sent: None)
             self._loop.run_until_complete(self._endpoint.flushed(_FLUSH_S))
         finally:
             self._endpoint.close()
@@ -108,21 +104,24 @@ class ActorProcess:
         else:
             _log.error("%s: %s", self._endpoint.name, context.get("message"), exc_info=context.get("exception"))
 
-    def _plain(self, payload: memoryview, sender: Address) -> None:
+    def _plain(self, payload: memoryview, local_id: int, sender: Address) -> None:
+        mailbox = self._endpoint.mailboxes.get(local_id)
+        if not isinstance(mailbox, ActorMailbox):
+            return  # The hosted actor has ended.
         try:
             message = pickling.loads(payload, plain_messages=False)
         except Exception as error:
             _log.warning("%s: message of %s dropped: %s", self._endpoint.name, sender, error)
             return
         if isinstance(message, ActorExitRequest):
-            self._mailbox.stop()
+            mailbox.stop()
         elif isinstance(message, Thespian_StatusReq):
-            own = ActorAddress(SocketAddress(self._endpoint.name))
-            self._send_plain(sender, Thespian_ActorStatus(own, type(self._mailbox.actor), None), lambda sent: None)
+            status = Thespian_ActorStatus(mailbox.actor.myAddress, type(mailbox.actor), None)
+            self._send_plain(sender, status, lambda sent: None)
         # Other messages (new capabilities, log levels of Thespian's log) do not concern a typed actor.
 
     def _send_plain(self, target: Address, message: object, settle: Callable[[bool], None]) -> None:
-        self._endpoint.send_plain(target, pickling.dumps(message, plain_messages=False), settle)
+        self._endpoint.send_tracked(target, PLAIN, pickling.dumps(message, plain_messages=False), settle)
 
 
 def run_actor(

@@ -13,6 +13,7 @@ from majula.actorsystem.address import NameSource
 from majula.actorsystem.forked.connection import listen
 from majula.actorsystem.forked.endpoint import Endpoint
 from majula.actorsystem.forked.forking import ChildProcess, fork_child
+from majula.actorsystem.reference import Requirements
 from majula.actorsystem.rundir import remove_sockets_of, socket_path
 from majula.hangs import Patience
 from majula.messages.base import Address
@@ -46,16 +47,13 @@ class ForkedChildren:
         mailbox.immediate[Started] = self._started
         mailbox.immediate[HostedEnded] = self._hosted_ended
 
-    def create(self, cls: type[MajulaActor], start: Start, isolation: str) -> Address:
-        kind, _, host_name = isolation.partition(":")
+    def create(self, cls: type[MajulaActor], requirements: Requirements) -> Address:
+        kind, _, host_name = requirements.isolation.partition(":")
         if kind == "process" and not host_name:
-            address = self._fork(cls)
-        elif kind == "host" and host_name:
-            address = self._create_hosted(cls, host_name, start.node_id)
-        else:
-            raise ValueError(f"isolation {isolation!r} is neither `process` nor `host:NAME`")
-        self._endpoint.send_message(address, self._mailbox.local_id, start)
-        return address
+            return self._fork(cls)
+        if kind == "host" and host_name:
+            return self._create_hosted(cls, host_name)
+        raise ValueError(f"isolation {requirements.isolation!r} is neither `process` nor `host:NAME`")
 
     def _fork(self, cls: type[MajulaActor]) -> Address:
         from majula.actorsystem.forked.actorprocess import run_actor  # noqa: PLC0415 - it imports this module
@@ -73,32 +71,25 @@ class ForkedChildren:
         self._endpoint.loop.add_reader(child.fileno(), self._process_ended, name)
         return name
 
-    def _create_hosted(self, cls: type[MajulaActor], host_name: str, node_id: str) -> Address:
+    def _create_hosted(self, cls: type[MajulaActor], host_name: str) -> Address:
         from majula.actorsystem.forked.host import Host  # noqa: PLC0415 - it imports this module
 
         host = self._hosts.get(host_name)
         if host is None:
-            host = self._fork(Host)
+            role = f"host:{host_name}"
+            host = self._actor.createActor(Host, {"role": role, "isolation": "process"}).actorAddressString
             self._hosts[host_name] = host
-            self._endpoint.send_message(
-                host, self._mailbox.local_id, Start(role=f"host:{host_name}", node_id=node_id, incarnation=1, config=b"\x80")
-            )
+            self._actor.send(host, Start(role, self._actor.node_id, incarnation=1, config=b"\x80"))
         self._hosted_count += 1
         address = f"{host}#{self._hosted_count}"
         self._hosted[address] = host
-        self._endpoint.send_message(
-            host,
-            self._mailbox.local_id,
-            HostActor(local_id=self._hosted_count, actor=f"{cls.__module__}.{cls.__qualname__}"),
-        )
+        self._actor.send(host, HostActor(local_id=self._hosted_count, actor=f"{cls.__module__}.{cls.__qualname__}"))
         return address
 
     def _started(self, started: Started, sender: Address) -> None:
-        if (sender in self._processes and sender not in self._hosts.values()) or sender in self._hosted:
-            self._actor.on_child_started(sender)
-        else:
-            return  # a host: the actor knows only its name
-        self._actor.on_message(started, sender)
+        # The actor has not asked for a host, and does not know its address.
+        if sender not in self._hosts.values():
+            self._mailbox.deliver(started, sender)
 
     def _hosted_ended(self, ended: HostedEnded, sender: Address) -> None:
         address = f"{sender}#{ended.local_id}"
@@ -106,7 +97,7 @@ class ForkedChildren:
             # Reported with the end of the process: until then the actor holds its sockets and files.
             self._culprits.setdefault(sender, (address, ended.reason))
         elif self._hosted.pop(address, None) is not None:
-            self._actor.on_child_exited(address, ended.reason)
+            self._mailbox.child_ended(address, ended.reason)
 
     def _process_ended(self, address: Address) -> None:
         child = self._processes[address]
@@ -116,23 +107,23 @@ class ForkedChildren:
         del self._processes[address]
         remove_sockets_of(self._endpoint.run_dir, address)
         host_name = next((name for name, host in self._hosts.items() if host == address), None)
-        try:
-            if host_name is None:
-                self._actor.on_child_exited(address, reason)
-                return
-            del self._hosts[host_name]
-            orphans = [hosted for hosted, host in self._hosted.items() if host == address]
-            for hosted in orphans:
-                del self._hosted[hosted]
-            culprit, own_reason = self._culprits.pop(address, ("", ""))
-            report = self._actor.on_bystander_exited if culprit else self._actor.on_child_exited
-            for hosted in orphans:
-                if hosted == culprit:
-                    self._actor.on_child_exited(hosted, own_reason)
-                else:
-                    report(hosted, f"its host {host_name} ended: {reason}")
-        except BaseException as error:
-            self._mailbox.crash(error)
+        if host_name is None:
+            self._mailbox.child_ended(address, reason)
+        else:
+            self._host_ended(host_name, reason)
+
+    def _host_ended(self, host_name: str, reason: str) -> None:
+        """Report the end of each child in this host."""
+        address = self._hosts.pop(host_name)
+        orphans = [hosted for hosted, host in self._hosted.items() if host == address]
+        for hosted in orphans:
+            del self._hosted[hosted]
+        culprit, own_reason = self._culprits.pop(address, ("", ""))
+        for hosted in orphans:
+            if hosted == culprit:
+                self._mailbox.child_ended(hosted, own_reason)
+            else:
+                self._mailbox.child_ended(hosted, f"its host {host_name} ended: {reason}", is_bystander=bool(culprit))
 
     def kill(self, address: Address, number: int) -> None:
         child = self._processes.get(address)
@@ -142,7 +133,7 @@ class ForkedChildren:
         host = self._hosted.get(address)
         if host is not None:
             local_id = int(address.partition("#")[2])
-            self._endpoint.send_message(host, self._mailbox.local_id, EndHosted(local_id=local_id))
+            self._actor.send(host, EndHosted(local_id=local_id))
             patience = Patience(_HOST_ANSWERS_S, _HOST_CHECK_S)
             self._endpoint.loop.call_later(_HOST_CHECK_S, self._kill_silent_host, address, number, patience)
 

@@ -61,7 +61,8 @@ class Endpoint(LocalEndpoint):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, run_dir: str, name: str, listener: socket.socket) -> None:
         super().__init__(loop, run_dir, name)
-        self.on_plain: Callable[[memoryview, str], None] | None = None
+        self.on_plain: Callable[[memoryview, int, Address], None] | None = None
+        """Called with each pickled message, the local id of its target, and its sender."""
         self.rejected = 0
         self._listener = listener
         self._scratch = memoryview(untouched_memory(wire.SCRATCH_BYTES))
@@ -135,15 +136,15 @@ class Endpoint(LocalEndpoint):
         self._refuse(connection, source, target)
         return False
 
-    def send_plain(self, target: Address, payload: bytes, settle: Callable[[bool], None]) -> None:
-        """Queue a pickled message. `settle` is called with the result later, never from within this call."""
+    def send_tracked(self, target: Address, kind: int, payload: bytes, settle: Callable[[bool], None]) -> None:
+        """Queue a PLAIN or a MESSAGE for Thespian. `settle` is called with the result later, never from within this call."""
         route = self._find_route(target)
         if route is None:
             self.loop.call_soon(settle, False)
             return
         connection, local = route
-        assert connection is not None, "UnixTransport delivers plain messages to its own process itself"
-        frame = TrackedFrame(wire.encode(PLAIN, local, 0, payload))
+        assert connection is not None, "UnixTransport delivers messages to its own process itself"
+        frame = TrackedFrame(wire.encode(kind, local, 0, payload))
         frame.settle = settle
         connection.outbox.watch = True
         if not connection.outbox.try_put_control(frame):
@@ -362,7 +363,7 @@ class Endpoint(LocalEndpoint):
                     reader.limit_bytes = wire.FRAME_BYTES_LIMIT
                     self._peers.setdefault(peer, connection)
                 elif kind == PLAIN and peer and self.on_plain is not None:
-                    self.on_plain(payload, f"{peer}#{source}" if source else peer)
+                    self.on_plain(payload, target, f"{peer}#{source}" if source else peer)
                 elif kind == RETURNED and peer:
                     self._give_back(target, decode(payload), f"{peer}#{source}" if source else peer)
                 else:
@@ -409,13 +410,13 @@ class Endpoint(LocalEndpoint):
             del self._routes[target]
         for frame in connection.outbox.unsent():
             kind, target_id, source, payload = wire.parse(frame)
-            if kind == MESSAGE:
+            if isinstance(frame, TrackedFrame):
+                self.loop.call_soon(frame.settle, False)
+            elif kind == MESSAGE:
                 address = f"{peer}#{target_id}" if target_id else peer
                 self.loop.call_soon(self._give_back, source, decode(payload), address)
             elif kind == FRAMES:
                 self.batches_lost += 1
-            elif kind == PLAIN and isinstance(frame, TrackedFrame):
-                self.loop.call_soon(frame.settle, False)
         self._tell_writable(connection.refused)
         if self._idle_waiters:
             self.loop.call_soon(self._flush)

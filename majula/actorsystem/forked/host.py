@@ -31,10 +31,10 @@ class Host(MajulaActor):
     def _create(self, order: HostActor, sender: Address) -> None:
         mailboxes = self._mailbox.endpoint.mailboxes
         if order.local_id in mailboxes:
-            raise ValueError(f"{self.address}: local id {order.local_id} is in use")
+            raise ValueError(f"{self._mailbox.address}: local id {order.local_id} is in use")
         try:
             actor = load_actor(order.actor)()
-            mailboxes[order.local_id] = actor._mailbox = ActorMailbox(actor, self._mailbox.endpoint, order.local_id, self)
+            mailboxes[order.local_id] = ActorMailbox(actor, self._mailbox.endpoint, order.local_id, self)
         except Exception as error:
             _log.exception("%s: cannot create %s", self.role, order.actor)
             self.send(sender, HostedEnded(local_id=order.local_id, reason=describe(error)))
@@ -53,8 +53,7 @@ class Host(MajulaActor):
         if error is not None and not isinstance(error, Dropped):
             _log.error("%s (%s) ends", mailbox.actor.role, mailbox.address, exc_info=error)
         reason = STOPPED if error is None else "killed" if isinstance(error, Dropped) else describe(error)
-        if mailbox.actor._child_actors is not None:
-            mailbox.actor._child_actors.abandon(reason)
+        mailbox.abandon_children(reason)
         ends_host = error is not None and mailbox.has_started and mailbox.actor.ends_its_host
         self.send(self._mailbox.parent, HostedEnded(local_id=mailbox.local_id, reason=reason, ends_host=ends_host))
         if ends_host:

@@ -19,7 +19,14 @@ from pathlib import Path
 from typing import Any, Final
 
 import thespian.system
-from thespian.actors import ActorAddress, ActorSystem, ActorSystemFailure, InvalidActorAddress, ThespianGeneration
+from thespian.actors import (
+    ActorAddress,
+    ActorSystem,
+    ActorSystemFailure,
+    InvalidActorAddress,
+    NoCompatibleSystemForActor,
+    ThespianGeneration,
+)
 from thespian.system.messages.admin import PendingActor, PendingActorResponse
 from thespian.system.messages.multiproc import EndpointConnected
 from thespian.system.systemBase import systemBase
@@ -29,13 +36,12 @@ from thespian.system.utilis import thesplog_control
 from majula.actorsystem.activity import activity_of
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.forked.forking import ChildProcess, children_of, fork_child
+from majula.actorsystem.reference import BASE_NAME
 from majula.actorsystem.rundir import prepare, remove_actor_sockets, socket_path
 from majula.actorsystem.thespian.managers import run_admin
 from majula.actorsystem.thespian.transport import EPOCH, RUN_DIRECTORY, UnixTransport
 from majula.hangs import Activity, Patience
-from majula.messages.base import Address
 
-BASE_NAME: Final = "majulaBase"
 _STARTS_WITHIN: Final = timedelta(seconds=3)
 """Time limit for the start of the admin, and again for the root actor. Both take some 30 ms. Meanwhile the caller is blocked."""
 _START_CHECK_S: Final = 0.5
@@ -75,7 +81,7 @@ class ActorSystemBase(systemBase):  # type: ignore[misc]  # Thespian has no type
         self, adminAddr: ActorAddress, addrOfStarter: ActorAddress, capabilities: dict[str, Any], logDefs: object
     ) -> None:
         with suppress(FileNotFoundError):  # a killed admin has left it
-            os.unlink(socket_path(self.transport.run_dir, adminAddr.addressDetails.name))
+            os.unlink(socket_path(self.transport.run_dir, adminAddr.actorAddressString))
         prepared = self.transport.prepEndpoint(adminAddr, capabilities)
         main = partial(run_admin, prepared, addrOfStarter, capabilities, logDefs, os.getpid())
         # The kernel sends its signal at the end of the *thread* that forked. An admin of a short-lived thread must not get it; it
@@ -89,6 +95,36 @@ class ActorSystemBase(systemBase):  # type: ignore[misc]  # Thespian has no type
             reason = self.admin_process.reap()
             self.transport.close()
             raise InvalidActorAddress(adminAddr, f"not a valid ActorSystem admin: it did not come up ({reason})")
+
+    def newPrimaryActor(
+        self, actorClass: Any, targetActorRequirements: object, globalName: str | None, sourceHash: str | None = None
+    ) -> Any:
+        """Create a child of the admin, for `ActorSystem.createActor`.
+
+        Thespian waits 50 s for a dead or stopped admin. That stays so for plain actors, which another system may have to create.
+
+        Raises:
+            ActorSystemFailure: the `MajulaActor` or the admin ended, or did not start in time. Kill the system then.
+            NoCompatibleSystemForActor: the requirements are invalid, or ask for a host.
+        """
+        is_typed = isinstance(actorClass, type) and issubclass(actorClass, MajulaActor)
+        if not is_typed or self.admin_process is None:
+            return super().newPrimaryActor(actorClass, targetActorRequirements, globalName, sourceHash)
+        name = actorClass.__name__
+        wanted = PendingActor(f"{actorClass.__module__}.{name}", None, 1, targetActorRequirements, globalName, sourceHash)
+        with closing(self.transport.external_transport_clone()) as transport:
+            transport.scheduleTransmit(None, TransmitIntent(self.adminAddr, wanted))
+            answer = _first_message(transport, self.admin_process)
+
+        if not isinstance(answer, PendingActorResponse):
+            if not self.admin_process.is_alive():
+                raise ActorSystemFailure(f"{name} did not come up before its admin died")
+            raise ActorSystemFailure(f"{name} did not come up within {_STARTS_WITHIN.total_seconds():g} s")
+        if answer.errorCode == PendingActorResponse.ERROR_No_Compatible_ActorSystem:
+            raise NoCompatibleSystemForActor(actorClass, f"the admin cannot meet the requirements {targetActorRequirements}")
+        if answer.errorCode or not answer.actualAddress:
+            raise ActorSystemFailure(f"{name}: {answer.errorStr or answer.errorCode}")
+        return answer.actualAddress
 
     def shutdown(self) -> None:
         super().shutdown()
@@ -134,10 +170,10 @@ def _next_epoch(run_dir: str) -> int:
     return epoch
 
 
-class System:
-    """The actor system of one node: Thespian's admin, and the actors of `create_root`. `ActorClient` sends them messages.
+class System(ActorSystem):
+    """Thespian's `ActorSystem` on our base, for one node or one test.
 
-    All methods block, so no asyncio loop may be running.
+    All methods block, so no asyncio loop may be running. From within a loop, `ActorClient` sends messages to the actors.
 
     Args:
         run_dir: a folder for `rundir.prepare`. Old sockets in it are removed, so the caller must hold the node's lock.
@@ -151,35 +187,17 @@ class System:
         # Thespian would write its internal log to a file with a fixed name in a directory of all users.
         thesplog_control(logging.WARNING, False, 0)
         remove_actor_sockets(self.run_dir)
-        self._system = ActorSystem(BASE_NAME, {RUN_DIRECTORY: str(self.run_dir)}, transientUnique=True)
-        process = self._system._systemBase.admin_process
+        super().__init__(BASE_NAME, {RUN_DIRECTORY: str(self.run_dir)}, transientUnique=True)
+        self._transport: UnixTransport = self._systemBase.transport
+        process = self._systemBase.admin_process
         assert isinstance(process, ChildProcess)
         self._reaped = False
         self.admin: ChildProcess = process
         """Thespian's admin. When it ends, its `fileno()` becomes readable, and the whole tree ends with it."""
 
-    def create_root(self, cls: type[MajulaActor]) -> Address:
-        """Create an actor as a child of the admin. It waits for the message Start.
-
-        Raises:
-            ActorSystemFailure: the actor or the admin ended, or did not start in time. Call `kill` then.
-        """
-        # Not by `createActor`, which waits 50 s for a dead or stopped admin.
-        base = self._system._systemBase
-        with closing(base.transport.external_transport_clone()) as transport:
-            wanted = PendingActor(f"{cls.__module__}.{cls.__name__}", None, 1, None, globalName=None)
-            transport.scheduleTransmit(None, TransmitIntent(base.adminAddr, wanted))
-            answer = _first_message(transport, self.admin)
-        if not isinstance(answer, PendingActorResponse):
-            within = f"within {_STARTS_WITHIN.total_seconds():g} s" if self.admin.is_alive() else "before its admin died"
-            raise ActorSystemFailure(f"{cls.__name__} did not come up {within}")
-        if answer.errorCode or not answer.actualAddress:
-            raise ActorSystemFailure(f"{cls.__name__}: {answer.errorStr or answer.errorCode}")
-        return str(answer.actualAddress.addressDetails.name)
-
     def shutdown(self) -> None:
         """Stop all actors in order, then the admin."""
-        self._system.shutdown()
+        super().shutdown()
         self._reaped = True
 
     def kill(self) -> str:
@@ -190,7 +208,7 @@ class System:
                 os.killpg(self.admin.pid, signal.SIGKILL)
             self._reaped = True
         reason = self.admin.reap()
-        self._system._systemBase.transport.close()
+        self._transport.close()
         return reason
 
 

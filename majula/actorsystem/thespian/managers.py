@@ -12,7 +12,7 @@ import signal
 from functools import partial
 from typing import Any
 
-from thespian.actors import ActorAddress, ActorSystemFailure, ChildActorExited, NoCompatibleSystemForActor
+from thespian.actors import ActorAddress, ActorSystemFailure, NoCompatibleSystemForActor
 from thespian.system.actorManager import ActorManager
 from thespian.system.logdirector import ThespianLogForwarder
 from thespian.system.messages.admin import PendingActorResponse
@@ -28,6 +28,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.forked.actorprocess import run_actor
 from majula.actorsystem.forked.forking import fork_child, found_tree, watch_main
 from majula.actorsystem.process import set_title
+from majula.actorsystem.reference import ChildEnded
 from majula.actorsystem.thespian.transport import ThespianEndpoint, UnixTransport
 from majula.messages.base import Address
 
@@ -66,7 +67,7 @@ class Replicator(MultiProcReplicator):  # type: ignore[misc]  # Thespian has no 
         prepared = self.transport.prepEndpoint(childAddr, self.capabilities)
         cls = actualActorClass(childClass, loader)
         if isinstance(cls, type) and issubclass(cls, MajulaActor):
-            parent = (notifyAddr.addressDetails.name, prepared.addrInst)
+            parent = (notifyAddr.actorAddressString, prepared.addrInst)
             main = partial(_run_typed_actor, cls, prepared, parent)
         else:
             main = partial(
@@ -87,7 +88,7 @@ class Replicator(MultiProcReplicator):  # type: ignore[misc]  # Thespian has no 
         self.transport.loop.remove_reader(process.fileno())
         address = getattr(child, "childRealAddr", None)
         if address is not None:
-            self.transport.endpoint.drain_incoming(address.addressDetails.name)
+            self.transport.endpoint.drain_incoming(address.actorAddressString)
         reason = process.reap()
         if child in self._child_procs:
             self._child_procs.remove(child)
@@ -96,7 +97,7 @@ class Replicator(MultiProcReplicator):  # type: ignore[misc]  # Thespian has no 
         if address is None:
             self._never_came_up(child.childNum, reason)
             address = child.childAddr
-        self.transport.deliver(ReceiveEnvelope(self.transport.myAddress, ChildActorExited(address)))
+        self.transport.deliver(ReceiveEnvelope(self.transport.myAddress, ChildEnded(address, reason)))
 
     def _never_came_up(self, instance: int, reason: str) -> None:
         """A child ended before it reported its start: fail all messages that wait for it."""
@@ -104,7 +105,7 @@ class Replicator(MultiProcReplicator):  # type: ignore[misc]  # Thespian has no 
             intent.tx_done(False)
 
     def _childExited(self, childAddr: ActorAddress) -> None:
-        """The child has reported its own end. The end of its process follows, and must not be reported again."""
+        """A plain child has reported its own end. The end of its process follows, and must not be reported again."""
         for child in getattr(self, "_child_procs", []):
             if getattr(child, "childRealAddr", child.childAddr) == childAddr:
                 child.has_reported_end = True
@@ -124,6 +125,10 @@ class Admin(Replicator, ThespianAdmin):  # type: ignore[misc]  # Thespian has no
             None, TransmitIntent(self.addrOfStarter, EndpointConnected(0)).addCallback(onFailure=actorStartupFailed)
         )
         self._activate()
+
+    def h_ChildEnded(self, envelope: ReceiveEnvelope) -> object:
+        """The admin finds a handler by the name of the message's class, and does not try its bases."""
+        return self.h_ChildActorExited(envelope)
 
     def h_LogRecord(self, envelope: ReceiveEnvelope) -> bool:
         logging.getLogger().handle(envelope.message)
@@ -183,7 +188,7 @@ def run_admin(
     found_tree(main_pid)
     transport = UnixTransport(prepared)
     watch_main(transport.loop)
-    admin = Admin(transport, ActorAddress(transport.myAddress.addressDetails), capabilities, log_definitions, None)
+    admin = Admin(transport, ActorAddress(prepared.name), capabilities, log_definitions, None)
     admin.addrOfStarter = starter
     set_title(f"majula admin {prepared.run_dir}")
     admin.report_start()

@@ -20,7 +20,6 @@ _ALLOWED: Final = frozenset(
         "builtins": "set frozenset complex bytearray range",
         "datetime": "timedelta datetime",
         "logging": "LogRecord",
-        "majula.actorsystem.address": "SocketAddress",
         "thespian.actors": "ActorAddress ActorExitRequest ActorSystemConventionUpdate ChildActorExited DeadEnvelope LoadedSource"
         " PoisonMessage UnloadedSource ValidateSource ValidatedSource WakeupMessage WatchMessage",
         "thespian.system.logdirector": "LoggerExitRequest LoggerFileDup LogAggregator",

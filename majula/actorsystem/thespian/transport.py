@@ -2,6 +2,7 @@
 
 `run` runs the asyncio loop of the process. Messages are queued in the endpoint, without throttle, locks or retries, because a
 name that refuses a connection has ended for good. Other threads may send and set wakeups while one runs the loop.
+A typed `Message` travels as between two of our actors, so `ActorSystem.ask` and `tell` reach those without a pickle.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, Final
 
-from thespian.actors import ActorAddress, ActorExitRequest, WakeupMessage, WatchMessage
+from thespian.actors import ActorAddress, ActorExitRequest, DeadEnvelope, WakeupMessage, WatchMessage
 from thespian.system.addressManager import ActorLocalAddress, CannotPickleAddress
 from thespian.system.messages.convention import CONV_ADDR_IPV4_CAPABILITY
 from thespian.system.timing import ExpirationTimer
@@ -31,11 +32,13 @@ from thespian.system.transport import (
     TransmitOnly,
 )
 
-from majula.actorsystem.address import NameSource, SocketAddress, admin_name, outside_name, split
+from majula.actorsystem.address import NameSource, admin_name, outside_name, split
 from majula.actorsystem.forked.connection import listen
 from majula.actorsystem.forked.endpoint import Endpoint
+from majula.actorsystem.frames import MESSAGE, PLAIN
 from majula.actorsystem.rundir import socket_path
 from majula.actorsystem.thespian import pickling
+from majula.messages.base import Address, Message, decode, encode
 from majula.system.process import new_loop
 
 _log = logging.getLogger(__name__)
@@ -83,6 +86,25 @@ class _Clone:
         self.of = of
 
 
+class _TypedMailbox:
+    """Implements `local.Mailbox` for a transport. Thespian has no word for anything but a message."""
+
+    def __init__(self, transport: UnixTransport) -> None:
+        self._transport = transport
+
+    def receive(self, message: Message, sender: Address) -> None:
+        self._transport.deliver(ReceiveEnvelope(ActorAddress(sender), message))
+
+    def receive_frames(self, frames: bytes, sender: Address) -> None:
+        self._transport.endpoint.batches_lost += 1
+
+    def returned(self, message: Message, target: Address) -> None:
+        """Do nothing: the send has been settled, and `ask` returns None at its timeout."""
+
+    def writable(self, target: Address) -> None:
+        """Do nothing: a send that finds the outbox full fails."""
+
+
 class UnixTransport:
     """One for each process with actors, or for each thread of an external process.
 
@@ -111,11 +133,12 @@ class UnixTransport:
                 self.plain_messages = bool(capabilities.get(PLAIN_MESSAGES))
             name, epoch = outside_name(), 1
             listener = listen(self.run_dir, name)
-        self.myAddress = ActorAddress(SocketAddress(name))
+        self.myAddress = ActorAddress(name)
         self.names = NameSource(name, epoch)
         self.loop = new_loop()
         self.endpoint = Endpoint(self.loop, self.run_dir, name, listener)
         self.endpoint.on_plain = self._plain
+        self.endpoint.mailboxes[0] = _TypedMailbox(self)
         self._name = name
         self._inbox: deque[ReceiveEnvelope] = deque()
         self._handler: Callable[[ReceiveEnvelope], object] | None = None
@@ -135,13 +158,13 @@ class UnixTransport:
 
     @staticmethod
     def getAdminAddr(capabilities: dict[str, Any]) -> ActorAddress:
-        return ActorAddress(SocketAddress(admin_name(capabilities.get(ADMIN_PORT))))
+        return ActorAddress(admin_name(capabilities.get(ADMIN_PORT)))
 
     @staticmethod
     def getAddressFromString(spec: object) -> ActorAddress:
         """The admin for the address of a convention. Only the port is used; it distinguishes admins in one run directory."""
         port = spec[1] if isinstance(spec, tuple) else str(spec).rpartition(":")[2]
-        return ActorAddress(SocketAddress(admin_name(int(str(port)))))
+        return ActorAddress(admin_name(int(str(port))))
 
     @staticmethod
     def getConventionAddress(capabilities: dict[str, Any]) -> object:
@@ -156,7 +179,7 @@ class UnixTransport:
         """Whether the admin is listening."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
             try:
-                probe.connect(socket_path(self.run_dir, address.addressDetails.name))
+                probe.connect(socket_path(self.run_dir, address.actorAddressString))
             except OSError:
                 return False
         return True
@@ -166,7 +189,7 @@ class UnixTransport:
         if isinstance(details, ActorLocalAddress):
             instance, name = details.addressInstanceNum, self.names.next()
         else:
-            instance, name = -2, details.name
+            instance, name = -2, assigned.actorAddressString
         return ThespianEndpoint(instance, name, listen(self.run_dir, name), self, capabilities)
 
     def connectEndpoint(self, prepared: ThespianEndpoint) -> None:
@@ -204,22 +227,36 @@ class UnixTransport:
                 raise CannotPickleAddress(intent.targetAddr)
             intent.changeTargetAddr(target)
             intent.changeMessage(message)
-        payload = pickling.dumps(intent.message, plain_messages=self.plain_messages)
+        # The admin would refuse the pickle of a dead letter with a typed message, and log a warning.
+        is_typed_letter = isinstance(intent.message, DeadEnvelope) and isinstance(intent.message.deadMessage, Message)
+        if is_typed_letter and not self.plain_messages:
+            intent.tx_done(SendStatus.Sent)
+            return
+        kind, payload = self._encode(intent.message)
         with self._lock:
             self._unsettled += 1
         if self._is_foreign_thread():
-            self.loop.call_soon_threadsafe(self._submit, target.addressDetails.name, intent, payload)
+            self.loop.call_soon_threadsafe(self._submit, target.actorAddressString, intent, kind, payload)
         else:
-            self._submit(target.addressDetails.name, intent, payload)
+            self._submit(target.actorAddressString, intent, kind, payload)
+
+    def _encode(self, message: object) -> tuple[int, bytes]:
+        """The kind of the frame for this message, and its payload."""
+        if isinstance(message, Message):
+            return MESSAGE, encode(message)
+        return PLAIN, pickling.dumps(message, plain_messages=self.plain_messages)
 
     def _is_foreign_thread(self) -> bool:
         return threading.get_ident() != self._thread
 
-    def _submit(self, target: str, intent: TransmitIntent, payload: bytes) -> None:
+    def _submit(self, target: str, intent: TransmitIntent, kind: int, payload: bytes) -> None:
         if split(target)[0] != self._name:
-            self.endpoint.send_plain(target, payload, partial(self._settle, intent))
+            self.endpoint.send_tracked(target, kind, payload, partial(self._settle, intent))
             return
-        message = pickling.loads(payload, plain_messages=self.plain_messages)
+        if kind == MESSAGE:
+            message = decode(payload)
+        else:
+            message = pickling.loads(payload, plain_messages=self.plain_messages)
         self.loop.call_soon(self.deliver, ReceiveEnvelope(self.myAddress, message))
         self.loop.call_soon(self._settle, intent, True)
 
@@ -235,13 +272,13 @@ class UnixTransport:
 
     # --- receiving
 
-    def _plain(self, payload: memoryview, sender: str) -> None:
+    def _plain(self, payload: memoryview, local_id: int, sender: Address) -> None:
         try:
             message = pickling.loads(payload, plain_messages=self.plain_messages)
         except Exception as error:
             _log.warning("%s: message of %s dropped: %s", self._name, sender, error)
             return
-        self.deliver(ReceiveEnvelope(ActorAddress(SocketAddress(sender)), message))
+        self.deliver(ReceiveEnvelope(ActorAddress(sender), message))
 
     def deliver(self, envelope: ReceiveEnvelope) -> None:
         """Queue a message for this process, and handle it if `run` is active."""

@@ -93,7 +93,7 @@ def system() -> Iterator[System]:
 
 @pytest.fixture(scope="module")
 def root(system: System) -> Address:
-    return system.create_root(Nursery)
+    return system.createActor(Nursery).actorAddressString
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -11,9 +11,12 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
+from thespian.actors import ActorAddress, ChildActorExited
 
 from majula.actorsystem.actor import MajulaActor
+from majula.actorsystem.reference import ChildEnded
 from majula.messages.base import Address, Message, Role
+from majula.messages.supervision import Start
 
 
 class Do(Message, frozen=True, array_like=True, tag="test.Do"):
@@ -92,7 +95,7 @@ class Player(MajulaActor):
         self.undelivered: list[str] = []
         self.roles_seen: list[str] = []
         self.state = 0
-        self.asked: Address = ""
+        self.asked: ActorAddress | Address = ""
         self.sent = 0
         self.refused = 0
         self.writable = 0
@@ -104,7 +107,7 @@ class Player(MajulaActor):
         if self.role == "slow":
             await asyncio.sleep(0.2)
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, Do):
             getattr(self, f"do_{message.what}")(message, sender)
         elif isinstance(message, Parcel):
@@ -151,30 +154,30 @@ class Player(MajulaActor):
 
     # --- what it may be told
 
-    def do_greet(self, order: Do, sender: Address) -> None:
+    def do_greet(self, order: Do, sender: ActorAddress) -> None:
         self.state += 1
         self.send(sender, Say(f"{self.greeting} from {self.role}", self.state))
 
-    def do_pass_on(self, order: Do, sender: Address) -> None:
+    def do_pass_on(self, order: Do, sender: ActorAddress) -> None:
         self.send(order.partner, Say("passed on"))
 
-    def do_raise(self, order: Do, sender: Address) -> None:
+    def do_raise(self, order: Do, sender: ActorAddress) -> None:
         raise ValueError("bad topic")
 
-    def do_exit(self, order: Do, sender: Address) -> None:
+    def do_exit(self, order: Do, sender: ActorAddress) -> None:
         raise SystemExit(3)
 
-    def do_raise_in_task(self, order: Do, sender: Address) -> None:
+    def do_raise_in_task(self, order: Do, sender: ActorAddress) -> None:
         async def fail() -> None:
             await asyncio.sleep(0)
             raise KeyError("in a task")
 
         self.spawn(fail(), name="failing")
 
-    def do_raise_in_callback(self, order: Do, sender: Address) -> None:
+    def do_raise_in_callback(self, order: Do, sender: ActorAddress) -> None:
         self.loop.call_soon([].pop)
 
-    def do_spin(self, order: Do, sender: Address) -> None:
+    def do_spin(self, order: Do, sender: ActorAddress) -> None:
         self.send(sender, Say("spinning next"))
         self.loop.call_soon(self._spin)
 
@@ -182,25 +185,25 @@ class Player(MajulaActor):
         while True:
             pass
 
-    def do_remember(self, order: Do, sender: Address) -> None:
+    def do_remember(self, order: Do, sender: ActorAddress) -> None:
         self.asked = sender
 
-    def do_arm(self, order: Do, sender: Address) -> None:
+    def do_arm(self, order: Do, sender: ActorAddress) -> None:
         self.asked = sender
         now = self.loop.time()
         self.arm(now + 10)
         self.arm(now + 0.01)
         self.arm(now + 0.02)
 
-    def do_expect(self, order: Do, sender: Address) -> None:
+    def do_expect(self, order: Do, sender: ActorAddress) -> None:
         self.asked, self.expected, self.heard = order.partner, order.count, 0
         self.send(sender, Say("expecting"))
 
-    def do_flood(self, order: Do, sender: Address) -> None:
+    def do_flood(self, order: Do, sender: ActorAddress) -> None:
         for number in range(order.count):
             self.send(order.partner, Parcel(number))
 
-    def do_large(self, order: Do, sender: Address) -> None:
+    def do_large(self, order: Do, sender: ActorAddress) -> None:
         self.batches_left += order.count
         self._send_batches(order.partner)
 
@@ -208,7 +211,7 @@ class Player(MajulaActor):
         while self.batches_left and self.send_frames(target, [b"x" * 1024] * 5 * 1024):
             self.batches_left -= 1
 
-    def do_fill(self, order: Do, sender: Address) -> None:
+    def do_fill(self, order: Do, sender: ActorAddress) -> None:
         """Send 1 MB pieces until refused: droppable messages, frames, then one that is not droppable."""
         piece = bytes(1_000_000)
         while self.send(order.partner, Droppable(piece)) and self.sent < 1000:
@@ -218,16 +221,16 @@ class Player(MajulaActor):
         self.refused += not self.send(order.partner, Parcel(0, piece))
         self.loop.call_soon(self.loop.call_soon, lambda: self.send(sender, Say("filled", self.outbox_bytes(order.partner))))
 
-    def do_undelivered(self, order: Do, sender: Address) -> None:
+    def do_undelivered(self, order: Do, sender: ActorAddress) -> None:
         self.send(sender, Say("; ".join(self.undelivered), len(self.undelivered)))
 
-    def do_writable(self, order: Do, sender: Address) -> None:
+    def do_writable(self, order: Do, sender: ActorAddress) -> None:
         self.send(sender, Say("writable", self.writable))
 
-    def do_roles(self, order: Do, sender: Address) -> None:
+    def do_roles(self, order: Do, sender: ActorAddress) -> None:
         self.send(sender, Say(" ".join(self.roles_seen)))
 
-    def do_descriptors(self, order: Do, sender: Address) -> None:
+    def do_descriptors(self, order: Do, sender: ActorAddress) -> None:
         """How many sockets this process holds."""
         kinds = []
         for entry in os.scandir("/proc/self/fd"):
@@ -237,10 +240,10 @@ class Player(MajulaActor):
                 continue
         self.send(sender, Say("sockets", sum(kind.startswith("socket:") for kind in kinds)))
 
-    def do_serve(self, order: Do, sender: Address) -> None:
+    def do_serve(self, order: Do, sender: ActorAddress) -> None:
         self.spawn(self._serve(sender), name="serve")
 
-    async def _serve(self, sender: Address) -> None:
+    async def _serve(self, sender: ActorAddress) -> None:
         async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             line = await reader.readline()
             if line == b"crash\n":
@@ -251,18 +254,19 @@ class Player(MajulaActor):
         self.server = await asyncio.start_server(answer, "127.0.0.1", 0)
         self.send(sender, Say("serving", self.server.sockets[0].getsockname()[1]))
 
-    def do_log(self, order: Do, sender: Address) -> None:
+    def do_log(self, order: Do, sender: ActorAddress) -> None:
         logging.getLogger(f"made.in.{self.role}").warning("said by %s", self.role)
         self.send(sender, Say("logged"))
 
-    def do_make(self, order: Do, sender: Address) -> None:
-        child = self.create_child(Player, role="grandchild", node_id=self.node_id, incarnation=1, config=PlayerConfig())
-        self.send(sender, Say(child, self.child_pid(child)))
+    def do_make(self, order: Do, sender: ActorAddress) -> None:
+        child = self.createActor(Player, {"role": "grandchild", "isolation": "process"})
+        self.send(child, Start("grandchild", self.node_id, 1, msgspec.msgpack.encode(PlayerConfig())))
+        self.send(sender, Say(child.actorAddressString, self.child_pid(child)))
 
-    def do_subprocess(self, order: Do, sender: Address) -> None:
+    def do_subprocess(self, order: Do, sender: ActorAddress) -> None:
         self.spawn(self._subprocess(sender), name="subprocess")
 
-    async def _subprocess(self, sender: Address) -> None:
+    async def _subprocess(self, sender: ActorAddress) -> None:
         process = await asyncio.create_subprocess_exec("true")
         self.send(sender, Say("exit", await process.wait()))
 
@@ -273,26 +277,19 @@ class Nursery(MajulaActor):
     async def on_start(self, config: Any) -> None:
         self.kept = socket.create_server(("127.0.0.1", 0))  # what a child must not inherit
 
-    def on_message(self, message: Message, sender: Address) -> None:
-        if isinstance(message, Make):
-            address = self.create_child(
-                Player,
-                role=message.role,
-                node_id=self.node_id,
-                incarnation=1,
-                config=PlayerConfig(greeting="good morning"),
-                isolation=message.isolation,
-            )
-            self.send(sender, Made(address, self.child_pid(address)))
+    def receiveMessage(self, message: Message | ChildEnded, sender: ActorAddress) -> None:
+        if isinstance(message, ChildActorExited):
+            self.send(self.parent, Exited(message.childAddress.actorAddressString, message.reason))
+        elif isinstance(message, Make):
+            child = self.createActor(Player, {"role": message.role, "isolation": message.isolation})
+            self.send(child, Start(message.role, self.node_id, 1, msgspec.msgpack.encode(PlayerConfig("good morning"))))
+            self.send(sender, Made(child.actorAddressString, self.child_pid(child)))
         elif isinstance(message, Kill):
-            self.kill_child(message.address, message.number)
+            self.kill_child(ActorAddress(message.address), message.number)
         elif isinstance(message, Do) and message.what == "stop_self":
             os.kill(os.getpid(), signal.SIGSTOP)
         else:
             self.send(self.parent, message)  # Started, StartFailed, Pong of a child
-
-    def on_child_exited(self, address: Address, reason: str) -> None:
-        self.send(self.parent, Exited(address, reason))
 
 
 class KillsAdmin(MajulaActor):

@@ -8,6 +8,7 @@ from itertools import count
 from typing import Any, ClassVar
 
 import pytest
+from thespian.actors import ActorAddress
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.asker import Asker
@@ -15,7 +16,7 @@ from majula.actorsystem.local import LocalDelivery
 from majula.actorsystem.local_endpoint import LocalEndpoint
 from majula.actorsystem.single import SingleSystem
 from majula.errors import DeadlineExceeded, Unavailable
-from majula.messages.base import Address, Message
+from majula.messages.base import Message
 from majula.messages.supervision import RoleEntry, Roles, Start
 from tests.patience import PATIENCE_S
 
@@ -45,7 +46,7 @@ class Recorder(MajulaActor):
     async def on_start(self, config: object) -> None:
         self.inbox: asyncio.Queue[Any] = asyncio.Queue()
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         self.inbox.put_nowait(message)
 
     async def next_number(self) -> int:
@@ -74,19 +75,19 @@ class Scene:
         return self._endpoint.mailboxes[int(address.partition("#")[2])].actor
 
     def register(self, **actors: Recorder) -> None:
-        entries = {role: RoleEntry(actor.address, 1, 0) for role, actor in actors.items()}
-        self._supervisor.send(self.client.address, Roles(next(self._versions), entries))
+        entries = {role: RoleEntry(actor.myAddress.actorAddressString, 1, 0) for role, actor in actors.items()}
+        self._supervisor.send(self.client.myAddress.actorAddressString, Roles(next(self._versions), entries))
 
     async def delivered(self) -> None:
-        """Wait until the client has got all that was sent. None of it may have reached `on_message`."""
-        self._supervisor.send(self.client.address, Question(-1))
+        """Wait until the client has got all that was sent. None of it may have reached `receiveMessage`."""
+        self._supervisor.send(self.client.myAddress.actorAddressString, Question(-1))
         assert await self.client.next_number() == -1
 
     def ask(self, reply: type[Message] = Answer, timeout_s: float = PATIENCE_S, **options: Any) -> asyncio.Task[Any]:
         return asyncio.create_task(self.client.ask("server", Question, reply, timeout_s, **options))
 
     async def answer(self, actor: Recorder, text: str) -> None:
-        actor.send(self.client.address, Answer(await actor.next_number(), text))
+        actor.send(self.client.myAddress, Answer(await actor.next_number(), text))
 
 
 @pytest.fixture
@@ -102,7 +103,7 @@ async def test_each_request_gets_its_own_reply_in_any_order(scene: Scene) -> Non
     number = await scene.server.next_number()
     await scene.answer(scene.server, "second")
     assert (await second).text == "second" and not first.done()
-    scene.server.send(scene.client.address, Answer(number, "first"))
+    scene.server.send(scene.client.myAddress, Answer(number, "first"))
     assert (await first).text == "first"
 
 
@@ -130,7 +131,7 @@ async def test_start_of_another_role_changes_nothing(scene: Scene, across_restar
     number = await scene.server.next_number()
     scene.register(server=scene.server, other=scene.other)
     await scene.delivered()
-    scene.server.send(scene.client.address, Answer(number))
+    scene.server.send(scene.client.myAddress, Answer(number))
     assert await asked == Answer(number) and scene.server.inbox.empty()
 
 
@@ -146,12 +147,12 @@ async def test_full_queue_fails_only_the_request_that_it_refuses(scene: Scene, q
     earlier = scene.ask()
     number = await scene.server.next_number()
     for _ in range(QUEUE_LIMIT):
-        scene.client.send(scene.other.address, Question(0))
+        scene.client.send(scene.other.myAddress, Question(0))
     with pytest.raises(Unavailable):
         await scene.client.ask("server", question, Answer, PATIENCE_S)
     await scene.other.next_number()
     await scene.delivered()
-    scene.server.send(scene.client.address, Answer(number))
+    scene.server.send(scene.client.myAddress, Answer(number))
     assert await earlier == Answer(number)
 
 
@@ -170,7 +171,7 @@ async def test_cancelled_request_leaves_nothing_behind(scene: Scene) -> None:
     asked = scene.ask()
     number = await scene.server.next_number()
     assert scene.client.pending_asks() == 1
-    scene.server.send(scene.client.address, Answer(number))
+    scene.server.send(scene.client.myAddress, Answer(number))
     scene.client.loop.call_soon(asked.cancel)  # in the same turn as the reply, which must not swallow it
     await asyncio.wait([asked])
     assert asked.cancelled() and scene.client.pending_asks() == 0
@@ -179,11 +180,11 @@ async def test_cancelled_request_leaves_nothing_behind(scene: Scene) -> None:
 async def test_reply_of_another_actor_or_type_is_ignored(scene: Scene) -> None:
     asked, of_other_type = scene.ask(), scene.ask(OtherAnswer)
     number = await scene.server.next_number()
-    scene.other.send(scene.client.address, Answer(number, "stranger"))
-    scene.server.send(scene.client.address, OtherAnswer(number))
+    scene.other.send(scene.client.myAddress, Answer(number, "stranger"))
+    scene.server.send(scene.client.myAddress, OtherAnswer(number))
     await scene.delivered()
     of_other_type.cancel()
-    scene.server.send(scene.client.address, Answer(number, "server"))
+    scene.server.send(scene.client.myAddress, Answer(number, "server"))
     assert await asked == Answer(number, "server")
 
 
@@ -191,7 +192,7 @@ async def test_last_reply_counts_if_it_comes_together_with_the_news_of_the_end(s
     asked = scene.ask()
     number = await scene.server.next_number()
     scene.register()
-    scene.server.send(scene.client.address, Answer(number))
+    scene.server.send(scene.client.myAddress, Answer(number))
     assert await asked == Answer(number)
 
 
@@ -202,7 +203,7 @@ async def test_across_restarts_waits_for_the_role_and_takes_the_reply_of_its_suc
     scene.register(server=scene.server)
     number = await scene.server.next_number()
     scene.register(server=scene.other)
-    scene.server.send(scene.client.address, Answer(number, "predecessor"))
+    scene.server.send(scene.client.myAddress, Answer(number, "predecessor"))
     await scene.delivered()
     await scene.answer(scene.other, "successor")
     assert (await asked).text == "successor"
@@ -218,7 +219,7 @@ async def test_across_restarts_outlasts_an_undeliverable_request(scene: Scene) -
 
 
 async def test_given_address_does_not_depend_on_the_registry(scene: Scene) -> None:
-    asked = scene.ask(address=scene.other.address)
+    asked = scene.ask(address=scene.other.myAddress.actorAddressString)
     scene.register()
     await scene.delivered()
     await scene.answer(scene.other, "unlisted")

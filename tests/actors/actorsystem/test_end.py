@@ -39,7 +39,7 @@ async def main() -> None:
 
 logging.basicConfig(format="main's format: %(message)s")
 system = System(sys.argv[1])
-root = system.create_root(Nursery)
+root = system.createActor(Nursery).actorAddressString
 asyncio.run(main())
 """
 
@@ -89,7 +89,7 @@ def test_shutdown_ends_every_process_in_order_and_the_next_system_there_uses_oth
     names = []
     for _ in range(2):
         system = System(tmp_path)
-        names.append(system.create_root(Nursery))
+        names.append(system.createActor(Nursery))
         system.shutdown()
         assert not system.admin.is_alive() and system.admin.reap() == "stopped"
     assert names[0] != names[1]
@@ -98,7 +98,7 @@ def test_shutdown_ends_every_process_in_order_and_the_next_system_there_uses_oth
 def test_root_whose_admin_dies_meanwhile_is_given_up_at_once_and_nothing_is_left(tmp_path: Path) -> None:
     system = System(tmp_path)
     with pytest.raises(ActorSystemFailure, match="KillsAdmin did not come up before its admin died"):
-        system.create_root(KillsAdmin)
+        system.createActor(KillsAdmin)
     assert system.kill() == "killed by SIGKILL"
 
 
@@ -106,7 +106,7 @@ def test_root_that_is_stopped_before_it_is_up_is_given_up_like_a_hung_child(tmp_
     system = System(tmp_path)
     below = psutil.Process(system.admin.pid)
     with pytest.raises(ActorSystemFailure, match="StopsEarly did not come up within 3 s"):
-        system.create_root(StopsEarly)
+        system.createActor(StopsEarly)
     left = [child.pid for child in below.children(recursive=True)]
     system.kill()
     asyncio.run(ended(left))

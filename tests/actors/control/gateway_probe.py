@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from thespian.actors import ActorAddress
+
 from majula.auth.book import TOKENS
 from majula.election.rows import CANDIDATES
-from majula.messages.base import Address, Message, Role
+from majula.messages.base import Message, Role
 from majula.messages.telemetry import AwaitRoutes, ClientFigure, ClientFigures, PublishEvents, ReadyForEvents, ReportClients
 from majula.routing.presence import PRESENCE
 from majula.routing.readers import READERS, READING
@@ -42,7 +44,7 @@ class ReportingGatewayProbe(GatewayProbe):
 
     _clients: tuple[ClientFigure, ...] = ()
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         match message:
             case ClientFigures(changed=changed):
                 self._clients = changed
@@ -50,7 +52,7 @@ class ReportingGatewayProbe(GatewayProbe):
                 self.send(sender, ClientFigures(number, self._clients))
             case AwaitRoutes(number=number) | PublishEvents(number=number):
                 self.send(sender, ReadyForEvents(number))
-        super().on_message(message, sender)
+        super().receiveMessage(message, sender)
 
     def statistics(self) -> dict[str, int]:
         return {"slow_clients": sum(client.is_slow for client in self._clients)}

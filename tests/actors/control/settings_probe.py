@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import msgspec
+from thespian.actors import ActorAddress
 
-from majula.messages.base import Address, Message, Role, encode
+from majula.messages.base import Message, Role, encode
 from tests.actors.probe import Heard, Listen
 
 from .gateway_probe import GatewayProbe
@@ -37,7 +38,7 @@ class SettingsProbe(GatewayProbe):
         self._hosts = config.hosts
         self._report(Heard(self.role, encode(Obeys(self.role, self._hosts, is_new=True))))
 
-    def on_message(self, message: Message, sender: Address) -> None:
-        super().on_message(message, sender)
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
+        super().receiveMessage(message, sender)
         if isinstance(message, Listen):
             self._report(Heard(self.role, encode(Obeys(self.role, self._hosts, is_new=False))))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from thespian.actors import ActorAddress
+
 from majula.messages.base import Address, Message, Role
 from majula.routing.forwarding import FORWARDING_LINKS
 from tests.actors.probe import Probe
@@ -27,12 +29,12 @@ class HeardFrames(Message, frozen=True, array_like=True, tag="link_probe.HeardFr
 class FramesProbe(Probe):
     """Gives frames to links and gets them; otherwise any role."""
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, PassFrames):
             for _ in range(message.times):
                 self.send_frames(self.roles()[message.role], message.frames)
         else:
-            super().on_message(message, sender)
+            super().receiveMessage(message, sender)
 
     def on_frames(self, frames: bytes, sender: Address) -> None:
         self._report(HeardFrames(self.role, bytes(frames)))

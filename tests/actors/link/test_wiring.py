@@ -27,7 +27,7 @@ async def test_link_has_metered_dialers_and_judges_expiry_by_its_trust(tmp_path,
 def test_candidate_alerts_the_connections_and_leaves_the_waking_to_them():
     made, connection = MagicMock(), MagicMock()
     made._tables.receive.return_value, made._connections.all = None, [connection]
-    LinkActor.on_message(made, Alert(True), MagicMock())
+    LinkActor.receiveMessage(made, Alert(True), MagicMock())
     assert [name for name, _, _ in connection.protocol.heartbeat.method_calls] == ["alert"]
 
 

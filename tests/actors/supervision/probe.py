@@ -6,6 +6,7 @@ import asyncio
 from typing import Any
 
 import msgspec
+from thespian.actors import ActorAddress
 
 from majula.actors.supervisor import SupervisorActor
 from majula.actorsystem.actor import MajulaActor
@@ -57,7 +58,7 @@ class _Probe(MajulaActor):
         self._config = config
         self.send(config.reports_to, Obeys(self.role, config.drain_s, changed=True))
 
-    def on_message(self, message: Message, sender: Address) -> None:
+    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         while isinstance(message, Spin):
             pass
 
@@ -85,8 +86,8 @@ class OutOfProcesses(SupervisorActor):
 
     _refusals = 2
 
-    def create_child(self, *arguments: Any, **fields: Any) -> Address:
+    def createActor(self, *arguments: Any, **fields: Any) -> ActorAddress:
         if self._refusals:
             self._refusals -= 1
             raise BlockingIOError(11, "Resource temporarily unavailable")
-        return super().create_child(*arguments, **fields)
+        return super().createActor(*arguments, **fields)

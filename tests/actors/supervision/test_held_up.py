@@ -35,7 +35,7 @@ class HoldUp(Message, frozen=True, array_like=True, tag="probe.HoldUp"):
 
 
 class HeldProbe(ProbeActor):
-    def on_message(self, message, sender):
+    def receiveMessage(self, message, sender):
         if message.by == "import":
             import_slowly(Path(message.folder), HELD_S)
         if message.by == "load":

@@ -66,7 +66,7 @@ class Host:
         self.sent = []
         self.outboxes = {}
         self.ends = []
-        self.mailbox = actor._mailbox = ActorMailbox(actor, self, 1, self)
+        self.mailbox = ActorMailbox(actor, self, 1, self)
 
     def send_message(self, target, source, message):
         self.sent.append(message)

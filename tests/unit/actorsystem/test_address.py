@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from majula.actorsystem.address import NameSource, SocketAddress, admin_name, split
+from majula.actorsystem.address import NameSource, admin_name, split
 
 
 def test_children_are_named_after_their_parent_and_a_counter() -> None:
@@ -24,8 +24,3 @@ def test_admins_that_share_a_directory_name_their_children_apart() -> None:
 @pytest.mark.parametrize(("address", "parts"), [("a7", ("a7", 0)), ("a7#3", ("a7", 3)), ("x9.1#12", ("x9.1", 12))])
 def test_an_address_is_a_process_and_a_local_id(address: str, parts: tuple[str, int]) -> None:
     assert split(address) == parts
-
-
-def test_addresses_are_equal_by_name() -> None:
-    assert SocketAddress("a1") == SocketAddress("a1") != SocketAddress("a2")
-    assert len({SocketAddress("a1"), SocketAddress("a1")}) == 1

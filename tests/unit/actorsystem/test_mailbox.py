@@ -29,7 +29,7 @@ class Recorder(MajulaActor):
     async def on_start(self, config):
         await self.may_start.wait()
 
-    def on_message(self, message, sender):
+    def receiveMessage(self, message, sender):
         self.note("message", message.id)
 
     def on_frames(self, frames, sender):

@@ -127,7 +127,7 @@ class Process:
         self.router = RouterActor()
         self.errors = []
         endpoint = LocalEndpoint(asyncio.get_running_loop(), "", "a1")
-        self.mailbox = self.router._mailbox = ActorMailbox(self.router, endpoint, 1, self)
+        self.mailbox = ActorMailbox(self.router, endpoint, 1, self)
 
     def ended(self, mailbox, error):
         self.errors.append(error)

@@ -39,7 +39,7 @@ class Rig(LocalEndpoint):
         super().__init__(asyncio.get_running_loop(), "", "t")
         self.actor = TelemetryActor()
         self.actor.arm = lambda deadline: None
-        self.mailbox = self.actor._mailbox = ActorMailbox(self.actor, self, 1, self)
+        self.mailbox = ActorMailbox(self.actor, self, 1, self)
         self.sent = []
         self.error = None
         self.registry_version = 0

@@ -26,7 +26,7 @@ class Endpoint(LocalEndpoint):
 async def test_refused_events_are_reported_once_when_the_outbox_has_room_again():
     actor = MajulaActor()
     endpoint = Endpoint()
-    mailbox = actor._mailbox = ActorMailbox(actor, endpoint, 1, None)
+    mailbox = ActorMailbox(actor, endpoint, 1, None)
     mailbox.receive(Roles(1, {"telemetry": RoleEntry("t", 1, 0)}), "supervisor")
     actor.event("client.connected")
     actor.event("client.connected")

@@ -78,7 +78,7 @@ class Gatherer(MajulaActor):
     def __init__(self):
         self.seen, self.errors = [], []
 
-    def on_message(self, message, sender):
+    def receiveMessage(self, message, sender):
         self.on_frames(message.id.encode(), sender)
 
     def on_frames(self, frames, sender):
@@ -109,7 +109,7 @@ async def actors():
         endpoint = Endpoint(asyncio.get_running_loop(), folder, "a1", listen(folder, "a1"))
         actors = [Gatherer() for _ in range(3)]
         for local_id, actor in enumerate(actors, 1):
-            endpoint.mailboxes[local_id] = actor._mailbox = ActorMailbox(actor, endpoint, local_id, actor)
+            endpoint.mailboxes[local_id] = ActorMailbox(actor, endpoint, local_id, actor)
         for actor in actors[:2]:
             actor.start()
         await turns()
@@ -122,19 +122,19 @@ async def actors():
 
 async def test_receiver_that_gathers_ends_each_delivery_before_it_gets_the_next(actors):
     sender, receiver, _ = actors
-    sender.send_frames(receiver.address, b"1")
-    sender.send(receiver.address, Audited("2"))
-    sender.send_frames(receiver.address, b"3")
+    sender.send_frames(receiver.myAddress.actorAddressString, b"1")
+    sender.send(receiver.myAddress, Audited("2"))
+    sender.send_frames(receiver.myAddress.actorAddressString, b"3")
     await turns()
     assert receiver.seen == ["1", "end", "2", "end", "3", "end"]
 
 
 async def test_what_is_handed_over_arrives_within_the_call_but_the_sender_gets_nothing(actors):
     running, other, _ = actors
-    running._mailbox.role_addresses = {"other": other.address}
+    running._mailbox.role_addresses = {"other": other.myAddress.actorAddressString}
     assert running.hand_over("other", b"at once")
     assert other.seen == ["at once", "end"]
-    other.send(running.address, Audited("waits"))
+    other.send(running.myAddress, Audited("waits"))
     assert running.hand_over("other", b"behind")
     assert not running.hand_over("nobody", b"lost")
     assert running.seen == []
@@ -144,9 +144,9 @@ async def test_what_is_handed_over_arrives_within_the_call_but_the_sender_gets_n
 
 async def test_actor_that_gathers_in_a_callback_gets_nothing_within_it_and_the_order_holds(actors):
     running, other, _ = actors
-    running.send(other.address, Audited("before"))
-    other.send(running.address, Audited("waits"))
-    running.gather(lambda: running.send(other.address, Audited("behind")))
+    running.send(other.myAddress, Audited("before"))
+    other.send(running.myAddress, Audited("waits"))
+    running.gather(lambda: running.send(other.myAddress, Audited("behind")))
     assert (running.seen, other.seen) == ([], ["before", "end"])
     await turns()
     assert (running.seen, other.seen) == (["waits", "end"], ["before", "end", "behind", "end"])
@@ -154,7 +154,7 @@ async def test_actor_that_gathers_in_a_callback_gets_nothing_within_it_and_the_o
 
 async def test_message_for_an_ended_actor_does_not_come_back_while_its_sender_gathers(actors):
     running, gone, _ = actors
-    running.send(gone.address, Audited("lost"))
+    running.send(gone.myAddress, Audited("lost"))
     del gone._mailbox.endpoint.mailboxes[2]
     running.gather(lambda: None)
     assert running.seen == []
@@ -165,9 +165,9 @@ async def test_message_for_an_ended_actor_does_not_come_back_while_its_sender_ga
 async def test_new_message_does_not_overtake_those_that_waited_for_the_start(actors):
     sender, _, late = actors
     for text in "12":
-        sender.send(late.address, Audited(text))
+        sender.send(late.myAddress, Audited(text))
     await turns()
     late.start()
-    sender.send(late.address, Audited("3"))
+    sender.send(late.myAddress, Audited("3"))
     await turns()
     assert [text for text in late.seen if text != "returned"] == ["1", "end", "2", "end", "3", "end"]

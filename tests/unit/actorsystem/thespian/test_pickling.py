@@ -11,7 +11,6 @@ import pytest
 from thespian.actors import ActorAddress, ActorExitRequest, ChildActorExited, WakeupMessage
 from thespian.system.messages.admin import PendingActor
 
-from majula.actorsystem.address import SocketAddress
 from majula.actorsystem.thespian.pickling import NotAllowed, dumps, loads
 
 
@@ -32,7 +31,7 @@ class Unprintable:
 def test_thespians_messages_come_back_as_they_were() -> None:
     for message in (
         ActorExitRequest(recursive=False),
-        ChildActorExited(ActorAddress(SocketAddress("a1"))),
+        ChildActorExited(ActorAddress("a1")),
         WakeupMessage(timedelta(seconds=2), "payload"),
     ):
         assert loads(dumps(message, plain_messages=False), plain_messages=False) == message
