@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from tempfile import TemporaryDirectory
 
 import pytest
 
+from majula.actorsystem.thespian.base import System
 from tests.blocking import BlockingCalls, found_in
 
 
@@ -18,3 +20,12 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     yield
     watch.stop()
     assert found_in(path) == [], "an event loop was blocked"
+
+
+@pytest.fixture
+def actor_system() -> Iterator[System]:
+    """Thespian's `ActorSystem` on our base. Its methods block, so the test must not be a coroutine."""
+    with TemporaryDirectory(prefix="mj") as run_dir:  # The path of a socket must be short.
+        started = System(run_dir)
+        yield started
+        started.kill()

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
-from thespian.actors import ActorAddress, ChildActorExited
+from thespian.actors import ActorAddress, ChildActorExited, WakeupMessage
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.reference import ChildEnded
@@ -107,8 +107,10 @@ class Player(MajulaActor):
         if self.role == "slow":
             await asyncio.sleep(0.2)
 
-    def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
-        if isinstance(message, Do):
+    def receiveMessage(self, message: Message | WakeupMessage, sender: ActorAddress) -> None:
+        if isinstance(message, WakeupMessage):
+            self.send(message.payload, Say("woken"))
+        elif isinstance(message, Do):
             getattr(self, f"do_{message.what}")(message, sender)
         elif isinstance(message, Parcel):
             self.heard += 1
@@ -194,6 +196,9 @@ class Player(MajulaActor):
         self.arm(now + 10)
         self.arm(now + 0.01)
         self.arm(now + 0.02)
+
+    def do_wake(self, order: Do, sender: ActorAddress) -> None:
+        self.wakeupAfter(0.01, sender)
 
     def do_expect(self, order: Do, sender: ActorAddress) -> None:
         self.asked, self.expected, self.heard = order.partner, order.count, 0
