@@ -1,6 +1,6 @@
 """`python -m tests.faults ACTOR [OPTIONS OF PYTEST]` runs the fault-injection tests of one actor.
 
-They are the tests in its rows of docs/operations/faults.md. Without ACTOR, the command lists the actors.
+They are the tests that docs/operations/faults.md names for it. Without ACTOR, the command lists the actors.
 """
 
 from __future__ import annotations
@@ -10,13 +10,13 @@ import re
 import sys
 from importlib.util import find_spec
 
-from tests.faults_matrix import MATRIX
+from tests.faults_matrix import ALONE, MATRIX
 from tests.named import REPOSITORY
 
 
 def by_actor() -> dict[str, set[str]]:
     """The tests of each actor, by a name that needs no quotes in a shell. Rows such as `link by KCP` count for `link`."""
-    found: dict[str, set[str]] = {}
+    found = {actor: {test} for actor, test in ALONE.items()}
     for row, cells in MATRIX.items():
         actor = re.split(", | by ", row)[0].lower().replace("'s", "").replace(" ", "_")
         found.setdefault(actor, set()).update(cell.test for cell in cells.values() if cell.test)

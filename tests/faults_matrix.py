@@ -686,8 +686,15 @@ EVERY_ACTOR = (
 )
 
 
+ALONE = {
+    role: f"tests/actors/control/test_alone.py::test_{role}_answers_alone_and_its_parent_sees_its_death"
+    for role in ("router", "topic_manager", "rpc_broker", "election_group")
+}
+"""The tests that kill an actor alone in an `ActorSystem`."""
+
+
 def named_tests() -> list[str]:
-    """Every test that the table names, each once."""
+    """Every test that this module names, each once."""
     rows = [cell for row in MATRIX.values() for cell in row.values()]
     rows += [cell for every in EVERY_ACTOR for cell in every.cells]
-    return sorted({cell.test for cell in rows if cell.test})
+    return sorted({cell.test for cell in rows if cell.test} | set(ALONE.values()))
