@@ -17,7 +17,7 @@ from collections import deque
 from typing import assert_never
 
 import msgspec
-from thespian.actors import ActorAddress, ActorExitRequest, ChildActorExited, WakeupMessage
+from thespian.actors import ActorAddress, ChildActorExited, WakeupMessage
 
 from majula import roles
 from majula.actorsystem.activity import activity_of
@@ -42,6 +42,7 @@ from majula.messages.supervision import (
     Started,
     StartFailed,
     StatusRequest,
+    Stop,
 )
 from majula.supervision import SupervisorCore, SupervisorSettings
 from majula.supervision.audit_copies import AuditCopies
@@ -167,7 +168,7 @@ class SupervisorActor(MajulaActor):
             case ChildActorExited():
                 self._handle_exit(message)
             case WakeupMessage():
-                self._handle_exit(message.payload)  # `_kill` has set this wakeup.
+                self._abandon(message.payload)
             case StatusRequest():
                 self.send(sender, self._core.status(message.number, os.getpid(), self.loop.time()))
             case Audit():
@@ -235,7 +236,7 @@ class SupervisorActor(MajulaActor):
     def _handle_exit(self, ended: ChildEnded) -> None:
         child = self._children.pop(ended.childAddress.actorAddressString, None)
         if child is None:
-            return  # Both the wakeup of `_kill` and the real end report a killed child, and only the first report counts.
+            return  # Both `_abandon` and the real end report a killed child, and only the first report counts.
         if self._addresses.get(child.role) == ended.childAddress:
             del self._addresses[child.role]
 
@@ -254,10 +255,15 @@ class SupervisorActor(MajulaActor):
         if address is None:
             return
         self.kill_child(address)
-        # A process with a thread that waits for a stalled disk ends only when the disk answers. It runs no more code, so a stop
-        # counts it as ended.
         if self._is_stopping:
-            self.wakeupAfter(_KILL_TIMEOUT_S, ChildEnded(address, "killed, but it waits for a disk"))
+            self.wakeupAfter(_KILL_TIMEOUT_S, payload=address)
+
+    def _abandon(self, address: ActorAddress) -> None:
+        """Count a killed child as ended, even if its process still exists.
+
+        A process with a thread that waits for a stalled disk ends only when the disk answers. It runs no more code.
+        """
+        self._handle_exit(ChildEnded(address, "killed, but it waits for a disk"))
 
     # --- effects
 
@@ -285,7 +291,7 @@ class SupervisorActor(MajulaActor):
             case PingChild(role=role, sequence=sequence):
                 self._send_to_child(role, Ping(sequence=sequence))
             case StopChild(role=role):
-                self._send_to_child(role, ActorExitRequest())
+                self._send_to_child(role, Stop())
             case DrainChild():
                 self._send_drain(effect)
             case SendSettings(role=role):
@@ -374,7 +380,7 @@ class SupervisorActor(MajulaActor):
         if entry is not None:
             self.send(entry.address, drain)
 
-    def _send_to_child(self, role: Role, message: Message | ActorExitRequest) -> None:
+    def _send_to_child(self, role: Role, message: Message) -> None:
         """Send a message to a child. If the child is gone or does not read, the pings will detect that."""
         address = self._addresses.get(role)
         if address is not None:

@@ -162,7 +162,7 @@ class Stage(MajulaActor):
             self.send(player, Start(role, "bench", incarnation=1, config=b"\x80"))
 
 
-class StockPartner(Actor):  # type: ignore[misc]  # Thespian has no types
+class StockPartner(Actor):
     """Returns, or counts, what comes; a plain actor."""
 
     seen = 0
@@ -183,7 +183,7 @@ class StockPartner(Actor):  # type: ignore[misc]  # Thespian has no types
             self.expected, self.seen, self.report_to = message[1], 0, message[2]
 
 
-class StockPlayer(Actor):  # type: ignore[misc]  # Thespian has no types
+class StockPlayer(Actor):
     """Throws balls at a partner and measures; a plain actor."""
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> None:

@@ -140,7 +140,10 @@ class MajulaActor(Actor):
         """Accept no new work, and return when the work in flight is finished. It is cancelled at `deadline` of the loop."""
 
     async def on_stop(self) -> None:
-        """Clean up. The actor ends when this returns."""
+        """Clean up. The actor ends when this returns, and its remaining children are killed.
+
+        Messages arrive meanwhile, unless the stop has interrupted the start.
+        """
 
     def statistics(self) -> Mapping[str, int | float | str]:
         """Return the actor's figures for `status` and metrics. Each ping calls this, so it must be cheap."""
@@ -177,6 +180,7 @@ class MajulaActor(Actor):
 
         A message that was not queued comes back to `on_undeliverable`, unless it is `droppable` and found the outbox full.
         A queued message can still be lost: if the target dies, so do the messages in the kernel's buffer.
+        An `ActorExitRequest` travels as a Stop, which only a `MajulaActor` obeys.
 
         Raises:
             TypeError: The message has another type. It would need a pickle.
@@ -335,5 +339,5 @@ class MajulaActor(Actor):
 def _typed_form(message: object) -> Message:
     """Return the typed message that stands for one of Thespian's."""
     if isinstance(message, ActorExitRequest):
-        return Stop()
+        return Stop(awaits_start=True)
     raise TypeError(f"a MajulaActor sends only a Message or an ActorExitRequest, not {type(message).__name__}")

@@ -139,8 +139,8 @@ class ActorMailbox:
         self.replies = Replies(self)
         self.operations = OperationServer(self)
 
-        # The mailbox handles these messages itself, and `Replies` adds the types of replies. Only Settings, OperationRequest and
-        # Withdraw wait until the actor runs.
+        # The mailbox handles these messages itself, and `Replies` adds the types of replies. Only Settings, OperationRequest,
+        # Withdraw and a Stop with `awaits_start` wait until the actor runs.
         self.immediate: dict[type[Message], Callable[[Any, Address], None]] = {
             Start: self._start,
             Roles: self._apply_registry,
@@ -198,7 +198,7 @@ class ActorMailbox:
             self.crash(error)
 
     def deliver(self, message: Message | ActorSystemMessage, sender: Address) -> None:
-        """Pass a message straight to `receiveMessage`, or hold it until the actor runs. It is neither counted nor tapped."""
+        """Pass a message straight to `receiveMessage`, or hold it until the actor runs."""
         if not self._is_open:
             self._hold(message, sender)
             return
@@ -564,7 +564,10 @@ class ActorMailbox:
                 await self.actor.on_drain(deadline)
 
     def _handle_stop(self, stop: Stop, sender: Address) -> None:
-        self.stop()
+        if stop.awaits_start and self.state == State.STARTING:
+            self._hold(stop, sender)
+        else:
+            self.stop()
 
     def stop(self) -> None:
         """Await `on_stop`, and then end the actor. A second call does nothing."""

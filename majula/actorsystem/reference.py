@@ -29,7 +29,7 @@ class Requirements(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The keys of the `targetActorRequirements` of a `MajulaActor`.
 
     Args:
-        role: The role that the actor will have. A node of one process refuses a role that is in quarantine.
+        role: The role that Start will give to the actor. A node of one process refuses a role that is in quarantine.
         isolation: With `process`, the actor gets a process of its own. Children of one actor with the same `host:NAME` share a
             process, which the first of them creates. In a node of one process, this has no effect.
     """
@@ -50,6 +50,12 @@ class ChildEnded(ChildActorExited):
         super().__init__(child)
         self.reason = reason
         self.is_bystander = is_bystander
+
+
+def refuse_other_names(global_name: str | None, source_hash: str | None) -> None:
+    """Raise ValueError if a call of `createActor` has one of these two arguments."""
+    if global_name or source_hash:
+        raise ValueError("a MajulaActor has neither a global name nor a source hash: other actors find it by its role")
 
 
 class Reference:
@@ -73,8 +79,7 @@ class Reference:
 
         if not (isinstance(cls, type) and issubclass(cls, MajulaActor)):
             raise TypeError(f"the child of a MajulaActor must be a subclass of MajulaActor, not {cls!r}")
-        if global_name or source_hash:
-            raise ValueError("a MajulaActor has neither a global name nor a source hash: other actors find it by its role")
+        refuse_other_names(global_name, source_hash)
         wanted = msgspec.convert(requirements or {}, Requirements)
         return ActorAddress(self._mailbox.children().create(cls, wanted))
 

@@ -151,7 +151,14 @@ class Drain(Message, frozen=True, array_like=True, tag="supervision.Drain"):
 
 
 class Stop(Message, frozen=True, array_like=True, tag="supervision.Stop"):
-    """End now: run `on_stop`, then exit with status 0. After `shutdown_s` the process is killed."""
+    """End now: run `on_stop`, then exit with status 0. After `shutdown_s` the process is killed.
+
+    Args:
+        awaits_start: let a start that is under way finish, and handle the messages that wait for it first. This is the typed
+            form of Thespian's `ActorExitRequest`. A supervisor cancels the start instead.
+    """
+
+    awaits_start: bool = False
 
 
 # --- child -> supervisor

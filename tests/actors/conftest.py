@@ -7,7 +7,6 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from majula.actorsystem.thespian.base import System
 from tests.blocking import BlockingCalls, found_in
 
 
@@ -23,8 +22,10 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 
 
 @pytest.fixture
-def actor_system() -> Iterator[System]:
+def actor_system():
     """Thespian's `ActorSystem` on our base. Its methods block, so the test must not be a coroutine."""
+    from majula.actorsystem.thespian.base import System  # noqa: PLC0415 - only Linux can import it
+
     with TemporaryDirectory(prefix="mj") as run_dir:  # The path of a socket must be short.
         started = System(run_dir)
         yield started

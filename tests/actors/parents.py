@@ -45,6 +45,8 @@ class Parent(MajulaActor):
             self.send(sender, Created(child.actorAddressString, sender.actorAddressString))
         elif isinstance(message, ChildActorExited):
             self.send(self.test, SawExit(message.childAddress.actorAddressString, message.reason))
+        else:
+            raise TypeError(f"unexpected {message}")  # The Started of a host, for example.
 
 
 class PlainParent(Actor):
@@ -70,6 +72,13 @@ PLACES = {
 """Where an actor can run: its parent, its isolation, and the reason that the parent learns after a SIGKILL."""
 
 
+def started(system, parent_class):
+    """Create a parent, and return its address when it has started."""
+    parent = system.createActor(parent_class)
+    assert isinstance(system.ask(parent, Start("parent", "n1", 1, NO_SETTINGS), PATIENCE_S), Started)
+    return parent
+
+
 class Alone:
     """One started actor in a system that has nothing else but its parent.
 
@@ -81,8 +90,7 @@ class Alone:
     def __init__(self, system, role, cls, place):
         self._system = system
         parent_class, isolation, self.reason_of_kill = PLACES[place]
-        parent = system.createActor(parent_class)
-        assert isinstance(system.ask(parent, Start("parent", "n1", 1, NO_SETTINGS), PATIENCE_S), Started)
+        parent = started(system, parent_class)
 
         order = Create(f"{cls.__module__}.{cls.__name__}", {"role": role, "isolation": isolation})
         created = system.ask(parent, order, PATIENCE_S)

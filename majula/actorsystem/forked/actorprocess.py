@@ -1,7 +1,7 @@
 """The process of one `MajulaActor`: its loop, its endpoint, and the few messages of Thespian that it answers.
 
-If the parent is Thespian's (the admin, for the root supervisor), the process reports its start to it. Every parent learns of the
-end, and of its reason, from the process itself.
+If the parent is Thespian's (the admin, for the root supervisor), the process reports its start to it. Every parent watches the
+process, and reads the reason when it ends.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from majula.actorsystem.mailbox import ActorMailbox
 from majula.actorsystem.process import error_of_callback, set_title
 from majula.actorsystem.thespian import pickling
 from majula.messages.base import Address
+from majula.messages.supervision import Stop
 from majula.system.process import new_loop, untouched_memory
 
 _log = logging.getLogger(__name__)
@@ -114,7 +115,7 @@ class ActorProcess:
             _log.warning("%s: message of %s dropped: %s", self._endpoint.name, sender, error)
             return
         if isinstance(message, ActorExitRequest):
-            mailbox.stop()
+            mailbox.receive(Stop(awaits_start=True), sender)
         elif isinstance(message, Thespian_StatusReq):
             status = Thespian_ActorStatus(mailbox.actor.myAddress, type(mailbox.actor), None)
             self._send_plain(sender, status, lambda sent: None)

@@ -87,9 +87,9 @@ class ForkedChildren:
         return address
 
     def _started(self, started: Started, sender: Address) -> None:
-        # The actor has not asked for a host, and does not know its address.
-        if sender not in self._hosts.values():
-            self._mailbox.deliver(started, sender)
+        if sender in self._hosts.values():
+            return  # The actor knows a host only by its name.
+        self._mailbox.deliver(started, sender)
 
     def _hosted_ended(self, ended: HostedEnded, sender: Address) -> None:
         address = f"{sender}#{ended.local_id}"

@@ -36,7 +36,7 @@ from thespian.system.utilis import thesplog_control
 from majula.actorsystem.activity import activity_of
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.forked.forking import ChildProcess, children_of, fork_child
-from majula.actorsystem.reference import BASE_NAME
+from majula.actorsystem.reference import BASE_NAME, refuse_other_names
 from majula.actorsystem.rundir import prepare, remove_actor_sockets, socket_path
 from majula.actorsystem.thespian.managers import run_admin
 from majula.actorsystem.thespian.transport import EPOCH, RUN_DIRECTORY, UnixTransport
@@ -101,17 +101,20 @@ class ActorSystemBase(systemBase):  # type: ignore[misc]  # Thespian has no type
     ) -> Any:
         """Create a child of the admin, for `ActorSystem.createActor`.
 
-        Thespian waits 50 s for a dead or stopped admin. That stays so for plain actors, which another system may have to create.
+        Thespian waits 50 s for a dead or stopped admin. This waits 3 s, if it gets a subclass of `MajulaActor` and has started
+        the admin itself. Other requests keep Thespian's limit, because they may have to go to another system.
 
         Raises:
             ActorSystemFailure: the `MajulaActor` or the admin ended, or did not start in time. Kill the system then.
             NoCompatibleSystemForActor: the requirements are invalid, or ask for a host.
+            ValueError: there is a global name or a source hash.
         """
         is_typed = isinstance(actorClass, type) and issubclass(actorClass, MajulaActor)
         if not is_typed or self.admin_process is None:
             return super().newPrimaryActor(actorClass, targetActorRequirements, globalName, sourceHash)
+        refuse_other_names(globalName, sourceHash)
         name = actorClass.__name__
-        wanted = PendingActor(f"{actorClass.__module__}.{name}", None, 1, targetActorRequirements, globalName, sourceHash)
+        wanted = PendingActor(f"{actorClass.__module__}.{name}", None, 1, targetActorRequirements, globalName=None)
         with closing(self.transport.external_transport_clone()) as transport:
             transport.scheduleTransmit(None, TransmitIntent(self.adminAddr, wanted))
             answer = _first_message(transport, self.admin_process)
@@ -196,7 +199,7 @@ class System(ActorSystem):
         """Thespian's admin. When it ends, its `fileno()` becomes readable, and the whole tree ends with it."""
 
     def shutdown(self) -> None:
-        """Stop all actors in order, then the admin."""
+        """Send `ActorExitRequest` to the children of the admin, and then stop the admin."""
         super().shutdown()
         self._reaped = True
 

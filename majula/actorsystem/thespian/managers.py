@@ -12,7 +12,7 @@ import signal
 from functools import partial
 from typing import Any
 
-from thespian.actors import ActorAddress, ActorSystemFailure, NoCompatibleSystemForActor
+from thespian.actors import ActorAddress, ActorSystemFailure, ChildActorExited, NoCompatibleSystemForActor
 from thespian.system.actorManager import ActorManager
 from thespian.system.logdirector import ThespianLogForwarder
 from thespian.system.messages.admin import PendingActorResponse
@@ -21,14 +21,13 @@ from thespian.system.multiprocCommon import ChildInfo, MultiProcReplicator, get_
 from thespian.system.sourceLoader import loadModuleFromHashSource
 from thespian.system.systemAdmin import ThespianAdmin
 from thespian.system.systemCommon import actorStartupFailed
-from thespian.system.transport import ReceiveEnvelope, TransmitIntent
+from thespian.system.transport import ReceiveEnvelope, SendStatus, TransmitIntent
 from thespian.system.utilis import actualActorClass, checkActorCapabilities
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.forked.actorprocess import run_actor
 from majula.actorsystem.forked.forking import fork_child, found_tree, watch_main
 from majula.actorsystem.process import set_title
-from majula.actorsystem.reference import ChildEnded
 from majula.actorsystem.thespian.transport import ThespianEndpoint, UnixTransport
 from majula.messages.base import Address
 
@@ -97,12 +96,15 @@ class Replicator(MultiProcReplicator):  # type: ignore[misc]  # Thespian has no 
         if address is None:
             self._never_came_up(child.childNum, reason)
             address = child.childAddr
-        self.transport.deliver(ReceiveEnvelope(self.transport.myAddress, ChildEnded(address, reason)))
+        # A subclass will not do here: the admin's handlers and the allow-list of pickles go by the name of the class.
+        exited = ChildActorExited(address)
+        exited.reason = reason  # type: ignore[attr-defined]
+        self.transport.deliver(ReceiveEnvelope(self.transport.myAddress, exited))
 
     def _never_came_up(self, instance: int, reason: str) -> None:
         """A child ended before it reported its start: fail all messages that wait for it."""
         for intent in self._awaitingAddressUpdate.remove_intents_for_address(self._addrManager.getLocalAddress(instance)):
-            intent.tx_done(False)
+            intent.tx_done(SendStatus.DeadTarget)
 
     def _childExited(self, childAddr: ActorAddress) -> None:
         """A plain child has reported its own end. The end of its process follows, and must not be reported again."""
@@ -125,10 +127,6 @@ class Admin(Replicator, ThespianAdmin):  # type: ignore[misc]  # Thespian has no
             None, TransmitIntent(self.addrOfStarter, EndpointConnected(0)).addCallback(onFailure=actorStartupFailed)
         )
         self._activate()
-
-    def h_ChildEnded(self, envelope: ReceiveEnvelope) -> object:
-        """The admin finds a handler by the name of the message's class, and does not try its bases."""
-        return self.h_ChildActorExited(envelope)
 
     def h_LogRecord(self, envelope: ReceiveEnvelope) -> bool:
         logging.getLogger().handle(envelope.message)

@@ -77,9 +77,13 @@ class Rig:
 
     async def exit_of(self, address: Address) -> str:
         """Why this player ended; waits for it."""
+        return (await self.report_of_exit(address)).reason
+
+    async def report_of_exit(self, address: Address) -> Exited:
+        """What the nursery has learnt of this player's end; waits for it."""
         while (exited := await self.expect(Exited)).address != address:
             continue
-        return exited.reason
+        return exited
 
 
 @pytest.fixture(scope="module")

@@ -67,6 +67,7 @@ class Exited(Message, frozen=True, array_like=True, tag="test.Exited"):
 
     address: Address
     reason: str
+    is_bystander: bool
 
 
 class Kill(Message, frozen=True, array_like=True, tag="test.Kill"):
@@ -284,7 +285,7 @@ class Nursery(MajulaActor):
 
     def receiveMessage(self, message: Message | ChildEnded, sender: ActorAddress) -> None:
         if isinstance(message, ChildActorExited):
-            self.send(self.parent, Exited(message.childAddress.actorAddressString, message.reason))
+            self.send(self.parent, Exited(message.childAddress.actorAddressString, message.reason, message.is_bystander))
         elif isinstance(message, Make):
             child = self.createActor(Player, {"role": message.role, "isolation": message.isolation})
             self.send(child, Start(message.role, self.node_id, 1, msgspec.msgpack.encode(PlayerConfig("good morning"))))
@@ -311,3 +312,10 @@ class StopsEarly(MajulaActor):
     def __init__(self) -> None:
         super().__init__()
         os.kill(os.getpid(), signal.SIGSTOP)
+
+
+class Unborn(MajulaActor):
+    """Raises before it says that it is up."""
+
+    def __init__(self) -> None:
+        raise ValueError("cannot be made")

@@ -16,8 +16,8 @@ from thespian.actors import (
 )
 
 from majula.messages.supervision import Ping, Pong, Start, Started
-from tests.actors.actorsystem.players import Do, Parcel, Player, Say
-from tests.actors.parents import NO_SETTINGS, PLACES, Alone, Create, Parent, SawExit
+from tests.actors.actorsystem.players import Do, Parcel, Player, Say, Unborn
+from tests.actors.parents import NO_SETTINGS, PLACES, Alone, Create, Parent, PlainParent, SawExit, started
 from tests.named import REPOSITORY
 from tests.patience import PATIENCE_S
 
@@ -45,8 +45,7 @@ def test_wakeup_comes_in_each_place(actor_system, place):
 
 
 def test_thespians_messages_to_a_hosted_actor_reach_only_that_one(actor_system):
-    parent = actor_system.createActor(Parent)
-    actor_system.ask(parent, Start("parent", "n1", 1, NO_SETTINGS), PATIENCE_S)
+    parent = started(actor_system, Parent)
     order = Create(f"{Player.__module__}.Player", {"role": "player", "isolation": "host:one"})
     first, second = (ActorAddress(actor_system.ask(parent, order, PATIENCE_S).child) for _ in range(2))
     assert isinstance(actor_system.ask(second, Start("player", "n1", 1, NO_SETTINGS), PATIENCE_S), Started)
@@ -70,6 +69,33 @@ def test_ask_of_a_dead_actor_returns_none_without_waiting_and_sends_no_pickle_of
     player.assert_parent_sees_its_kill()
     monkeypatch.delattr("pickle.dumps")
     assert actor_system.ask(player.address, Do("greet"), 100 * PATIENCE_S) is None
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_exit_request_does_not_overtake_the_messages_that_wait_for_a_start(actor_system, place):
+    parent_class, isolation, _ = PLACES[place]
+    parent = started(actor_system, parent_class)
+    order = Create(f"{Player.__module__}.Player", {"isolation": isolation})
+    player = ActorAddress(actor_system.ask(parent, order, PATIENCE_S).child)
+    for message in (Start("slow", "n1", 1, NO_SETTINGS), Do("greet"), ActorExitRequest()):
+        actor_system.tell(player, message)
+    heard = {type(actor_system.listen(PATIENCE_S)) for _ in range(3)}
+    assert heard == {Started, Say, SawExit}
+
+
+def test_plain_parent_learns_why_a_child_did_not_come_up_although_a_message_waits_for_it(actor_system):
+    parent = started(actor_system, PlainParent)
+    assert actor_system.ask(parent, Create(f"{Unborn.__module__}.Unborn", {}), PATIENCE_S).reason == "ValueError: cannot be made"
+
+
+def test_root_that_does_not_come_up_is_refused_with_its_reason(actor_system):
+    with pytest.raises(ActorSystemFailure, match="Unborn: did not come up: ValueError: cannot be made"):
+        actor_system.createActor(Unborn)
+
+
+def test_root_cannot_have_a_global_name(actor_system):
+    with pytest.raises(ValueError, match="neither a global name"):
+        actor_system.createActor(Player, globalName="player")
 
 
 class Relay(Actor):

@@ -10,7 +10,7 @@ import pytest
 
 from majula.messages.supervision import Started, StartFailed, Stop
 from tests.actors.actorsystem.conftest import Rig
-from tests.actors.actorsystem.players import Kill, Made, Say
+from tests.actors.actorsystem.players import Exited, Kill, Made, Say
 from tests.actors.processes import ended
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -62,8 +62,9 @@ async def test_crash_of_an_actor_that_holds_sockets_ends_its_host_and_is_named(r
     (other,) = await hosted(rig, 1)
     holding = await rig.make("holding", "host:h")
     rig.tell(holding.address, "raise")
-    assert await rig.exit_of(other.address) == "its host h ended: holding: ValueError: bad topic"
-    assert await rig.exit_of(holding.address) == "ValueError: bad topic"
+    bystander = Exited(other.address, "its host h ended: holding: ValueError: bad topic", is_bystander=True)
+    assert await rig.report_of_exit(other.address) == bystander
+    assert await rig.report_of_exit(holding.address) == Exited(holding.address, "ValueError: bad topic", is_bystander=False)
 
 
 async def test_failed_start_or_stop_of_such_an_actor_leaves_its_host(rig: Rig) -> None:

@@ -91,3 +91,10 @@ class OutOfProcesses(SupervisorActor):
             self._refusals -= 1
             raise BlockingIOError(11, "Resource temporarily unavailable")
         return super().createActor(*arguments, **fields)
+
+
+class KillsInVain(SupervisorActor):
+    """A supervisor whose killed children stay, as those do that wait for a stalled disk."""
+
+    def kill_child(self, *arguments: Any) -> None:
+        pass

@@ -19,7 +19,7 @@ from majula.supervision import SupervisorSettings
 from tests.actors.processes import ended
 
 from .fragile import FragileSupervisor
-from .probe import Obeys, OutOfProcesses, ProbeConfig, Spin
+from .probe import KillsInVain, Obeys, OutOfProcesses, ProbeConfig, Spin
 from .rig import FAULTS, MANY_DEATHS, SupervisorRig, probe, record_recovery, supervisor
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -174,6 +174,15 @@ async def test_a_tree_is_drained_by_its_slowest_child_and_stopped_with_those_tha
         assert time.monotonic() - began >= 0.299  # the timers of the loop count whole milliseconds
         rig.outside.send(rig.address, Stop())
         await ended([rig.process.pid, *rig.pids])
+        assert rig.process.reap() == "stopped"
+
+
+async def test_stop_does_not_wait_for_a_killed_child_that_stays(tmp_path: Path) -> None:
+    stubborn = probe("one", ProbeConfig(ignore_stop=True), shutdown_s=0)
+    async with SupervisorRig(tmp_path / "r", stubborn, cls=KillsInVain) as rig:
+        await rig.running("one")
+        rig.outside.send(rig.address, Stop())
+        await ended([rig.process.pid])
         assert rig.process.reap() == "stopped"
 
 

@@ -4,7 +4,7 @@ import asyncio
 from datetime import timedelta
 
 import pytest
-from thespian.actors import Actor, ActorAddress, ActorExitRequest, ChildActorExited, WakeupMessage
+from thespian.actors import Actor, ActorAddress, ActorExitRequest, ActorTypeDispatcher, ChildActorExited, WakeupMessage
 
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.address import split
@@ -14,8 +14,8 @@ from majula.actorsystem.process import EndedBadly
 from majula.actorsystem.reference import BASE_NAME
 from majula.actorsystem.single import SingleSystem
 from majula.messages.auth import Audited
-from majula.messages.supervision import Start, Started, StartFailed
-from tests.patience import PATIENCE_S
+from majula.messages.supervision import Ping, Start, Started, StartFailed
+from tests.patience import PATIENCE_S, until
 
 
 def start_of(role):
@@ -94,6 +94,7 @@ async def test_sender_of_a_message_is_the_my_address_of_that_actor_and_takes_an_
     parent.send(child.myAddress, Audited("question"))
     _, sender = await child.next()
     assert sender == parent.myAddress != child.myAddress
+    assert child.globalName is None
 
     child.send(sender, Audited("answer"))
     assert await parent.next() == (Audited("answer"), child.myAddress)
@@ -102,6 +103,19 @@ async def test_sender_of_a_message_is_the_my_address_of_that_actor_and_takes_an_
 async def test_message_that_would_need_a_pickle_is_refused(parent):
     with pytest.raises(TypeError, match="only a Message or an ActorExitRequest, not str"):
         parent.send(parent.myAddress, "hello")
+
+
+class Dispatching(ActorTypeDispatcher, MajulaActor):
+    def receiveMsg_Audited(self, message, sender):
+        self.send(sender, Audited("dispatched"))
+
+
+async def test_type_dispatcher_works_as_the_first_base_class(parent):
+    child = parent.createActor(Dispatching)
+    parent.send(child, start_of("child"))
+    parent.send(child, Audited("question"))
+    await parent.next()
+    assert await parent.next() == (Audited("dispatched"), child)
 
 
 # --- children
@@ -125,10 +139,28 @@ async def test_parent_gets_child_actor_exited_with_the_reason_after_the_last_mes
     assert (exited.reason, exited.is_bystander) == (reason, False)
 
 
+async def test_exit_request_does_not_overtake_the_messages_that_wait_for_a_start(parent):
+    child = parent.createActor(Dispatching)
+    for message in (start_of("child"), Audited("question"), ActorExitRequest()):
+        parent.send(child, message)
+    heard = [(await parent.next())[0] for _ in range(3)]
+    assert heard[1:] == [Audited("dispatched"), ChildActorExited(child)]
+
+
+async def test_children_end_with_their_parent(scene, parent):
+    child = await scene.child_of(parent)
+    grandchild = await scene.child_of(child)
+    parent.kill_child(child.myAddress)
+    assert parent.is_gone(grandchild.myAddress.actorAddressString)
+
+
+def holds_three_messages(pong):
+    return pong.statistics["messages_held"] == 3
+
+
 async def test_starting_actor_gets_wakeups_and_ends_of_children_when_it_has_started(scene):
     parent = scene.root("early parent")
-    while parent._mailbox.statistics()["messages_held"] < 3:
-        await asyncio.sleep(0)
+    await until(lambda: scene.outside.ask(parent.myAddress.actorAddressString, Ping(1), PATIENCE_S), holds_three_messages)
     assert parent.inbox.empty()
 
     parent.may_start.set()
@@ -170,6 +202,20 @@ async def test_wakeups_come_from_the_actor_itself_with_period_and_payload_in_the
     expected = [WakeupMessage(timedelta(0), None), WakeupMessage(period, "first"), WakeupMessage(period, "second")]
     assert [await parent.next() for _ in expected] == [(wakeup, parent.myAddress) for wakeup in expected]
     parent.crash(RuntimeError("the test is over"))
+
+
+async def test_wakeup_asks_the_loop_for_more_than_its_period_because_the_loop_rounds(parent, monkeypatch):
+    delays = []
+    call_later = parent.loop.call_later
+
+    def record(delay_s, *arguments):
+        delays.append(delay_s)
+        return call_later(delay_s, *arguments)
+
+    monkeypatch.setattr(parent.loop, "call_later", record)
+    parent.wakeupAfter(0.01)
+    await parent.next()
+    assert delays[0] > 0.0115
 
 
 async def test_wakeup_ends_with_its_actor(scene, parent):
