@@ -27,6 +27,9 @@ _log = logging.getLogger(__name__)
 _REASON_BYTES: Final = 2048
 _CRASHED: Final = 1
 
+# CPython rounds a chunk up to a power of two, which leaves room for some 400 more frames. Unused pages take no memory.
+_LARGE_FRAME_SLOTS: Final = 8192
+
 _kept_loops: list[object] = []
 """The parent's loops. They must not be garbage-collected in the child: that would close the number of their epoll descriptor,
 which the child may use for another file."""
@@ -184,7 +187,7 @@ def _run_child(main: Callable[[], None], keep: set[int], reason_fd: int, parent_
             if os.getppid() != parent_pid:  # it ended before the line above
                 os._exit(_CRASHED)
         _forget_parent(keep)
-        main()
+        _run_in_large_chunk(main)
         status = 0
     except SystemExit as error:
         # An actor cannot choose its exit status. The argument of `sys.exit` becomes the reason.
@@ -203,6 +206,18 @@ def _run_child(main: Callable[[], None], keep: set[int], reason_fd: int, parent_
         except OSError:
             status = status or 0  # the output is closed; keep the status
         os._exit(status)
+
+
+def _run_in_large_chunk(main: Callable[[], None]) -> None:
+    """Call `main` from a frame so large that CPython allocates a chunk with room for all frames above it.
+
+    CPython keeps frames in chunks of 16 KiB. A call that crosses the end of one maps the next, and its return unmaps it. A child
+    inherits the frames of its ancestors, so that end may lie within its busiest path, which then pays for each message.
+    """
+    main()
+
+
+_run_in_large_chunk.__code__ = _run_in_large_chunk.__code__.replace(co_stacksize=_LARGE_FRAME_SLOTS)
 
 
 def _report(reason_fd: int, reason: str) -> None:
