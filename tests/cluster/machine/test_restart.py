@@ -8,7 +8,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -24,7 +23,7 @@ from majula.testing import free_ports
 from majula.testing.processes import is_alive
 from tests import small_disk
 from tests.cluster.rigs.homes import JOIN, Home, public_address
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, block_until
 
 
 @pytest.fixture(scope="module")
@@ -51,15 +50,18 @@ def failure(home: Home, command: str, **options: object) -> NodeExit:
     return failed.value
 
 
+def is_pending(pid: int, number: signal.Signals) -> bool:
+    """Whether this signal waits for the process."""
+    mask = Path(f"/proc/{pid}/status").read_text().partition("ShdPnd:")[2].split()[0]
+    return bool(int(mask, 16) >> (number - 1) & 1)
+
+
 def test_change_is_finished_after_its_command_and_all_of_its_session_were_killed(home: Home) -> None:
     former, (port,) = home.pid, free_ports(1)
     os.kill(former, signal.SIGSTOP)  # so the command is still waiting when it is killed
     line = ["sh", "-c", f"exec majula up --port {port}"]
     with subprocess.Popen(line, env=home.variables, stderr=subprocess.PIPE, start_new_session=True) as command:
-        deadline = time.monotonic() + 60
-        while "ShdPnd:\t0000000000000000" in Path(f"/proc/{former}/status").read_text():  # until it has got SIGTERM
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        block_until(lambda: is_pending(former, signal.SIGTERM))  # On a busy machine, SIGSTOP may still be pending too.
         os.killpg(command.pid, signal.SIGKILL)
         assert b"this goes on if your connection ends" in command.stderr.read()
     assert "is under way" in home.run("majula down", code=ALREADY_RUNNING)
