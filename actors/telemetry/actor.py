@@ -174,7 +174,8 @@ class TelemetryActor(MajulaActor):
             case NodeFacts():
                 if message.state != self._facts.state:
                     self._first_of_state = self._ask_supervisors()
-                self._facts, self._runner = message, sender.actorAddressString
+                self._facts = message
+                self._runner = sender.actorAddressString
                 if self._needs_level(roles.RUNNER):
                     self._send_levels([roles.RUNNER])
         self._arm()

@@ -27,7 +27,7 @@ _log = logging.getLogger(__name__)
 _REASON_BYTES: Final = 2048
 _CRASHED: Final = 1
 
-# CPython rounds a chunk up to a power of two, which leaves room for some 400 more frames. Unused pages take no memory.
+# CPython rounds a chunk up to a power of two, so some 400 more frames fit into it. Unused pages take no memory.
 _LARGE_FRAME_SLOTS: Final = 8192
 
 _kept_loops: list[object] = []
@@ -209,7 +209,7 @@ def _run_child(main: Callable[[], None], keep: set[int], reason_fd: int, parent_
 
 
 def _run_in_large_chunk(main: Callable[[], None]) -> None:
-    """Call `main` from a frame so large that CPython allocates a chunk with room for all frames above it.
+    """Call `main` from a frame so large that CPython allocates one chunk for it and all frames above it.
 
     CPython keeps frames in chunks of 16 KiB. A call that crosses the end of one maps the next, and its return unmaps it. A child
     inherits the frames of its ancestors, so that end may lie within its busiest path, which then pays for each message.

@@ -187,9 +187,11 @@ class UnixTransport:
     def prepEndpoint(self, assigned: ActorAddress, capabilities: dict[str, Any]) -> ThespianEndpoint:
         details = assigned.addressDetails
         if isinstance(details, ActorLocalAddress):
-            instance, name = details.addressInstanceNum, self.names.next()
+            instance = details.addressInstanceNum
+            name = self.names.next()
         else:
-            instance, name = -2, assigned.actorAddressString
+            instance = -2
+            name = assigned.actorAddressString
         return ThespianEndpoint(instance, name, listen(self.run_dir, name), self, capabilities)
 
     def connectEndpoint(self, prepared: ThespianEndpoint) -> None:
