@@ -44,6 +44,8 @@ from majula.messages.link import (
     Listed,
     Located,
     NodeKeyClaim,
+    Registered,
+    ServersChanged,
     TrustApplied,
     TrustChanged,
     Up,
@@ -332,6 +334,9 @@ class RouterActor(MajulaActor):
                 self._apply_trust(self._members.trust, message, now)
                 self._step()
                 self.send(sender, TrustApplied(message.number))
+            case ServersChanged(servers=servers):
+                self._core.set_servers(servers, now)
+                self._step()
             case Forgotten(node_id=node):
                 if self._members is not None:
                     self._members.forget(node)
@@ -340,7 +345,7 @@ class RouterActor(MajulaActor):
             case Duplicated():  # The signaling server sends this too, and it is not a link.
                 self._core.duplicated(message, now)
                 self._step()
-            case Up() | Down() | ChannelState() | WayChanged() | Listed() | Located() | NodeKeyClaim():
+            case Up() | Down() | ChannelState() | WayChanged() | Listed() | Located() | NodeKeyClaim() | Registered():
                 self._keep_early_message(message, sender.actorAddressString)
             case ClientIdClaim() | Release():
                 self._handle_gateway_message(message, sender.actorAddressString, now)

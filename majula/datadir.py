@@ -60,6 +60,7 @@ CACHES: Final = (
     "peer_addresses.json",
     "server_address.*.json",
     "identity/address.json",
+    "identity/servers.json",
     "stores/*.stream.json",
 )
 """Stored in the same way, but the node replaces a damaged one by itself."""

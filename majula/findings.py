@@ -326,6 +326,18 @@ SIGNALING_UNREACHABLE: Final = _declare(
     "The node is not registered at its signaling server, so it finds peers behind NATs only at their last direct addresses.",
     "Check that the server runs, its port is open and DNS resolves its name; `majula netcheck` tests the way.",
 )
+SERVER_AWAY: Final = _declare(
+    "server_away",
+    "warning",
+    "The mesh has several servers, and has had no path to one of them for 5 s.",
+    "Start that machine. If it is gone, restore the authority from its backup; take another off by `majula servers remove`.",
+)
+SERVER_UNREACHABLE: Final = _declare(
+    "server_unreachable",
+    "warning",
+    "One of several servers runs, but this node does not reach its signaling server, and so could not fail over to it.",
+    "Open its ports. For a network that lets only port 443 out, run `majula proxies enable` at that server.",
+)
 NAME_NOT_RESOLVED: Final = _declare(
     "name_not_resolved",
     "warning",

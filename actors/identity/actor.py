@@ -26,6 +26,7 @@ from majula.actors.identity.addresses import Addresses
 from majula.actors.identity.removals import Removals
 from majula.actors.identity.renewal import AuthorityClient, keep_renewing, renew_if_due
 from majula.actors.identity.rights import NamedRights
+from majula.actors.identity.servers import Servers
 from majula.actors.identity.trust import TrustSender
 from majula.actors.io.late_write import PATIENCE_S, LateWrite
 from majula.actors.io.node_requests import NodeRequests
@@ -44,11 +45,13 @@ from majula.identity.files import (
     load_authority,
     load_identity,
     load_removals,
+    load_server_book,
     store_certificates,
     store_register,
 )
 from majula.identity.known import KNOWN, KNOWN_ROUTER, IdentityEvent, KnownKeys
 from majula.identity.operations import (
+    ADD_SERVER,
     CONFIRM,
     FORGET,
     IDENTITY,
@@ -56,8 +59,11 @@ from majula.identity.operations import (
     INVITES,
     JOIN,
     REMOVE,
+    REMOVE_SERVER,
     RENEW,
     REVOKE_INVITE,
+    SERVERS,
+    AddServerRequest,
     ConfirmAnswer,
     ConfirmRequest,
     ForgetRequest,
@@ -72,9 +78,12 @@ from majula.identity.operations import (
     JoinRequest,
     RemoveNodeAnswer,
     RemoveNodeRequest,
+    RemoveServerRequest,
     RenewAnswer,
     RenewRequest,
     RevokeInviteRequest,
+    ServersAnswer,
+    ServersRequest,
 )
 from majula.identity.register import Member
 from majula.identity.removals import Removal
@@ -135,6 +144,8 @@ class IdentityActor(MajulaActor):
         self._requests = NodeRequests(self)
         self._rights = NamedRights(self._requests)
         address_book = await asyncio.to_thread(load_address_book, self._data_dir)
+        server_book = await asyncio.to_thread(load_server_book, self._data_dir)
+        authority_keys = None if authority is None else authority.keys
         self._removals = Removals(
             self,
             await asyncio.to_thread(load_removals, self._data_dir),
@@ -148,10 +159,19 @@ class IdentityActor(MajulaActor):
             self,
             config,
             address_book,
-            authority=None if authority is None else authority.keys,
+            authority=authority_keys,
             trust=self._identity.trust,
             removals=self._removals,
             requests=self._requests,
+        )
+        self._servers = Servers(
+            self,
+            config,
+            server_book,
+            authority=authority_keys,
+            trust=self._identity.trust,
+            removals=self._removals,
+            tables=self._tables,
         )
         if config.unstored:
             self._take_over(msgpack.decode(config.unstored, type=list[Removal]))
@@ -171,6 +191,7 @@ class IdentityActor(MajulaActor):
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         self._trust_sender.role_changed(role, address)
+        self._servers.role_changed(role, address)
         self._carry_out(self._tables.role_changed(role, address, incarnation, self.loop.time()))
 
     def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
@@ -243,6 +264,18 @@ class IdentityActor(MajulaActor):
         answer = await self._addresses.announce(request, () if register is None else register.members)
         self.audit(caller.who, ANNOUNCE.name, {"address": answer.address})
         return answer
+
+    @serves(SERVERS)
+    def list_servers(self, request: ServersRequest, caller: Caller) -> ServersAnswer:
+        return self._servers.show()
+
+    @serves(ADD_SERVER, bound=WAITING)
+    async def add_server(self, request: AddServerRequest, caller: Caller) -> ServersAnswer:
+        return await self._servers.add(request)
+
+    @serves(REMOVE_SERVER, bound=WAITING)
+    async def remove_server(self, request: RemoveServerRequest, caller: Caller) -> ServersAnswer:
+        return await self._servers.remove(request)
 
     @serves(INVITE, bound=WAITING)
     async def invite(self, request: InviteRequest, caller: Caller) -> InviteAnswer:

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from majula.actors.identity.probe import why_unreachable
-from majula.actors.identity.removals import Removals
+from majula.actors.identity.removals import Removals, RowChanges
 from majula.actors.io.late_write import LateWrite
 from majula.actors.io.node_requests import NodeRequests
 from majula.actorsystem.actor import MajulaActor
@@ -73,7 +73,7 @@ class Addresses:
         self._disk = LateWrite(actor, self._store, name="identity.address")
         self._has_notice = asyncio.Event()
         self._listeners: set[Callable[[], None]] = set()
-        removals.on_rows = self._rows_changed
+        removals.listeners.append(self._rows_changed)
         self._step()
         if authority is None:
             actor.spawn(self._keep_following(), name="identity.following")
@@ -92,7 +92,7 @@ class Addresses:
             return f"{notice.node} has moved to {notice.address}, but this node keeps the former address: {progress.reason}"
         return ""
 
-    def _rows_changed(self, changes: list[tuple[str, str, bytes | None]]) -> None:
+    def _rows_changed(self, changes: RowChanges) -> None:
         before = self._book.notice
         self._exchange.receive(changes)
         if self._book.notice != before:
@@ -107,7 +107,7 @@ class Addresses:
         if self._book.encode() != self._on_disk:
             self._disk.begin()
         self._has_notice.set()
-        self._removals.publish_also(self._exchange.rows())
+        self._removals.publish_also("addresses", self._exchange.rows())
 
     async def _store(self) -> None:
         content = self._book.encode()
@@ -202,7 +202,7 @@ class Addresses:
         if progress is None:
             return False
         self._exchange.progress = replace(progress, notice=notice.signature, reason=progress.reason[:REASON_CHARACTERS])
-        self._removals.publish_also(self._exchange.rows())
+        self._removals.publish_also("addresses", self._exchange.rows())
         self._actor.findings_changed()
         return progress.state in ("moved", "own")
 

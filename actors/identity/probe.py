@@ -1,4 +1,5 @@
-"""Checks a new address of the public node before a member gives up the old one. Part of the identity actor."""
+"""Checks that a public node is at an address: before a member gives up the old one, and before the authority lists a further
+server. Part of the identity actor."""
 
 from __future__ import annotations
 
@@ -12,18 +13,22 @@ from typing import TYPE_CHECKING
 from majula.actors.io.dialing import DIAL_S, connect_to_first, describe
 from majula.actors.io.proxy_file import read_variables
 from majula.actors.io.resolving import look_up
-from majula.config.moving import link_address, signaling_keys
 from majula.config.values import split_address
 from majula.identity.addresses import Notice
 from majula.identity.trust import Trust
-from majula.link.handshake import HANDSHAKE_S, NONCE_BYTES, PROOF_BYTES
+from majula.link.handshake import HANDSHAKE_S, NONCE_BYTES, PROOF_BYTES, Handshake
 from majula.link.settings import KnownServer
 from majula.signaling.approaches import Approach
 from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
 from majula.signaling.protocol import begin_handshake, continue_handshake
+from majula.wire.addresses import link_address, signaling_keys
 
 if TYPE_CHECKING:
     import aiohttp
+
+
+class NotProven(Exception):
+    """The node is not at the address. The text says why."""
 
 
 async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir: Path, password: RefusedPassword) -> str:
@@ -41,12 +46,13 @@ async def why_unreachable(notice: Notice, trust: Trust, left_link: str, data_dir
 
 async def _why_link_is_lost(link: str, left_link: str) -> str:
     """Why the move would cost a working link; empty: it would not. A network that lets no link pass loses none."""
-    if left_link and (problem := await _why_closed(link)) and not await _why_closed(left_link):
+    if left_link and (problem := await why_closed(link)) and not await why_closed(left_link):
         return f"{link}: {problem}"
     return ""
 
 
-async def _why_closed(address: str) -> str:
+async def why_closed(address: str) -> str:
+    """Why no TCP connection to this address opens; empty: one does."""
     host, port = split_address(address)
     try:
         addresses = await look_up(host)
@@ -61,12 +67,26 @@ async def _why_closed(address: str) -> str:
 
 
 async def _why_unproven(notice: Notice, trust: Trust, data_dir: Path, password: RefusedPassword) -> str:
-    """Let the signaling server there prove its name. This node sends no proof, so its registration stays as it is."""
+    try:
+        await proven_key(notice.node, notice.address, trust, data_dir, password)
+    except NotProven as error:
+        return str(error)
+    return ""
+
+
+async def proven_key(node: str, address: str, trust: Trust, data_dir: Path, password: RefusedPassword) -> bytes:
+    """Let the signaling server at an address prove that it is this node, and return its key.
+
+    This node sends no proof, so its registration stays as it is.
+
+    Raises:
+        NotProven: nothing answers there, or something else.
+    """
     from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp: megabytes that most nodes never need in this process
 
-    async def attempt(session: aiohttp.ClientSession, approach: Approach) -> str:
+    async def attempt(session: aiohttp.ClientSession, approach: Approach) -> Handshake:
         nonce = secrets.token_bytes(NONCE_BYTES)
-        handshake = begin_handshake(trust, nonce, time.monotonic(), is_node=True, server=KnownServer(notice.node))
+        handshake = begin_handshake(trust, nonce, time.monotonic(), is_node=True, server=KnownServer(node))
         async with session.ws_connect(approach.url, max_msg_size=2 * PROOF_BYTES, ssl=False) as websocket:
             await websocket.send_bytes(handshake.to_send[0])
             while handshake.accepted is None and handshake.refusal is None:
@@ -74,17 +94,20 @@ async def _why_unproven(notice: Notice, trust: Trust, data_dir: Path, password: 
                 if not isinstance(message.data, bytes):
                     raise ConnectionResetError("the connection was closed")
                 continue_handshake(handshake, message.data, time.monotonic(), time.time())
-        return "" if handshake.refusal is None else f"what answers there is not {notice.node} ({handshake.refusal.code})"
+        return handshake
 
     variables = ProxyVariables()
     with suppress(ValueError):  # `link:signaling` reports it
         variables = await asyncio.to_thread(read_variables, data_dir)
-    url = signaling_keys(notice.address)["url"]
+    url = signaling_keys(address)["url"]
     try:
-        problem, session, _ = await approaching.reach(
+        handshake, session, _ = await approaching.reach(
             url, variables, attempt, tries_443=True, timeout_s=HANDSHAKE_S, password=password
         )
     except approaching.NotReached as error:
-        return str(error)
+        raise NotProven(error.unanswered or str(error)) from None
     await session.close()
-    return problem
+    if handshake.refusal is not None:
+        raise NotProven(f"what answers there is not {node} ({handshake.refusal.code})")
+    assert handshake.peer is not None
+    return handshake.peer.key

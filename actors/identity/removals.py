@@ -6,7 +6,7 @@ A removal is enforced and passed on at once, also if the disk fails. It is confi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -39,6 +39,9 @@ _CONFIRM_S = 5.0  # half of the time that a gateway waits for an answer
 _GROUPS_S = 2.0
 _RETRY_S = 2.0
 _HANDED_OVER = 1_000  # a successor gets older ones from other nodes
+
+RowChanges = Sequence[tuple[str, str, bytes | None]]
+"""Changed rows of other nodes: node, row, and its value or None."""
 
 
 class Removals:
@@ -75,9 +78,9 @@ class Removals:
         """The key of each reachable node."""
         self.problem = ""
         """Why the list is not on disk."""
-        self.on_rows: Callable[[list[tuple[str, str, bytes | None]]], None] = lambda changes: None
-        """Gets the changed rows of other nodes, also those that are no removals."""
-        self._more_rows: dict[str, bytes] = {}
+        self.listeners: list[Callable[[RowChanges], None]] = []
+        """They are called when removals, reachable nodes or rows have changed, and also get the rows that are no removals."""
+        self._more_rows: dict[str, dict[str, bytes]] = {}
         self._count = len(stored.entries)
         self._names = stored.names()
         self._on_disk = stored.encode()
@@ -88,24 +91,29 @@ class Removals:
         self._enforce()
         actor.spawn(self._keep_confirming(), name="identity.removals")
 
+    @property
+    def entries(self) -> Mapping[str, Removal]:
+        """The removals by key, in hexadecimal."""
+        return self._list.entries
+
     def add(self, removals: Iterable[Removal]) -> None:
         """Take what this node has signed as the authority, or what the former actor could not store."""
         for removal in removals:
             self._list.add(removal)
         self._step()
 
-    def publish_also(self, rows: dict[str, bytes]) -> None:
+    def publish_also(self, part: str, rows: dict[str, bytes]) -> None:
         """Set the rows that another part of this actor has in the table."""
-        self._more_rows = rows
-        self._publish()
+        if rows != self._more_rows.get(part):
+            self._more_rows[part] = rows
+            self._publish()
 
     def table_changed(self, change: Changed) -> None:
         if change.table == _OTHERS:
             rows = {**dict.fromkeys(change.removed), **change.entries}
             changes = [(*split_mesh_key(key), value) for key, value in rows.items()]
             self._exchange.receive(changes)
-            self._step()
-            self.on_rows(changes)
+            self._step(changes)
         elif change.table == FORWARDING_LINKS:
             keys = {node: decode_hop(value).key for node, value in change.entries.items()}
             if not change.removed and keys.items() <= self.reachable.items():
@@ -169,7 +177,7 @@ class Removals:
         others = {node for node, key in self.reachable.items() if key.hex() not in self._list.entries}
         return (others | {self._actor.node_id}) - self._exchange.confirmed()
 
-    def _step(self) -> None:
+    def _step(self, changes: RowChanges = ()) -> None:
         self._list.note_successors(self.reachable)
         added = list(islice(self._list.entries.values(), self._count, None))
         for removal in added:
@@ -179,6 +187,8 @@ class Removals:
         if added or self._list.names() != self._names:
             self._enforce()
         self._publish()
+        for listener in self.listeners:
+            listener(changes)
 
     def _enforce(self) -> None:
         self._count = len(self._list.entries)
@@ -188,7 +198,10 @@ class Removals:
         self._is_unconfirmed.set()
 
     def _publish(self) -> None:
-        rows, held = self._exchange.rows() | self._more_rows, dict(self._table.items())
+        rows = self._exchange.rows()
+        for more_rows in self._more_rows.values():
+            rows |= more_rows
+        held = dict(self._table.items())
         changes = {row: rows.get(row) for row in held | rows if rows.get(row) != held.get(row)}
         self._table.apply(changes, self._actor.loop.time())
         self._on_published()

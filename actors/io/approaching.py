@@ -52,10 +52,14 @@ class NotReached(Exception):
         is_other_service: something else has answered at the server's own port.
         has_next_step: the obstacle is DNS, a proxy or a login page, and so not the server's own port.
         is_reset: that port has ended the connection, as a listener with TLS does.
+        unanswered: the causes without next steps, if all ports are silent or closed, as at a server that is down; else empty.
     """
 
-    def __init__(self, text: str, own_port: BaseException | None = None, *, has_next_step: bool = False) -> None:
+    def __init__(
+        self, text: str, own_port: BaseException | None = None, *, has_next_step: bool = False, unanswered: str = ""
+    ) -> None:
         super().__init__(text)
+        self.unanswered = unanswered
         self.has_next_step = has_next_step
         self.is_other_service = isinstance(own_port, _OtherAnswer)
         is_closed = isinstance(own_port, aiohttp.ServerDisconnectedError | aiohttp.ClientOSError | aiohttp.ClientResponseError)
@@ -154,7 +158,7 @@ async def reach(
             text = "; without the proxy: ".join(filter(None, problems))
             has_login_page = any(_is_page(_http_status(error)) for error in _unexpected(failures).values())
             has_next_step = any(problems[:2]) or has_login_page or isinstance(own_port, NotResolved)
-            raise NotReached(text, own_port, has_next_step=has_next_step)
+            raise NotReached(text, own_port, has_next_step=has_next_step, unanswered=_unanswered(_unexpected(failures)))
         approach, result = won
         passed_over = {one: failures.get(one, TimeoutError()) for one in planned if approach.proxy is None}
         return result, sessions.pop(approach), Reached(approach, unusable or _proxy_problem(passed_over))
@@ -428,6 +432,22 @@ def _unexpected(failures: dict[Approach, BaseException]) -> dict[Approach, BaseE
     """Leave out the failure of an envelope at a server whose own port is 443."""
     plain_ports = {approach.port for approach in failures if not approach.is_envelope}
     return {one: error for one, error in failures.items() if not (one.is_envelope and one.port in plain_ports)}
+
+
+def _unanswered(failures: dict[Approach, BaseException]) -> str:
+    """The causes, if no approach has got as far as the server's machine would answer; empty: one has."""
+    causes = []
+    for approach, error in failures.items():
+        is_closed = isinstance(error, aiohttp.ClientConnectorError) and not isinstance(error, aiohttp.ClientConnectorDNSError)
+        # Most proxies refuse all ports but 443, whether the server runs or not.
+        is_barred = isinstance(error, _Forbidden) and not approach.is_envelope
+        if not (is_closed or is_barred or isinstance(error, TimeoutError | _NotPassed)):
+            return ""
+        if isinstance(error, _NotPassed):
+            causes.append(str(error))
+        elif approach.proxy is None:
+            causes.append(f"port {approach.port}: {_cause(error)}")
+    return "; ".join(causes)
 
 
 def _http_status(error: BaseException) -> int:

@@ -25,7 +25,7 @@ class LateWrite:
         self._next: asyncio.Future[MajulaError | None] = self._loop.create_future()
         self._began_at = inf
         self._failure: MajulaError | None = None
-        actor.spawn(self._keep_writing(), name=name)
+        self._writing = actor.spawn(self._keep_writing(), name=name)
 
     @property
     def is_done(self) -> bool:
@@ -47,6 +47,10 @@ class LateWrite:
         if self.is_stalled and self._loop.time() - self._began_at > after_s:
             return reason_of(_stalled())
         return "" if self._failure is None else reason_of(self._failure)
+
+    def close(self) -> None:
+        """Make no further writes."""
+        self._writing.cancel()
 
     def begin(self) -> None:
         """The state has changed."""

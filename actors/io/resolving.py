@@ -129,30 +129,43 @@ class _Content(msgspec.Struct, frozen=True):
 
 
 class ServerName:
-    """The host that a channel dials, with the addresses at which its server has proved itself. Make it by `load`.
+    """The host that a channel dials, with the addresses at which its server has proved itself.
 
     An answer of DNS wins over these addresses. One that comes too late for its dial serves the next one.
     """
 
-    def __init__(self, actor: MajulaActor, file: Path, host: str, proven: Addresses) -> None:
-        self._file, self.host = file, host
-        self._proven = proven  # the last one first
+    def __init__(self, actor: MajulaActor, data_dir: Path, channel: str, host: str) -> None:
+        self._file = _file_of(data_dir, channel)
+        self.host = host
+        self._proven: Addresses = ()  # the last one first
+        self._is_loaded = asyncio.Event()
         self._answer: Addresses = ()  # of the last lookup that has ended
         self._failure: NotResolved | None = None
         self._failures = 0  # in a row
         self._is_wanted, self._has_ended = asyncio.Event(), asyncio.Event()
         self._disk = LateWrite(actor, self._store, name="link.server_address")
-        actor.spawn(self._keep_looking_up(), name="link.resolve")
+        self._looking_up = actor.spawn(self._keep_looking_up(), name="link.resolve")
 
     @classmethod
     async def load(cls, actor: MajulaActor, data_dir: Path, channel: str, host: str) -> ServerName:
-        file = _file_of(data_dir, channel)
-        return cls(actor, file, host, await asyncio.to_thread(_read, file, host) if needs_dns(host) else ())
+        """Make one, and wait until it has read its file."""
+        name = cls(actor, data_dir, channel, host)
+        await name._is_loaded.wait()
+        return name
+
+    def close(self) -> None:
+        """End the lookups and the writes: the server is no longer dialed at this host."""
+        self._looking_up.cancel()
+        self._disk.close()
+        self._failure = NotResolved(self.host, "it is no longer a server's name")
+        self._is_loaded.set()
+        self._has_ended.set()  # for the dials that are under way
 
     async def resolve(self, host: str) -> Addresses:
         """The IP addresses of a host; see `Resolve`."""
         if host != self.host or not needs_dns(host):
             return await look_up(host)
+        await self._is_loaded.wait()
         self._is_wanted.set()
         await until_set(self._has_ended, PATIENCE_S if self._answer or self._proven else None)
         if addresses := self._answer or self._proven:
@@ -189,6 +202,9 @@ class ServerName:
             yield findings.NAME_NOT_RESOLVED(f"{text}: {CHECK_DNS}", subject=self.host)
 
     async def _keep_looking_up(self) -> None:
+        if needs_dns(self.host):
+            self._proven = await asyncio.to_thread(_read, self._file, self.host)
+        self._is_loaded.set()
         while True:
             await until_set(self._is_wanted, RECHECK_S if self._failures and self._proven else None)
             try:

@@ -47,8 +47,8 @@ class Connector:
         self._counts = counts
         self._resolve: Resolve = look_up
 
-        self.server_name: ServerName | None = None
-        """The host that a client channel dials. Other channels have none."""
+        self._server_name: ServerName | None = None  # the host that a client channel dials
+        self._further_servers: dict[str, ServerName] = {}  # the hosts of those that the channel `auto` dials, by node
 
         self.tls_context: ssl.SSLContext | None = None
         if settings.tls == "on":
@@ -62,17 +62,30 @@ class Connector:
         """Prepare a client channel. If its host name lists replicas of this node, `dial_replicas` will get their addresses."""
         settings = self._settings
         host, _ = split(settings.address)
-        self.server_name = await ServerName.load(self._actor, Path(settings.identity.data_dir), settings.name, host)
-        self._resolve = self.server_name.resolve
+        self._server_name = await ServerName.load(self._actor, Path(settings.identity.data_dir), settings.name, host)
+        self._resolve = self._server_name.resolve
 
         looks_for_replicas = needs_dns(host) and not settings.peer_id and not settings.is_metered
         if looks_for_replicas:
-            watch = ReplicaWatch(self._actor, self.server_name, own_hosts=lambda: self._settings.own_hosts, dial=dial_replicas)
+            watch = ReplicaWatch(self._actor, self._server_name, own_hosts=lambda: self._settings.own_hosts, dial=dial_replicas)
             self._resolve = watch.resolve
+
+    def set_server(self, node: str, address: str) -> None:
+        """This node is a further server at this address; empty: it is none."""
+        if (former := self._further_servers.pop(node, None)) is not None:
+            former.close()
+        if address:
+            data_dir = Path(self._settings.identity.data_dir)
+            self._further_servers[node] = ServerName(self._actor, data_dir, f"{self._settings.name}@{node}", host_of(address))
+
+    def name_of(self, peer: str) -> ServerName | None:
+        """The host by which this peer is dialed, if the peer is a further server or that of a client channel."""
+        return self._further_servers.get(peer, self._server_name)
 
     async def connect(self, sock: LinkSocket) -> str:
         """Connect a socket to its address. Returns the reason of a failure, or an empty string after a success."""
         connect = partial(connect_kcp, self._owner, self._counts) if self._settings.protocol == "kcp" else connect_tcp
+        further = self._further_servers.get(sock.expects)
         failure = await dial(
             self._owner,
             sock,
@@ -80,11 +93,11 @@ class Connector:
             context=self.tls_context,
             kind=self._socket_kind,
             connect=connect,
-            resolve=self._resolve,
-            follows_name=self._follows_names,
+            resolve=self._resolve if further is None else further.resolve,
+            follows_name=self._follows_names and further is None,
         )
-        if failure and self.server_name is not None:
-            return self.server_name.explain(failure)
+        if failure and (name := self.name_of(sock.expects)) is not None:
+            return name.explain(failure)
         return failure
 
     def follows_dns(self, addresses: Iterable[str]) -> bool:

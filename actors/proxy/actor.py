@@ -31,6 +31,7 @@ from majula.auth.withdrawal import Withdrawals
 from majula.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
+from majula.messages.link import ServersChanged
 from majula.messages.operations import Caller, SessionEnded, SessionRenewed
 from majula.messages.proxy import DialFailed, NodeChanged, ProxyStops
 from majula.operations import rfc3339
@@ -150,7 +151,7 @@ class ProxyManagerActor(MajulaActor):
             self._mapped_paths.session_ended(message.session)
         elif isinstance(message, SessionRenewed):
             self.spawn(self._mapped_paths.session_renewed(message), name="proxy.session_renewed")
-        else:
+        elif not isinstance(message, ServersChanged):
             self._mapped_paths.receive(message, sender.actorAddressString)
 
     def on_writable(self, target: Address) -> None:

@@ -6,12 +6,10 @@ import asyncio
 import contextlib
 import secrets
 import socket
-import ssl
 import time
 from collections.abc import Callable, Iterator
 from itertools import chain, count
 from math import inf
-from pathlib import Path
 from random import Random
 from typing import Any
 from zlib import crc32
@@ -22,26 +20,24 @@ from aiohttp.client_proto import ResponseHandler
 from aiohttp.tracing import Trace
 
 from majula import __version__, findings, roles
-from majula.actors.io.approaching import NotReached, Reached, reach
 from majula.actors.io.dialing import describe, joined
-from majula.actors.io.proxy_file import read_variables
 from majula.actors.io.resolving import NotResolved, ServerName
 from majula.actors.io.udp import BatchSocket
 from majula.actors.io.waiting import until_first, until_set
+from majula.actors.signaling.dialer import Opened, ServerDialer
 from majula.actors.signaling.websocket import HandshakeRefused, SignalingSocket
 from majula.actorsystem.actor import MajulaActor
-from majula.api.tls import verifying_context
 from majula.errors import NotFound, ProtocolError, Unavailable
 from majula.identity.trust import Trust
 from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
-from majula.link.dialing import REBOOT_S, STABLE_S, Backoff, metered_pause_s
+from majula.link.dialing import REBOOT_S, STABLE_S, Backoff, metered_pause_s, metered_search_pause_s
 from majula.link.handshake import CAPABILITIES, HANDSHAKE_S
 from majula.link.settings import METERED_S, SignalingClientSettings
-from majula.messages.link import CONNECTING, Duplicated, Expelled, Registered
+from majula.messages.link import CONNECTING, Duplicated, Expelled, Registered, ServersReached
 from majula.nat.netcheck import IPV4_HOSTS, NONCE_BYTES, Endpoint, Netcheck, Reachability, ServerAddresses, is_ipv6
 from majula.nat.ways import usable
-from majula.signaling.approaches import OWN_PATH, WEB_SOCKET, Approach
-from majula.signaling.forward_proxy import ProxyVariables, RefusedPassword
+from majula.signaling.approaches import OWN_PATH, WEB_SOCKET
+from majula.signaling.forward_proxy import ProxyVariables
 from majula.signaling.operations import NetcheckAnswer
 from majula.signaling.protocol import (
     SIGHTINGS,
@@ -75,14 +71,11 @@ _SIGHTING_S = 5.0
 _OWN_SERVER_S = 5.0  # for which the node's own server may be away, as at a start, before that is a problem
 _MAPPED = "::ffff:"
 
-_Dialed = tuple[aiohttp.ClientWebSocketResponse, aiohttp.ClientSession, Reached]
-
 
 class SignalingClient:
-    """Stays registered at the server, and checks the node's own addresses.
+    """Stays registered at one of the node's servers, and checks the node's own addresses.
 
     Args:
-        name: the host in the server's URL.
         on_message: called with what the server sends.
         on_datagrams: called with what comes by UDP, except from the server.
         on_change: called when `problem` or `reachability` has changed.
@@ -93,13 +86,16 @@ class SignalingClient:
         actor: MajulaActor,
         settings: SignalingClientSettings,
         trust: Trust,
-        name: ServerName,
         *,
         on_message: Callable[[Welcome | Packets | Nodes], None],
         on_datagrams: Callable[[list[bytes], Endpoint, Ancillary], None],
         on_change: Callable[[], None],
     ) -> None:
-        self._actor, self._settings, self._trust, self._name = actor, settings, trust, name
+        self._actor = actor
+        self._settings = settings
+        self._trust = trust
+        self._dialer = ServerDialer(actor, settings, tries_443=trust.mode == "authority")
+        self._choice = self._dialer.choice
         self._on_message, self._on_datagrams, self._on_change = on_message, on_datagrams, on_change
         self.problem_code = CONNECTING
         """The code with which `problem` begins, if it has one."""
@@ -111,13 +107,15 @@ class SignalingClient:
         """Set when the first attempt has ended."""
         self.reachability = Reachability()
         self._sock: SignalingSocket | None = None
-        self._dialed: _Dialed | None = None  # the connection at which the node registers next
-        self._server_id = ""
+        self.server_id = ""
+        """The id of the server that has proved itself last."""
+        self._registered_from: tuple[Endpoint, ...] | None = None  # the node's own addresses at its last registration
+        self._failing_since = inf
         self._variables = ProxyVariables()  # with which it has connected
-        self._password = RefusedPassword()
         self._proxied: Welcome | None = None  # of a server that was reached through a proxy, which hides its address
         self._must_leave = asyncio.Event()
         self._has_woken = asyncio.Event()
+        self._may_be_back = asyncio.Event()
         self._backoff = Backoff(Random(), most_s=min(settings.reconnect_s, _RECONNECT_S))  # noqa: S311 - jitter, no secret
         self._message_bytes = 0
         self._server = ServerAddresses()
@@ -132,8 +130,28 @@ class SignalingClient:
         self.udp = BatchSocket(actor.loop, bound, self._receive)
         actor.spawn(self._stay_at_own_server() if settings.is_own else self._stay_registered(), name="link.signaling")
 
+    @property
+    def url(self) -> str:
+        """The URL of the server at which the node is registered, or was last."""
+        return self._choice.current.settings.url
+
+    @property
+    def _name(self) -> ServerName:
+        return self._dialer.name_of(self._choice.current)
+
     def close(self) -> None:
         self.udp.close()
+
+    def set_servers(self, news: ServersReached) -> None:
+        """Take the router's news of the mesh's servers."""
+        self._dialer.set_servers(news)
+        if self._sock is not None and news.servers and not self._choice.current.is_reached:
+            self._sock.ping()  # the router knows of a loss seconds before the next routine ping
+
+    def hurry(self) -> None:
+        """A link has come up, so the network or a server is back."""
+        if not self.problem_code:  # a refusal would come again
+            self._may_be_back.set()
 
     def relay(self, node: str, datagrams: list[bytes]) -> None:
         """Send datagrams through the server, or lose them."""
@@ -177,13 +195,15 @@ class SignalingClient:
         """Why the link between a member and its public node is relayed; empty: this is another link."""
         if self._settings.is_own:
             return f"{peer} does not reach the channel of this node"
-        return f"the channel does not reach {peer}, and keeps trying" if peer == self._server_id else ""
+        return f"the channel does not reach {peer}, and keeps trying" if peer == self.server_id else ""
 
     def findings(self) -> Iterator[findings.Finding]:
         if self.has_tried.is_set() and self.problem:
             yield findings.SIGNALING_UNREACHABLE(f"not registered at the signaling server: {self.problem}")
-        elif not self.problem and self._proxied is None:  # a proxy resolves the name itself
-            yield from self._name.findings()
+        elif not self.problem and not self._settings.is_own:
+            yield from self._choice.findings()
+            if self._proxied is None:  # a proxy resolves the name itself
+                yield from self._name.findings()
 
     def leave(self) -> None:
         """Give the registration up for a while, if there is one: another machine with this key needs it."""
@@ -192,6 +212,7 @@ class SignalingClient:
     def woke(self) -> None:
         """The machine has slept: the server and the NAT may have forgotten it."""
         self._backoff.woke()
+        self._failing_since = self._actor.loop.time()
         self._has_woken.set()
         self.check_soon()
 
@@ -219,7 +240,7 @@ class SignalingClient:
             if self._sock is not None:
                 await self._ask_until_answered(check, min(self._sock.rtt_s, _MOST_RTT_S))
         if self._sock is None:
-            raise Unavailable(f"the signaling server {self._settings.url} cannot be used: {self.problem}", retry_after_s=1.0)
+            raise Unavailable(f"the signaling server {self.url} cannot be used: {self.problem}", retry_after_s=1.0)
         measured = check.result(local)
         loss = round(check.loss, 2)
         rtt_ms = round(1e3 * (check.rtt_s or self._sock.rtt_s), 3)
@@ -282,46 +303,44 @@ class SignalingClient:
     # --- the WebSocket
 
     async def _stay_registered(self) -> None:
-        settings = self._settings
         loop = self._actor.loop
         backoff = self._backoff
         expected_until = -inf  # the server may only be restarting
-        failing_since = loop.time()
+        self._failing_since = loop.time()
         while True:
             began_at = loop.time()
-            is_copy = False  # another machine with this node's key was there first
-            is_refused = False
-            code = ""
-            try:
-                problem = await self._connect()
-            except NotReached as error:
-                problem = self._name.explain(str(error))
-            except HandshakeRefused as error:
-                problem = describe(error)
-                code = error.code
-                is_refused = True
-                is_copy = error.code == DUPLICATE_KEY
-                if error.code == KEY_REMOVED:  # the relay may have closed before a peer could say so
-                    for role in filter(roles.has_streams, self._actor.roles()):
-                        self._actor.send_role(role, Expelled("the signaling server"))
-            except TimeoutError:
-                problem = "it does not answer"
-            except (OSError, aiohttp.ClientError, ProtocolError) as error:
-                problem = describe(error)
+            self._may_be_back.clear()
+            refusal = await self._connect()
+            code = "" if refusal is None else refusal.code
+            if code == KEY_REMOVED:  # the relay may have closed before a peer could say so
+                for role in filter(roles.has_streams, self._actor.roles()):
+                    self._actor.send_role(role, Expelled("the signaling server"))
             open_s = 0.0 if self._sock is None else loop.time() - began_at
             self._sock = None
-            if problem != self.problem:
-                self._actor.event("signaling.unreachable", url=settings.url, reason=problem)
-                self._set_problem(problem, code)
+            await self._report_failure(code)
             if open_s >= STABLE_S:
-                failing_since = loop.time()
-                expected_until = failing_since + REBOOT_S
-            is_expected = loop.time() < expected_until and not is_refused
+                self._failing_since = loop.time()
+                expected_until = self._failing_since + REBOOT_S
+            is_expected = loop.time() < expected_until and refusal is None
+            is_copy = code == DUPLICATE_KEY  # another machine with this node's key was there first
             pause_s = backoff.slow() if is_copy else backoff.failed(open_s=open_s, is_expected=is_expected)
-            if settings.is_metered and is_refused:
-                pause_s = max(pause_s, metered_pause_s(loop.time() - failing_since, was_refused=True))
-            await until_set(self._has_woken, pause_s)
+            if self._settings.is_metered:
+                pause_s = max(pause_s, self._metered_pause_s(was_refused=refusal is not None))
+            await until_first(until_set(self._has_woken, pause_s), self._may_be_back.wait())
             self._has_woken.clear()
+
+    def _metered_pause_s(self, *, was_refused: bool) -> float:
+        failing_s = self._actor.loop.time() - self._failing_since
+        return metered_pause_s(failing_s, was_refused=True) if was_refused else metered_search_pause_s(failing_s)
+
+    async def _report_failure(self, code: str) -> None:
+        local = await asyncio.to_thread(self._local_addresses)
+        problem = self._choice.problem(is_network_known=local == self._registered_from)
+        if code:
+            problem = self._choice.current.problem  # a verdict on this node holds at all servers
+        if problem != self.problem:
+            self._actor.event("signaling.unreachable", url=self.url, reason=problem)
+            self._set_problem(problem, code)
 
     async def _stay_at_own_server(self) -> None:
         """Stay registered at this node's own server. The server believes its Unix socket, so there is no handshake."""
@@ -346,105 +365,97 @@ class SignalingClient:
                     self._set_problem(f"this node's own one does not answer at its Unix socket ({describe(error)})")
             await asyncio.sleep(backoff.failed())
 
-    async def _connect(self) -> str:
-        """Register, and stay registered. Returns why the node should connect anew."""
-        await self._dial()
+    async def _connect(self) -> HandshakeRefused | None:
+        """Register at one of the servers, and stay registered. Each failure is recorded at its server. Returns a refusal."""
+        await self._dialer.dial_any()
+        if self._dialer.opened is None:
+            return None
+        refusal = None
+        before = self._sock
         try:
-            while self._dialed is not None:
-                websocket, session, reached = self._dialed
-                self._dialed = None
-                async with session:
-                    await self._register(websocket, reached.approach)
+            while (opened := self._dialer.take()) is not None:
+                before = self._sock
+                async with opened.session:
+                    await self._register(opened)
+            problem = "the address or the proxy of this machine has changed"
+        except HandshakeRefused as error:
+            problem = describe(error)
+            refusal = error
+        except TimeoutError:
+            problem = "it does not answer"
+        except (OSError, aiohttp.ClientError, ProtocolError) as error:
+            problem = describe(error)
         finally:
-            if self._dialed is not None:
-                _, session, _ = self._dialed
-                self._dialed = None
-                await session.close()
-        return "the address or the proxy of this machine has changed"
-
-    async def _dial(self) -> None:
-        """Open a WebSocket, as `_dialed`."""
-        settings = self._settings
-        # Both are read at each attempt, so that a corrected file needs no restart.
-        is_tls = settings.ca_file or not settings.url.lower().startswith(("ws:", "http:"))
-        context = await asyncio.to_thread(_trusting, settings.ca_file) if is_tls else True
-        variables, unreadable = await asyncio.to_thread(self._read_variables)
-
-        async def upgrade(session: aiohttp.ClientSession, approach: Approach) -> aiohttp.ClientWebSocketResponse:
-            return await session.ws_connect(approach.url, autoping=False, ssl=False if approach.is_envelope else context)
-
-        # Only a public node offers port 443. Another service there must not see a proof that is made from a token.
-        tries_443 = self._trust.mode == "authority"
-        try:
-            self._dialed = await reach(
-                settings.url,
-                variables,
-                upgrade,
-                tries_443=tries_443,
-                timeout_s=HANDSHAKE_S,
-                password=self._password,
-                resolve=self._name.resolve,
-            )
-        except NotReached as error:
-            raise NotReached(f"{unreadable}; without the proxy: {error}" if unreadable else str(error)) from None
-        self._variables = variables
+            if (unused := self._dialer.take()) is not None:
+                await unused.session.close()
+        self._choice.current.failed(problem, time.monotonic())
+        # A copy of a machine must not register at the next server, which does not know the original.
+        is_verdict = refusal is not None and refusal.code in (DUPLICATE_KEY, KEY_REMOVED)
+        if self._sock is before and not is_verdict:
+            self._choice.avoid_current()
+        return refusal
 
     async def _until_replaced(self, sock: SignalingSocket) -> None:
         """Dial beside a silent connection, and return if the new one answers first.
 
         Then the old one has lost its address or its server, or waits in the backoff of TCP. Behind a full queue it answers first.
         """
-        while self._dialed is None:
+        while self._dialer.opened is None:
             await sock.until_silent(_STALLED_S + min(sock.rtt_s, _MOST_RTT_S))
             await until_first(sock.until_pong(), self._keep_dialing())
         sock.reset_on_close()
 
     async def _keep_dialing(self) -> None:
-        while self._dialed is None:
+        while True:
             next_at = time.monotonic() + _REDIAL_S
-            try:
-                await self._dial()
-            except (NotReached, OSError):
-                await asyncio.sleep(next_at - time.monotonic())
+            await self._dialer.dial_any(head_start_s=_REDIAL_S, first=self._choice.current)
+            if self._dialer.opened is not None:
+                return
+            await asyncio.sleep(next_at - time.monotonic())
 
-    def _read_variables(self) -> tuple[ProxyVariables, str]:
-        """The proxy variables, and why there are none. It blocks."""
-        try:
-            return read_variables(Path(self._settings.data_dir)), ""
-        except ValueError as error:
-            return ProxyVariables(), str(error)
-
-    async def _register(self, websocket: aiohttp.ClientWebSocketResponse, approach: Approach) -> None:
-        settings = self._settings
+    async def _register(self, opened: Opened) -> None:
+        self._choice.current = opened.server
+        self._variables = opened.variables
+        settings = opened.server.settings
+        websocket = opened.websocket
         server = websocket.get_extra_info("peername", ("",))[0]
         own = websocket.get_extra_info("sockname", ("",))[0]
         sock = SignalingSocket(websocket)
         async with asyncio.timeout(HANDSHAKE_S):
             hello = await sock.handshake(self._trust, is_node=True, server=settings.server, is_metered=settings.is_metered)
-            self._server_id = hello.node_id
+            self.server_id = hello.node_id
             welcome = await self._welcome(sock)
-        self.address = str(approach)
-        self._proxied = None if approach.proxy is None else welcome
-        if approach.proxy is None:
+        self._registered_from = await asyncio.to_thread(self._local_addresses)
+        self.address = str(opened.approach)
+        self._proxied = None if opened.approach.proxy is None else welcome
+        if opened.approach.proxy is None:
             self._name.proved(server)
             ipv4_hosts = await self._ipv4_hosts(welcome) if is_ipv6(server) else ()
             self._ask_at(ServerAddresses(server, (settings.udp_port, welcome.second_port), ipv4_hosts, welcome.has_ipv6))
+        self._choice.registered(time.monotonic())
         self._sock = sock
         self._message_bytes = welcome.message_bytes
         self._report = None  # so that the next check reports to this connection, whatever it finds
         sock.send(encode(Report(__version__, CAPABILITIES, wants_all=settings.wants_all)))
         self._actor.event("signaling.registered", url=self.address)
-        self._actor.send_role(roles.ROUTER, Registered(self._server_id))
+        self._actor.send_role(roles.ROUTER, Registered(self.server_id))
         for role in self._actor.roles():
             if role.startswith(roles.LINKS) and role != self._actor.role:
-                self._actor.send_role(role, Registered(self._server_id))
+                self._actor.send_role(role, Registered(self.server_id))
         self._must_leave.clear()
         self._set_problem("")
         self._on_message(welcome)
-        ping_s = _METERED_PING_S if settings.is_metered else min(settings.heartbeat_s, _PING_S)
-        works = (self._read(sock), self._keep_checking(own), self._leave_when_told(), self._ping_after_sleep(sock))
         await sock.run(
-            *works, self._until_replaced(sock), ping_s=ping_s, pong_s=_PONG_S, write_s=_WRITE_S, is_metered=settings.is_metered
+            self._read(sock),
+            self._keep_checking(own),
+            self._leave_when_told(),
+            self._ping_after_sleep(sock),
+            self._until_replaced(sock),
+            self._dialer.until_other_server(),
+            ping_s=_METERED_PING_S if settings.is_metered else min(settings.heartbeat_s, _PING_S),
+            pong_s=_PONG_S,
+            write_s=_WRITE_S,
+            is_metered=settings.is_metered,
         )
 
     async def _welcome(self, sock: SignalingSocket) -> Welcome:
@@ -462,7 +473,7 @@ class SignalingClient:
         """
         name = self._name.host
         hosts = (*([name] if is_ipv6(name) else []), *await self._ipv4_hosts(welcome))
-        ports = (self._settings.udp_port, welcome.second_port)
+        ports = (self._choice.current.settings.udp_port, welcome.second_port)
         self._ask_at(ServerAddresses(hosts[0], ports, hosts[1:], welcome.has_ipv6) if hosts else ServerAddresses())
 
     async def _ipv4_hosts(self, welcome: Welcome) -> tuple[str, ...]:
@@ -484,7 +495,7 @@ class SignalingClient:
         while isinstance(message := await self._next(sock), Packets | Nodes | CopyRefused | Sighting):
             if isinstance(message, CopyRefused):
                 self._actor.send_role(
-                    roles.ROUTER, Duplicated(self._actor.node_id, self._server_id, message.kept, message.refused)
+                    roles.ROUTER, Duplicated(self._actor.node_id, self.server_id, message.kept, message.refused)
                 )
             elif isinstance(message, Sighting):
                 self._sighting = message
@@ -499,7 +510,7 @@ class SignalingClient:
             return message
         if message.code != DUPLICATE_KEY:
             raise ConnectionRefusedError(message.message)
-        self._actor.send_role(roles.ROUTER, Duplicated(self._actor.node_id, self._server_id, message.kept, is_refused_here=True))
+        self._actor.send_role(roles.ROUTER, Duplicated(self._actor.node_id, self.server_id, message.kept, is_refused_here=True))
         raise HandshakeRefused(DUPLICATE_KEY, message.message)
 
     async def _leave_when_told(self) -> None:
@@ -526,7 +537,7 @@ class SignalingClient:
                 await self.check()
             if (address := usable((own, self._port))) and address not in self.reachability.local:
                 return
-            variables, unreadable = await asyncio.to_thread(self._read_variables)
+            variables, unreadable = await asyncio.to_thread(self._dialer.read_variables)
             if variables != self._variables and not unreadable:
                 return
             await until_set(self._is_check_due, _CHECK_S)
@@ -554,11 +565,3 @@ class _LocalConnector(aiohttp.BaseConnector):
         handler = ResponseHandler(self._loop)
         await open_local(self._loop, handler, self._path)
         return handler
-
-
-def _trusting(ca_file: str) -> ssl.SSLContext:
-    try:
-        return verifying_context(ca_file)
-    except OSError as error:
-        cause = "it has no certificate in PEM" if isinstance(error, ssl.SSLError) else describe(error)
-        raise OSError(f"signaling_server.ca_file cannot be used, {cause}: {ca_file}") from None

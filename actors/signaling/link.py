@@ -17,13 +17,11 @@ from functools import partial
 from itertools import groupby
 from math import inf
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.io.dialing import DIAL_S, describe, joined
-from majula.actors.io.resolving import ServerName
 from majula.actors.link.actor import LinkActor
 from majula.actors.link.kcp import KcpEndpoint
 from majula.actors.link.sockets import LinkSocket
@@ -68,12 +66,10 @@ class SignalingLinkActor(LinkActor):
         self._endpoint.accept(admission, self._acceptor.certificate)
         data_dir = Path(config.identity.data_dir)
         self._addresses = await asyncio.to_thread(AddressFile, data_dir)
-        server_name = await ServerName.load(self, data_dir, SIGNALING, urlsplit(config.signaling.url).hostname or "")
         self._client = SignalingClient(
             self,
             config.signaling,
             self._trust,
-            server_name,
             on_message=self._from_server,
             on_datagrams=self._from_peer,
             on_change=self._client_changed,
@@ -106,6 +102,8 @@ class SignalingLinkActor(LinkActor):
         super().on_role(role, address, incarnation)
         if role == roles.ROUTER and address is not None:
             self._flush()  # the router hears of the connections first
+            if server := self._client.server_id:
+                self.send(address, link.Registered(server))
             self.send(address, link.Listed(tuple(self._listed), True))
             self._remembered.router_started()
             for path in self._paths.values():
@@ -115,6 +113,9 @@ class SignalingLinkActor(LinkActor):
     def receiveMessage(self, message: Message, sender: ActorAddress) -> None:
         if isinstance(message, link.Unregister):
             self._client.leave()
+            return
+        if isinstance(message, link.ServersReached):
+            self._client.set_servers(message)
             return
         if isinstance(message, link.SentTo):
             for path in self._paths.values():
@@ -126,6 +127,8 @@ class SignalingLinkActor(LinkActor):
             self._remembered.hurry(message.peer)
         elif isinstance(message, link.TrustChanged):
             self._remembered.update()
+        elif isinstance(message, link.Covered) and message.is_covered:
+            self._client.hurry()
 
     def on_deadline(self, deadline: float) -> None:
         super().on_deadline(deadline)
@@ -170,7 +173,7 @@ class SignalingLinkActor(LinkActor):
         else:
             await self._client.has_tried.wait()
             if problem := self._client.problem:
-                return f"the signaling server {self._signaling.url} cannot be used: {problem}{self._remembered.describe(peer)}"
+                return f"the signaling server {self._client.url} cannot be used: {problem}{self._remembered.describe(peer)}"
             self._client.look_up(peer)
             address = _address(peer)
             send = partial(self._send_to, peer)
@@ -198,7 +201,7 @@ class SignalingLinkActor(LinkActor):
         if ended is not None:
             is_wrong = not had_ended and ended.code in ("wrong_peer", "other_key") and not _began_at(sock)
             if is_wrong and self._connections.throttle.occurred((SIGNALING, ended.code), now):
-                self.event("signaling.wrong_node", url=self._signaling.url, reason=ended.message)
+                self.event("signaling.wrong_node", url=self._client.url, reason=ended.message)
             return
         number = sock.conversation.number.to_bytes(4, "little")
         is_new = connection.peer is not None and number not in self._paths  # a held handshake opens without new data
@@ -234,7 +237,7 @@ class SignalingLinkActor(LinkActor):
         channel = link.Channel(
             SIGNALING,
             "waiting" if problem else "listening",
-            self._signaling.url,
+            self._client.url,
             problem,
             protocol="kcp",
             reason_code=self._client.problem_code,
@@ -309,7 +312,7 @@ class SignalingLinkActor(LinkActor):
         for (address, _), transport in list(self._endpoint.transports.items()):
             node = address.rpartition(":")[0]
             if node in offline and not transport.established.done():
-                transport.end(ConnectionError(f"{node} is not connected to the signaling server {self._signaling.url}"))
+                transport.end(ConnectionError(f"{node} is not connected to the signaling server {self._client.url}"))
 
     def _from_peer(self, datagrams: list[bytes], sender: Endpoint, ancillary: Ancillary) -> None:
         for number, batch in groupby(datagrams, lambda datagram: datagram[:4]):

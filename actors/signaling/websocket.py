@@ -151,6 +151,14 @@ class SignalingSocket:
             self._probes.pop(payload, None)
         return answer.done() and answer.result()
 
+    def ping(self) -> None:
+        """Ping the other end while `run` runs, unless a ping awaits its answer."""
+        if self._pinged_at == inf:
+            self._pinged_at = time.monotonic()
+            self._owes_ping = True
+            self._has_pinged.set()
+            self._has_waiting.set()
+
     async def until_silent(self, silence_s: float) -> None:
         """Return when nothing has arrived for so long after a ping of `run`."""
         while (left_s := self._dead_at(silence_s) - time.monotonic()) > 0:
@@ -217,10 +225,7 @@ class SignalingSocket:
                 ping_at = max(ping_at, self._heard_at + ping_s)
             if now >= ping_at:
                 ping_at = now + ping_s
-                if self._pinged_at == inf:
-                    self._pinged_at, self._owes_ping = now, True
-                    self._has_pinged.set()
-                    self._has_waiting.set()
+                self.ping()
 
     def _dead_at(self, pong_s: float) -> float:
         return max(self._pinged_at, self._heard_at) + pong_s

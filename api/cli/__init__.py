@@ -15,7 +15,8 @@ it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends
 - `node`: run, stop, join, forget, unit, init. A process of the runner does the work: this package also works where only the
   client is wanted, and imports no actor. `status` asks the main process by `control`, whatever state the node is in.
   `actors` draws the same answer as a tree.
-- `machine`: up, restart, down, join, backup, restore. `invites`: invite, invites. `console`: the web console, signed in.
+- `machine`: up, restart, down, join, backup, restore. `invites`: invite, invites. `servers`.
+- `console`: the web console, signed in.
 - `store`, with `store_creation` and `store_worker`. `command_runner` and `user_command` run the commands of users.
 - `transfers`: cp, ls, transfers. `signaling`. `removing`: remove.
 - `proxies` with `proxy_ports`, and `serve` with `serve_target`; both use `passwords`.

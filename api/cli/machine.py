@@ -87,6 +87,7 @@ def down(yes: bool, **options: object) -> NoReturn:
 
 @click.command(cls=Command, context_settings={"allow_extra_args": True})
 @INVITE_SOURCE
+@click.option("--public", metavar="HOST[:PORT]", help="Be a further server of the mesh, at this address.")
 @_start_options
 def join(**options: object) -> NoReturn:
     """Join a mesh with an invite, and start this machine's node.

@@ -32,6 +32,7 @@ _MODULES = {
     "init": "node",
     "invite": "invites",
     "invites": "invites",
+    "servers": "servers",
     "join": "machine",
     "links": "mesh",
     "log": "debug",
@@ -74,7 +75,7 @@ _SECTIONS = {
     "Daily jobs": ("ssh", "serve", "expose", "tunnels", "share", "ls", "cp", "transfers", "allow", "deny", "proxies"),
     "Messages and calls": ("pub", "sub", "call", "reply", "send", "receive", "store", "topics", "services", "clients", "nats"),
     "Agreement between nodes": ("raft", "elect"),
-    "The mesh": ("invites", "links", "routes", "ping", "trace", "why", "connect", "netcheck"),
+    "The mesh": ("invites", "servers", "links", "routes", "ping", "trace", "why", "connect", "netcheck"),
     "Monitoring": ("top", "actors", "events", "metrics", "audit", "log", "debug"),
     "This machine": ("restart", "down", "backup", "restore", "config", "token", "completion"),
     "By hand (up, invite and join do this for you)": ("init", "node", "cluster", "channels", "signaling"),
@@ -86,7 +87,7 @@ _LAST_SECTION = "Other commands"
 
 _LISTING = (
     *("allow", "audit", "clients", "deny", "events", "expose", "invites", "links", "metrics", "nodes", "routes", "services"),
-    *("actors", "share", "topics", "config revisions", "proxies certificates", "signaling nodes"),
+    *("actors", "servers", "share", "topics", "config revisions", "proxies certificates", "signaling nodes"),
 )
 """Commands that list by themselves."""
 

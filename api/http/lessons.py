@@ -21,6 +21,7 @@ SUBJECTS: Mapping[str, str] = {
     "messages": "Send private messages to one client.",
     "clients": "See which programs are attached.",
     "nodes": "See the nodes of the mesh.",
+    "servers": "See the public nodes of the mesh, and add a further one.",
     "status": "See whether the node is healthy.",
     "tokens": "Give programs access.",
     "tunnels": "Let a port of one node reach a service behind another.",

@@ -15,7 +15,15 @@ from majula.config.operations import AcceptFileLossAnswer, ConfigDocument, Offer
 from majula.election import operations as election_operations
 from majula.election.operations import ElectionsAnswer
 from majula.identity import operations as identity_operations
-from majula.identity.operations import ConfirmAnswer, IdentityAnswer, InviteAnswer, InviteLine, InvitesAnswer, RemoveNodeAnswer
+from majula.identity.operations import (
+    ConfirmAnswer,
+    IdentityAnswer,
+    InviteAnswer,
+    InviteLine,
+    InvitesAnswer,
+    RemoveNodeAnswer,
+    ServersAnswer,
+)
 from majula.nats import operations as nats_operations
 from majula.nats.operations import NatsAnswer
 from majula.operations import ConfigChangeAnswer
@@ -461,6 +469,77 @@ class Operations(Requests):
         found: ConfirmAnswer = await self.ask(
             identity_operations.CONFIRM,
             identity_operations.ConfirmRequest(nodes=tuple(nodes), unexpired=unexpired),
+            node=node,
+            timeout_s=timeout_s,
+        )
+        return found
+
+    async def servers(self, *, node: str = "", timeout_s: float = ASK_S) -> ServersAnswer:
+        """List the public nodes of the mesh, and whether they are up.
+
+        Args:
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
+        Returns:
+            The public nodes of the mesh, as the asked node knows them.
+        Raises:
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+        """
+        found: ServersAnswer = await self.ask(
+            identity_operations.SERVERS, identity_operations.ServersRequest(), node=node, timeout_s=timeout_s
+        )
+        return found
+
+    async def add_server(
+        self, node_id: str, address: str, wait_s: float = 5.0, *, node: str = "", timeout_s: float = ASK_S
+    ) -> ServersAnswer:
+        """Tell all members of a further public node, or of its new address. Ask the authority.
+
+        A member with a public address, which is to become a further server.
+
+        Args:
+            node_id: The id of the member.
+            address: The address that it has got by `--public`, as HOST or HOST:PORT.
+            wait_s: The maximum number of seconds to wait for the members to confirm the list.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
+        Returns:
+            The public nodes of the mesh, as the asked node knows them.
+        Raises:
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+            LimitReached: the client has reached a limit; `limit` in the detail names it.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        found: ServersAnswer = await self.ask(
+            identity_operations.ADD_SERVER,
+            identity_operations.AddServerRequest(node_id=node_id, address=address, wait_s=wait_s),
+            node=node,
+            timeout_s=timeout_s,
+        )
+        return found
+
+    async def remove_server(
+        self, node_id: str, wait_s: float = 5.0, *, node: str = "", timeout_s: float = ASK_S
+    ) -> ServersAnswer:
+        """Take a further public node off the list of servers. Ask the authority.
+
+        A further server to take off the list. It stays a member.
+
+        Args:
+            node_id: The id of the server.
+            wait_s: The maximum number of seconds to wait for the members to confirm the list.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
+        Returns:
+            The public nodes of the mesh, as the asked node knows them.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        found: ServersAnswer = await self.ask(
+            identity_operations.REMOVE_SERVER,
+            identity_operations.RemoveServerRequest(node_id=node_id, wait_s=wait_s),
             node=node,
             timeout_s=timeout_s,
         )

@@ -12,7 +12,15 @@ from majula.api.sync.requests import Requests
 from majula.auth.operations import RevokedToken, TokenCreateAnswer, TokenLine, TokensAnswer
 from majula.config.operations import AcceptFileLossAnswer, ConfigDocument, OffersAnswer
 from majula.election.operations import ElectionsAnswer
-from majula.identity.operations import ConfirmAnswer, IdentityAnswer, InviteAnswer, InviteLine, InvitesAnswer, RemoveNodeAnswer
+from majula.identity.operations import (
+    ConfirmAnswer,
+    IdentityAnswer,
+    InviteAnswer,
+    InviteLine,
+    InvitesAnswer,
+    RemoveNodeAnswer,
+    ServersAnswer,
+)
 from majula.nats.operations import NatsAnswer
 from majula.operations import ConfigChangeAnswer
 from majula.proxy.operations import CertificatesAnswer, NginxAnswer, ProxiesAnswer
@@ -373,6 +381,60 @@ class Operations(Requests):
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
         """
         return self._thread.wait(self._async.confirm_members(nodes, unexpired=unexpired, node=node, timeout_s=timeout_s))
+
+    def servers(self, *, node: str = "", timeout_s: float = ASK_S) -> ServersAnswer:
+        """List the public nodes of the mesh, and whether they are up.
+
+        Args:
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
+        Returns:
+            The public nodes of the mesh, as the asked node knows them.
+        Raises:
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+        """
+        return self._thread.wait(self._async.servers(node=node, timeout_s=timeout_s))
+
+    def add_server(
+        self, node_id: str, address: str, wait_s: float = 5.0, *, node: str = "", timeout_s: float = ASK_S
+    ) -> ServersAnswer:
+        """Tell all members of a further public node, or of its new address. Ask the authority.
+
+        A member with a public address, which is to become a further server.
+
+        Args:
+            node_id: The id of the member.
+            address: The address that it has got by `--public`, as HOST or HOST:PORT.
+            wait_s: The maximum number of seconds to wait for the members to confirm the list.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
+        Returns:
+            The public nodes of the mesh, as the asked node knows them.
+        Raises:
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+            LimitReached: the client has reached a limit; `limit` in the detail names it.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        return self._thread.wait(self._async.add_server(node_id, address, wait_s, node=node, timeout_s=timeout_s))
+
+    def remove_server(self, node_id: str, wait_s: float = 5.0, *, node: str = "", timeout_s: float = ASK_S) -> ServersAnswer:
+        """Take a further public node off the list of servers. Ask the authority.
+
+        A further server to take off the list. It stays a member.
+
+        Args:
+            node_id: The id of the server.
+            wait_s: The maximum number of seconds to wait for the members to confirm the list.
+            node: The node of the mesh that answers. By default, this client's node.
+            timeout_s: The seconds to wait for the answer.
+        Returns:
+            The public nodes of the mesh, as the asked node knows them.
+        Raises:
+            NotFound: the name or id in the request does not exist.
+            Conflict: the name is in use, or another change came first; read the current state and try again.
+            DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
+        """
+        return self._thread.wait(self._async.remove_server(node_id, wait_s, node=node, timeout_s=timeout_s))
 
     def config(self, *, defaults: bool = True, revision: int = 0, node: str = "", timeout_s: float = ASK_S) -> ConfigDocument:
         """Show the current configuration, without secrets.

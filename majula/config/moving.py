@@ -12,8 +12,8 @@ from msgspec import Struct
 
 from majula.config.families import listening_hosts
 from majula.config.values import split_address
-from majula.routing.settings import PUBLIC_CHANNEL
-from majula.wire.addresses import join_address
+from majula.routing.settings import AUTHORITY_CHANNEL, PUBLIC_CHANNEL
+from majula.wire.addresses import join_address, link_address, signaling_keys
 
 if TYPE_CHECKING:
     from majula.config.schema.node import Channel, NodeConfig
@@ -26,17 +26,6 @@ def canonical(address: str) -> str:
     with suppress(ValueError):  # a name
         host = str(ip_address(host))
     return join_address(host if ":" in host else host.lower(), port)  # the zone of an IPv6 address keeps its case
-
-
-def link_address(address: str) -> str:
-    """Where the public node with this joining port accepts links."""
-    host, _, port = address.rpartition(":")
-    return f"{host}:{int(port) + 1}"
-
-
-def signaling_keys(address: str) -> dict[str, Any]:
-    """The keys of a member's `signaling_server` that depend on the address."""
-    return {"url": f"ws://{address}/ws", "udp_port": split_address(address)[1] + 1}
 
 
 # --- the public node
@@ -65,6 +54,13 @@ def public_channel(config: NodeConfig) -> Channel | None:
     named = [one for one in servers if one.name == PUBLIC_CHANNEL]
     beside = [one for one in servers if config.public and split_address(one.listen_addr)[1] == config.public.port + 1]
     return next(iter(named + beside), None)
+
+
+def authority_channel(config: NodeConfig) -> Channel | None:
+    """The channel by which a further public node dials the authority; None: this is no such node."""
+    if config.public is None:
+        return None
+    return next((one for one in config.channels if (one.name, one.type) == (AUTHORITY_CHANNEL, "client")), None)
 
 
 def strands_members(before: NodeConfig, after: NodeConfig) -> str:
@@ -114,7 +110,7 @@ def following(document: Mapping[str, Any], address: str, replaced: Collection[st
         elif dialed in replaced_links and channel["protocol"] == "tcp":
             change.setdefault("channels", {})[channel["name"]] = {"remote_addr": link_address(address)}
             left_link = dialed
-        elif channel["name"] == PUBLIC_CHANNEL:
+        elif channel["name"] in (PUBLIC_CHANNEL, AUTHORITY_CHANNEL):
             own.append(dialed)
     signaling = document["signaling_server"]
     if signaling["enabled"]:

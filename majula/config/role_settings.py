@@ -18,7 +18,7 @@ from majula.config.checks.rules import is_loopback_host, signaling_host
 from majula.config.families import listening_hosts, usable_address
 from majula.config.files import has_certificate
 from majula.config.issuers import issuers_of
-from majula.config.moving import former_listeners
+from majula.config.moving import authority_channel, former_listeners
 from majula.config.nats import bridge_settings, connection_settings
 from majula.config.schema.node import Channel, Gateway, MeshPeer, NodeConfig, Tls
 from majula.config.schema.signaling_server import ServerNode, server_of, server_settings
@@ -39,7 +39,7 @@ from majula.telemetry.settings import TelemetrySettings
 from majula.topics.retained import RetainedSettings
 from majula.transfer.settings import Share, TransferSettings
 from majula.tunnel.settings import AccessLogSettings, Exposed, OwnPort, Rule, TunnelSettings
-from majula.wire.addresses import join_address
+from majula.wire.addresses import join_address, joining_address, signaling_keys
 
 GATEWAY_HOST = "host:data"
 """The process of the links, the tunnels and the first gateway, if they share one."""
@@ -122,6 +122,7 @@ def router(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
         has_signaling=config.signaling_server.enabled,
         relay=(config.signaling_server.peer_id or signaling_host(config)) if config.signaling_server.enabled else "",
         public_node=config.signaling_server.peer_id if _public_channel(config, "client") else "",
+        uses_servers=_uses_servers(config),
         max_links=mesh.max_links,
         advertise=mesh.advertise,
         max_nodes=mesh.max_nodes,
@@ -147,7 +148,7 @@ def identity(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             certificate_s=config.mesh.certificate_s,
             public_address=config.public.address if config.public is not None else "",
             former_addresses=config.public.former if config.public is not None else (),
-            signaling_url=config.signaling_server.url if config.signaling_server.enabled else "",
+            signaling_url=_joining_url(config),
             is_metered=config.mesh.metered,
         )
         yield Instance(roles.IDENTITY, settings, digest(settings))
@@ -286,7 +287,8 @@ def signaling_link(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
 
 def auto_link(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
     mesh = config.mesh
-    if has_links(config) and (mesh.auto_connect in ("listed", "all") or (mesh.auto_connect == "traffic" and mesh.peers)):
+    dials_peers = mesh.auto_connect in ("listed", "all") or (mesh.auto_connect == "traffic" and bool(mesh.peers))
+    if (has_links(config) and dials_peers) or _uses_servers(config):
         yield _link_instance(_auto(config, _identity(config), start.boot_epoch))
 
 
@@ -470,6 +472,19 @@ def _auto(config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> Li
 
 def _public_channel(config: NodeConfig, kind: str) -> Channel | None:
     return next((one for one in config.channels if (one.name, one.type) == (PUBLIC_CHANNEL, kind)), None)
+
+
+def _uses_servers(config: NodeConfig) -> bool:
+    """Whether the node is one of `majula up --public` or `majula join`. Others dial only what their files name."""
+    return config.mesh.auth == "authority" and any(channel.name == PUBLIC_CHANNEL for channel in config.channels)
+
+
+def _joining_url(config: NodeConfig) -> str:
+    """The URL of the signaling server that may be the authority's joining port; empty: none is known."""
+    if config.signaling_server.enabled:
+        return config.signaling_server.url
+    channel = authority_channel(config)
+    return "" if channel is None else str(signaling_keys(joining_address(channel.remote_addr))["url"])
 
 
 def takes_relayed_links(config: NodeConfig) -> bool:

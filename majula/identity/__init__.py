@@ -11,6 +11,7 @@ Read in this order:
 - `invites`, `renewal`, `register`: how a node gets a certificate and renews it, and what the authority stores.
 - `removals`: the keys that the authority has removed, and how nodes pass them on.
 - `addresses`, `address_operations`: the authority's notice that the public node has moved, which travels with the removals.
+- `servers`: the authority's list of further public nodes, which travels with them too.
 - `operations`, `decisions`: what clients can ask, and the answers and changes that follow.
 - `files`: all of it on disk. `boot_epoch`: the number of a start, which the main process chooses without loading cryptography.
 - `clocks`: what a node knows of the time if its own clock is behind.

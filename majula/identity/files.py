@@ -9,6 +9,7 @@
         known.json          the first key that was seen for each node id
         removed.json        the keys that the authority has removed (`majula.identity.removals`)
         address.json        the newest notice of the public node's address (`majula.identity.addresses`)
+        servers.json        the newest list of further public nodes (`majula.identity.servers`)
     authority/              0700; only if this node is the authority
         authority.key       0600
         register.json       invites and certified nodes (`majula.identity.register`)
@@ -47,6 +48,7 @@ from majula.identity.keys import SEED_BYTES, NodeKeys
 from majula.identity.known import KnownKeys
 from majula.identity.register import Authority, Register, decode_register, encode_register
 from majula.identity.removals import RemovalList
+from majula.identity.servers import ServerBook
 from majula.identity.settings import AUTHORITY_REGISTER, NODE_CERTIFICATE, IdentitySettings, Mode
 from majula.identity.trust import Identity, Trust
 from majula.storage import read_file, sync_directory, write_file
@@ -60,6 +62,7 @@ AUTHORITY_CERTIFICATE = "identity/authority.crt"
 KNOWN = "identity/known.json"
 REMOVED = "identity/removed.json"
 ADDRESS = "identity/address.json"
+SERVERS = "identity/servers.json"
 AUTHORITY_KEY = "authority/authority.key"
 REGISTER = AUTHORITY_REGISTER
 STAMP = "authority/stamp-"
@@ -116,8 +119,7 @@ def load_removals(data_dir: Path) -> RemovalList:
     Raises:
         ConfigError: a file cannot be used.
     """
-    root = _certificate(data_dir / AUTHORITY_CERTIFICATE)
-    authority = key_of(root) if root else b""
+    authority = _authority_key(data_dir)
     return _load(data_dir / REMOVED, partial(RemovalList, authority)) or RemovalList(authority)
 
 
@@ -127,11 +129,28 @@ def load_address_book(data_dir: Path) -> AddressBook:
     Raises:
         ConfigError: the authority's certificate cannot be used.
     """
-    root = _certificate(data_dir / AUTHORITY_CERTIFICATE)
-    authority = key_of(root) if root else b""
+    authority = _authority_key(data_dir)
     with suppress(ConfigError):
         return _load(data_dir / ADDRESS, partial(AddressBook, authority)) or AddressBook(authority)
     return AddressBook(authority)
+
+
+def load_server_book(data_dir: Path) -> ServerBook:
+    """Load the list of further public nodes. A damaged file counts as none: other nodes have the list too.
+
+    Raises:
+        ConfigError: the authority's certificate cannot be used.
+    """
+    authority = _authority_key(data_dir)
+    with suppress(ConfigError):
+        return _load(data_dir / SERVERS, partial(ServerBook, authority)) or ServerBook(authority)
+    return ServerBook(authority)
+
+
+def _authority_key(data_dir: Path) -> bytes:
+    """The public key of the node's authority; empty: it has none."""
+    root = _certificate(data_dir / AUTHORITY_CERTIFICATE)
+    return key_of(root) if root else b""
 
 
 def load_keys(data_dir: Path, random_bytes: RandomBytes) -> NodeKeys:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -319,6 +319,60 @@ class ConfirmAnswer(msgspec.Struct, frozen=True):
     waiting: tuple[UnconfirmedMember, ...]
 
 
+class ServersRequest(msgspec.Struct, frozen=True):
+    """No parameters."""
+
+
+class AddServerRequest(msgspec.Struct, frozen=True):
+    """A member with a public address, which is to become a further server.
+
+    node_id: The id of the member.
+    address: The address that it has got by `--public`, as HOST or HOST:PORT.
+    wait_s: The maximum number of seconds to wait for the members to confirm the list.
+    """
+
+    node_id: NodeId
+    address: Annotated[str, msgspec.Meta(max_length=300)]
+    wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 5.0
+
+
+class RemoveServerRequest(msgspec.Struct, frozen=True):
+    """A further server to take off the list. It stays a member.
+
+    node_id: The id of the server.
+    wait_s: The maximum number of seconds to wait for the members to confirm the list.
+    """
+
+    node_id: NodeId
+    wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 5.0
+
+
+class ServerLine(msgspec.Struct, frozen=True):
+    """One public node.
+
+    node: The id of the node.
+    address: Its public address, as HOST:PORT. It is empty if the asked node does not know it.
+    is_authority: Whether it is the mesh's authority.
+    state: Whether the asked node reaches it through the mesh: `up` or `away`.
+    """
+
+    node: str
+    address: str
+    is_authority: bool
+    state: Literal["up", "away"]
+
+
+class ServersAnswer(msgspec.Struct, frozen=True):
+    """The public nodes of the mesh, as the asked node knows them.
+
+    servers: The servers, in the order in which members prefer them. The authority comes first.
+    unconfirmed: At most 1,000 reachable nodes that have not stored this list. Nodes older than 0.6.0 never do.
+    """
+
+    servers: tuple[ServerLine, ...]
+    unconfirmed: tuple[str, ...] = ()
+
+
 IDENTITY = Operation(
     name="cluster.identity",
     summary="Show this node's id, key, authentication and certificate.",
@@ -431,4 +485,63 @@ CONFIRM = Operation(
     role=roles.IDENTITY,
 )
 
-OPERATIONS = (IDENTITY, FORGET, REMOVE, INVITE, INVITES, REVOKE_INVITE, JOIN, RENEW, CONFIRM, ANNOUNCE)
+SERVERS = Operation(
+    name="servers.list",
+    summary="List the public nodes of the mesh, and whether they are up.",
+    request=ServersRequest,
+    answer=ServersAnswer,
+    scope_field="=nodes",
+    method="GET",
+    errors=(Conflict,),
+    sdk="servers",
+    cli="servers",
+    role=roles.IDENTITY,
+)
+
+ADD_SERVER = Operation(
+    name="servers.add",
+    summary="Tell all members of a further public node, or of its new address. Ask the authority.",
+    request=AddServerRequest,
+    example='{"node_id": "NODE", "address": "ADDRESS"}',
+    answer=ServersAnswer,
+    scope_field="=cluster",
+    path="/servers",
+    idempotent=True,
+    errors=(Conflict, LimitReached, DiskFull),
+    sdk="add_server",
+    cli="servers add",
+    role=roles.IDENTITY,
+    audit_fields=("node_id", "address"),
+)
+
+REMOVE_SERVER = Operation(
+    name="servers.remove",
+    summary="Take a further public node off the list of servers. Ask the authority.",
+    request=RemoveServerRequest,
+    example='{"node_id": "NODE"}',
+    answer=ServersAnswer,
+    scope_field="=cluster",
+    path="/servers/{node_id}",
+    method="DELETE",
+    errors=(NotFound, Conflict, DiskFull),
+    sdk="remove_server",
+    cli="servers remove",
+    role=roles.IDENTITY,
+    audit_fields=("node_id",),
+)
+
+OPERATIONS = (
+    IDENTITY,
+    FORGET,
+    REMOVE,
+    INVITE,
+    INVITES,
+    REVOKE_INVITE,
+    JOIN,
+    RENEW,
+    CONFIRM,
+    ANNOUNCE,
+    SERVERS,
+    ADD_SERVER,
+    REMOVE_SERVER,
+)

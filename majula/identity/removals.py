@@ -10,7 +10,8 @@ Removals travel in the replicated table `removals`, which nodes of former versio
     KEY (hex)     a removal that it offers
 
 One offer of a removal serves the whole mesh. A node begins to offer it if a list differs from its own and nobody else offers
-it. It stops if a node with a lower id offers it too. `majula.identity.addresses` has further rows in the table.
+it. It stops if a node with a lower id offers it too. `majula.identity.addresses` and `majula.identity.servers` have further rows
+in the table.
 """
 
 from __future__ import annotations

@@ -20,6 +20,9 @@ NODE_S = 90 * 86_400.0
 FORMER_ADDRESSES = 32
 """A public node serves and announces at most so many of its former addresses."""
 
+FURTHER_SERVERS = 2
+"""The most public nodes of a mesh beside its authority. Each member keeps a link to each."""
+
 
 class IdentitySettings(msgspec.Struct, frozen=True, kw_only=True):
     """How this node authenticates itself and others."""

@@ -91,6 +91,15 @@ def metered_pause_s(failing_s: float, *, was_refused: bool) -> float:
     return min(failing_s / 10, METERED_REFUSED_S if was_refused else METERED_UNREACHABLE_S)
 
 
+def metered_search_pause_s(failing_s: float) -> float:
+    """The least pause of a metered node that has reached no signaling server for so long.
+
+    An attempt tries two ports of each server, so it costs more than one of the channel. When the channel connects, it ends this
+    pause.
+    """
+    return min(failing_s / 2, METERED_REFUSED_S)
+
+
 class _Slot:
     __slots__ = ("backoff", "began_at", "is_busy", "opened_at", "try_at")
 

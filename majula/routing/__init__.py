@@ -20,6 +20,7 @@ announcement is an LSA, and `anti_entropy` is the database exchange between neig
 - `anti_entropy`: synchronizes the databases of two neighbours. `flooding`: spreads changes to all neighbours, and requests
   what is missing.
 - `neighbours`: the connections to neighbours, and which nodes to dial. `partners`: the links that elections need.
+- `servers`: the links to further public nodes, and the warning that one is away.
 - `paths`: the shortest paths. `reach`: the forwarding table made of them, and which nodes are reachable.
 - `majorities`: the machines on which the majority of a Raft group depends.
 - `replicas`: the tables of one node as a replicated log, and who has acknowledged them. `mesh_tables`: the tables of all

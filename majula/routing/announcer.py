@@ -294,6 +294,9 @@ class Announcer:
         adjacencies = self._neighbours.adjacencies()
         stalled = {peer: adjacencies.pop(peer) for peer in self._neighbours.stalled()}
         relayed = self._neighbours.announced_relayed() if settings.relay else ()
+        registered_at = self._neighbours.registered_at
+        relay = registered_at if registered_at in self._neighbours.further_servers else settings.relay
+        standby = self._neighbours.servers if settings.has_signaling else ()
         state = LinkState(
             self._introduction,
             adjacencies,
@@ -303,8 +306,9 @@ class Announcer:
             stalled=stalled,
             is_metered=settings.is_metered,
             relayed=relayed,
-            relay=settings.relay if relayed else "",
+            relay=relay if relayed else "",
             queue_groups_catch_up=True,
+            standby=tuple(server for server in standby if server not in adjacencies),
         ).with_streams(self._streams)
         self._announce_next(LINKS, encode_links(state), now)
         return True

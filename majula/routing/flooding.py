@@ -4,7 +4,8 @@ Each neighbour offers the positions of all announcements that it holds (`anti_en
 each stream from one neighbour at a time. So a node that joins through several links receives the database once. Later
 changes are pushed to every neighbour that is not known to have them.
 
-A metered link is spared the *routine* announcements: figures of load, and costs if the neighbour has no other link to choose.
+A metered link is spared the *routine* announcements: figures of load, and costs if the neighbour has no other link to choose. So
+is a spare link to a further server (`servers`).
 
 Some parts of a log can still be missing: one in between, or its beginning, which only the node that wrote it can declare
 obsolete. Such gaps are found within seconds, and requested again, from another neighbour if there is one.
@@ -12,7 +13,7 @@ obsolete. Such gaps are found within seconds, and requested again, from another 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from math import inf
 from typing import Final
 
@@ -49,6 +50,8 @@ class Flooding:
         self._check_at = inf
         self._due_at = inf  # no session is due earlier, so a message of one neighbour need not look at all the others
         self.unreadable = self.strays = 0
+        self.spare_peers: Container[str] = ()
+        """The neighbours that get routine announcements by way of the first server."""
 
     def connected(self, peer: str, now: float) -> None:
         """There is a new connection to this neighbour, which replaces an earlier one."""
@@ -98,7 +101,7 @@ class Flooding:
             elif asked[0] == of:
                 self._asked[key] = (of, now + WANT_S)
         for peer, session in self._sessions.items():
-            if peer == of:
+            if peer == of or (is_routine and peer in self.spare_peers):
                 continue
             if is_routine and session.is_metered and (key[1] == LOAD or self._has_one_link(peer)):
                 session.lacks_costs |= key[1] == LINKS

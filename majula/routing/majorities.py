@@ -1,8 +1,9 @@
 """Finds the machines on which the majority of a Raft group depends, because its voters reach each other only through them.
 
 A machine is such a *bottleneck* if its loss would leave enough running voters for a majority, but no majority of them connected.
-A relayed link is lost with its signaling server. A loss that would leave too few voters does not count: then a voter is
-missing already. Groups of one or two voters promise to survive no loss, and are not judged.
+A relayed link is lost with its signaling server. A voter that would fail over to another server counts as linked to that.
+A loss that would leave too few voters does not count: then a voter is missing already. Groups of one or two voters promise to
+survive no loss, and are not judged.
 
 Each member of this node names its voters by `WatchVoters`, and gets `Bottlenecks` at each change.
 """
@@ -103,12 +104,28 @@ class Majorities:
         return voter == self._node_id or (hop is not None and not hop.is_stalled and role in hop.streams)
 
     def _bottlenecks(self, running: tuple[str, ...], majority: int) -> list[str]:
-        peers = self._reach.topology.edges
+        standby = self._standby_links(running)
+
+        def peers(node: str) -> Collection[str]:
+            edges = self._reach.topology.edges(node)
+            return standby[node].union(edges) if node in standby else edges
+
         return [
             machine
             for machine in sorted(self._on_paths(running))
             if splits_majority(machine, running, majority=majority, peers=peers, relay_of=self._relay_of)
         ]
+
+    def _standby_links(self, voters: Iterable[str]) -> dict[str, set[str]]:
+        """The links that these voters would make to running servers, by each of their ends."""
+        links: dict[str, set[str]] = {}
+        for voter in voters:
+            origin = self._origins.get(voter)
+            for server in origin.links.standby if origin is not None and origin.links is not None else ():
+                if server == self._node_id or (server in self._reach.rows and server not in self._reach.stalled):
+                    links.setdefault(voter, set()).add(server)
+                    links.setdefault(server, set()).add(voter)
+        return links
 
     def _on_paths(self, voters: Iterable[str]) -> set[str]:
         """The machines that the paths from here to the voters need. Without any other, the voters stay connected."""

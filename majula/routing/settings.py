@@ -13,6 +13,9 @@ AutoConnect = Literal["none", "listed", "traffic", "all"]
 PUBLIC_CHANNEL = "public"
 """The channel on which a public node listens, and by which a member dials it."""
 
+AUTHORITY_CHANNEL = "authority"
+"""The channel by which a further public node dials the authority."""
+
 
 class KnownPeer(msgspec.Struct, frozen=True):
     """A node that is named in the configuration."""
@@ -44,6 +47,8 @@ class RouterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The machine of the signaling server: its node id, or else its host."""
     public_node: str = ""
     """The signaling server, if the channel `public` leads to it too; empty: there is none."""
+    uses_servers: bool = False
+    """Whether this node has the channel `public`, and so links to the further servers of its mesh."""
     is_metered: bool = False
     """Whether this node pays for each byte."""
     max_links: int = 64

@@ -8,5 +8,6 @@ Read in this order:
 - `protocol`: what a node and the server send each other over their WebSocket.
 - `registry`: the server's list of nodes, and its relay.
 - `approaches`: how a machine reaches the server from a narrow network; `forward_proxy`: the proxy that it may need.
+- `choice`: at which server a node registers, if its mesh has several.
 - `settings`, `operations`: its configuration, and what clients can ask for.
 """

@@ -491,6 +491,11 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "A node's frames for a Raft group were dropped. The node is not a member, and `mesh.remote_policy` allows it no copy.",
         {"group": "name of the group", "id": "the other node", "repeated": "further occurrences since the last report"},
     ),
+    "servers.changed": EventType(
+        "info",
+        "This node has got another list of further servers, or one of them was removed from the mesh.",
+        {"servers": "the ids of the further servers"},
+    ),
     "signaling.addresses_not_kept": EventType(
         "warning", "`peer_addresses.json` cannot be read or written.", {"reason": "the reason"}
     ),

@@ -340,6 +340,12 @@ class Beat(Header, frozen=True, array_like=True, tag=37):
     metered_ms: int | None = None
 
 
+class RestingBeat(Beat, frozen=True, array_like=True, tag=67):
+    """A BEAT with one more field, under the capability `rest.1`. rest_ms: while both are idle, the next one may take so long."""
+
+    rest_ms: int = 0
+
+
 class Routing(Header, frozen=True, array_like=True, tag=38):
     """The body is a message for the neighbour's router."""
 
@@ -399,7 +405,7 @@ class Piece(Header, frozen=True, array_like=True, tag=PIECE_TYPE):
     is_last: bool
 
 
-AnyLinkHeader = HelloLink | Proof | Ready | RefusedLink | Beat | Routing | Trace | Returned | Addresses | PortSearch
+AnyLinkHeader = HelloLink | Proof | Ready | RefusedLink | Beat | RestingBeat | Routing | Trace | Returned | Addresses | PortSearch
 _link_decoder: msgspec.msgpack.Decoder[AnyLinkHeader] = msgspec.msgpack.Decoder(AnyLinkHeader)
 _link_header = _link_decoder.decode
 _mark = msgspec.msgpack.Decoder(Mark).decode

@@ -361,6 +361,36 @@ interface Operations {
     };
     readonly answer: AnnounceAnswer;
   };
+  /** List the public nodes of the mesh, and whether they are up. Needs the scope `observe:nodes`. */
+  readonly "servers.list": {
+    readonly request: Record<string, never>;
+    readonly answer: ServersAnswer;
+  };
+  /**
+   * Tell all members of a further public node, or of its new address. Ask the authority. Needs the scope
+   * `admin:cluster`.
+   */
+  readonly "servers.add": {
+    readonly request: {
+      /** The id of the member. */
+      readonly node_id: string;
+      /** The address that it has got by `--public`, as HOST or HOST:PORT. */
+      readonly address: string;
+      /** The maximum number of seconds to wait for the members to confirm the list. Default: 5.0. */
+      readonly wait_s?: number;
+    };
+    readonly answer: ServersAnswer;
+  };
+  /** Take a further public node off the list of servers. Ask the authority. Needs the scope `admin:cluster`. */
+  readonly "servers.remove": {
+    readonly request: {
+      /** The id of the server. */
+      readonly node_id: string;
+      /** The maximum number of seconds to wait for the members to confirm the list. Default: 5.0. */
+      readonly wait_s?: number;
+    };
+    readonly answer: ServersAnswer;
+  };
   /** Show the current configuration, without secrets. Needs the scope `admin:config`. */
   readonly "config.show": {
     readonly request: {
@@ -2677,6 +2707,24 @@ interface ScheduleLine {
    * while the store refuses that job. It is empty if the store does not work, or if the clock is not set.
    */
   readonly next_time: string;
+}
+/** One public node. */
+interface ServerLine {
+  /** The id of the node. */
+  readonly node: string;
+  /** Its public address, as HOST:PORT. It is empty if the asked node does not know it. */
+  readonly address: string;
+  /** Whether it is the mesh's authority. */
+  readonly is_authority: boolean;
+  /** Whether the asked node reaches it through the mesh: `up` or `away`. */
+  readonly state: "away" | "up";
+}
+/** The public nodes of the mesh, as the asked node knows them. */
+interface ServersAnswer {
+  /** The servers, in the order in which members prefer them. The authority comes first. */
+  readonly servers: readonly ServerLine[];
+  /** At most 1,000 reachable nodes that have not stored this list. Nodes older than 0.6.0 never do. */
+  readonly unconfirmed: readonly string[];
 }
 /** One function of one provider. */
 interface Service {

@@ -21,7 +21,7 @@ from majula.config import NodeConfig
 from majula.config.changes.revisions import RevisionStore
 from majula.config.files import has_members, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
-from majula.config.moving import canonical, link_address, public_channel, signaling_keys, strands_members
+from majula.config.moving import canonical, public_channel, strands_members
 from majula.config.values import split_address
 from majula.errors import ConfigError, MajulaError
 from majula.identity.address_operations import ANNOUNCE, AnnounceAnswer, AnnounceRequest, MemberAddress
@@ -33,6 +33,7 @@ from majula.runner.exits import BAD_CONFIG, NOT_READY, USAGE, NodeExit
 from majula.storage import read_file
 from majula.system.files import AND_THEN
 from majula.system.terminal import command_line
+from majula.wire.addresses import link_address, signaling_keys
 
 ANSWERS_S = 20.0
 """How long the command waits for members. One that has lost its link dials again within 10 s."""

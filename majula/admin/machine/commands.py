@@ -27,8 +27,9 @@ from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.config.channels import has_links
 from majula.config.load import Surroundings
+from majula.config.moving import authority_channel
 from majula.config.plain import given_values
-from majula.config.values import public_address, split_address
+from majula.config.values import PUBLIC_PORT, public_address, split_address
 from majula.errors import DiskFull
 from majula.identity import verdicts
 from majula.identity.certificate import SKEW_S, issuer_node_of, key_of, read_certificate
@@ -39,6 +40,7 @@ from majula.operations import rfc3339
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, WRONG_SYSTEM, NodeExit, unusable
 from majula.storage import DISK_FAULTS, read_file
 from majula.system import CAN_FORK_ROLES, files, needs_linux, pidfd_problem, programs
+from majula.system.terminal import command_line
 
 JOIN_LINK_S = 20.0
 _UP_LINK_S = 3.0
@@ -87,7 +89,7 @@ def up(options: Options) -> None:
     may_move = options.public is not None and node.authority is not None and node.config.public is not None
     config = address_change.checked(node, text) if may_move else node.check(text)
     uplink.keep_proxy(node.config)
-    founds = options.public is not None and node.authority is None
+    founds = options.public is not None and node.authority is None and not node.certificate
     awaited: tuple[str, ...] = ()
     if options.public is not None and may_move and not options.foreground:
         awaited = address_change.move_running(node, _as_public(node, node.stored, options.public))
@@ -97,13 +99,15 @@ def up(options: Options) -> None:
     node.apply(text, partial(init_authority, node.data_dir, config.node_id, secrets.token_bytes, time.time()) if founds else None)
     if not options.foreground:
         _say_link(node)
-    if public := config.public:
+    if authority_channel(config) is not None:
+        _say_further_server(node)
+    elif public := config.public:
         print(f"machines join at {public.address}: open the ports {public.port} and {public.port + 1}, both for TCP and UDP")
         print("invite one:  majula invite")
         print("only this machine has the mesh's authority, so keep a backup elsewhere:  majula backup FILE")
     if options.foreground:
         node.become()
-    if options.public is not None:
+    if options.public is not None and authority_channel(config) is None:
         address_change.announce(node, awaited)
 
 
@@ -131,12 +135,26 @@ def _say_link(node: OwnNode) -> None:
         print(node.config.node_id, _link(node, _UP_LINK_S)[1])
 
 
-def _as_public(node: OwnNode, text: bytes, given: str) -> bytes:
+def _say_further_server(node: OwnNode) -> None:
+    public = node.config.public
+    assert public is not None
+    command = command_line(["majula", "servers", "add", node.config.node_id, public.address.removesuffix(f":{PUBLIC_PORT}")])
+    print(f"open the ports {public.port} and {public.port + 1}, both for TCP and UDP")
+    print(f"then tell the members, at {issuer_node_of(node.certificate)}:  {command}")
+
+
+def _public_address(given: str) -> str:
     try:
-        address = public_address(given)
+        return public_address(given)
     except ValueError as error:
         raise NodeExit(USAGE, f"--public: {error}") from None
+
+
+def _as_public(node: OwnNode, text: bytes, given: str) -> bytes:
+    address = _public_address(given)
     former = node.config.public
+    if node.authority is None and node.certificate and (node.dials_public_node or authority_channel(node.config)):
+        return machine_file.as_further_server(text, address)
     if node.authority is None and node.is_in_mesh:
         raise NodeExit(USAGE, f"this machine is in a mesh already: `majula up` starts its node. {node.how_to_leave()}")
     if former is not None and node.authority is not None:
@@ -153,6 +171,8 @@ def join(options: Options) -> None:
     _check_invite(node, invitation, options.name)
     invitation = address_change.at_present_address(node, invitation)
     text = machine_file.as_member(node.text_with(invitation.node_id or options.name), invitation.address)
+    if options.public is not None:
+        text = machine_file.as_further_server(text, _public_address(options.public))
     name = node.check(text).node_id
     is_member = bool(node.certificate) and text == node.stored
     store_keys = None
@@ -173,6 +193,10 @@ def join(options: Options) -> None:
     node.apply(_with_first_layout(node, text, options), store_keys)
     if options.foreground:
         node.become()
+    if options.public is not None:
+        node = OwnNode(options)
+        _say_further_server(node)
+        return
     is_linked, words = _link(node, JOIN_LINK_S)
     if not is_linked:
         raise NodeExit(NOT_READY, f"{name} has joined, but {words}")

@@ -7,11 +7,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from majula.config.changes.editing import Change, edited, merged
-from majula.config.moving import link_address, signaling_keys
 from majula.config.plain import given_values
 from majula.config.schema.signaling import Public
-from majula.routing.settings import PUBLIC_CHANNEL
-from majula.wire.addresses import join_address
+from majula.routing.settings import AUTHORITY_CHANNEL, PUBLIC_CHANNEL
+from majula.wire.addresses import join_address, link_address, signaling_keys
 
 CHANNEL = PUBLIC_CHANNEL
 
@@ -74,7 +73,9 @@ def as_moved(text: bytes, public: Public, channel: str) -> bytes:
 
 
 def as_member(text: bytes, address: str) -> bytes:
-    """A node that has joined at `address`, HOST:PORT."""
+    """A node that has joined at `address`, HOST:PORT. A further public node stays one."""
+    if _is_further_server(text):
+        return _changed(text, {"channels": {AUTHORITY_CHANNEL: {"remote_addr": link_address(address)}}})
     mesh = given_values(text).get("mesh") or {}
     change = {
         "channels": _channels(text, {"type": "client", "remote_addr": link_address(address)}),
@@ -84,11 +85,29 @@ def as_member(text: bytes, address: str) -> bytes:
     return _changed(text, change)
 
 
+def as_further_server(text: bytes, address: str) -> bytes:
+    """A member that is a public node too, at `address`. Its channel to the authority gets another name."""
+    if not _is_further_server(text):
+        authority = (given_values(text).get("signaling_server") or {}).get("peer_id")
+        dialing = {"name": AUTHORITY_CHANNEL, "peer_id": authority}
+        text = _changed(text, {"channels": {CHANNEL: dialing}, "signaling_server": None})
+    return as_public(text, address)
+
+
+def _is_further_server(text: bytes) -> bool:
+    values = given_values(text)
+    names = [channel.get("name") for channel in values.get("channels") or ()]
+    return bool(values.get("public")) and AUTHORITY_CHANNEL in names
+
+
 def with_signaling_peer(text: bytes, node_id: str) -> bytes:
     """The file with the name of the signaling server.
 
-    The member registers only at a signaling server that has the mesh's certificate for this name.
+    The member registers only at a signaling server that has the mesh's certificate for this name. A further public node is its
+    own signaling server, and expects that name on its channel.
     """
+    if _is_further_server(text):
+        return _changed(text, {"channels": {AUTHORITY_CHANNEL: {"peer_id": node_id}}})
     return _changed(text, {"signaling_server": {"peer_id": node_id}})
 
 

@@ -11,11 +11,11 @@ from functools import partial
 import pytest
 
 from majula import findings
-from majula.config.moving import link_address
 from majula.election.operations import JOIN, ElectionJoinRequest
 from majula.identity.files import init_authority
 from majula.testing import free_ports
 from majula.transfer.operations import START, TransferStartRequest
+from majula.wire.addresses import link_address
 from tests import small_disk
 from tests.cluster.rigs.findings_rig import Expected, cancel, run_named_command, scene, start_again, until_passes
 from tests.cluster.rigs.homes import public_address
