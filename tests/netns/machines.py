@@ -34,7 +34,14 @@ _UID = 4242
 _RUNTIME = f"/run/user/{_UID}"
 _SERVER_NET = "198.51.100"
 _SITE_NET = "198.18.1"
-NETS = {"vps": _SERVER_NET, "vps2": "198.19.0", "home": "203.0.113", "laptop": "192.0.2", "spare": "198.18.0"}
+NETS = {
+    "vps": _SERVER_NET,
+    "vps2": "198.19.0",
+    "home": "203.0.113",
+    "laptop": "192.0.2",
+    "spare": "198.18.0",
+    "hotel": "198.19.1",
+}
 """The public network of each machine."""
 
 _NAMES = "vps.example.org photos.example.org"
