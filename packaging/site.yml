@@ -78,6 +78,7 @@ nav:
       - docs/guides/links.md
       - docs/guides/devices.md
       - docs/guides/signaling.md
+      - docs/guides/servers.md
       - docs/operations/mesh.md
       - cluster_configs/README.md
       - docs/guides/nats.md

@@ -26,6 +26,7 @@ from majula.identity.operations import AddServerRequest, RemoveServerRequest, Se
 from majula.identity.servers import Server, ServerBook, ServerExchange, need_listed, with_server, without_server
 from majula.identity.settings import IdentityRoleSettings
 from majula.identity.trust import Trust
+from majula.identity.verdicts import KEY_REMOVED
 from majula.messages.base import Address, Role
 from majula.messages.link import ServersChanged
 from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
@@ -36,7 +37,9 @@ from majula.tables import TableExchange
 from majula.wire.addresses import link_address
 
 _TOLD_ROLES: Final = (roles.ROUTER, roles.PROXY_MANAGER)
-_PROBE_S: Final = 7.0  # of the 10 s that a gateway waits; the rest is for the disk
+# Together they leave some of the 10 s that a gateway waits. The disk writes meanwhile.
+_PROBE_S: Final = 5.0
+_CONFIRM_S: Final = 4.0
 _LISTED: Final = 1_000
 
 _Edit = Callable[[tuple[Server, ...]], tuple[Server, ...]]
@@ -170,8 +173,10 @@ class Servers:
             command = command_line(["majula", "up", "--public", address])
             advice = f"run `{command}` at {node}, open its ports, and repeat this command"
             raise Conflict(f"{node} cannot serve at {address}: {error}; {advice}", reason="unreachable") from None
+        if key.hex() in self._removals.entries:
+            raise Conflict(f"the machine at {address} was removed from the mesh: only a new key can join", reason=KEY_REMOVED)
         edit = partial(with_server, added=Server(node, key.hex(), address))
-        return await self._change(authority, edit, awaited={node}, wait_s=request.wait_s)
+        return await self._change(authority, edit, awaited={node})
 
     async def remove(self, request: RemoveServerRequest) -> ServersAnswer:
         """Take a server off the list.
@@ -184,7 +189,7 @@ class Servers:
         if node == self._first:
             raise Conflict(f"{node} is the authority, and so stays the first server")
         need_listed(self._listed(), node)
-        return await self._change(authority, partial(without_server, node=node), awaited=set(), wait_s=request.wait_s)
+        return await self._change(authority, partial(without_server, node=node), awaited=set())
 
     def _need_authority(self, *words: str) -> NodeKeys:
         if self._authority is None:
@@ -205,11 +210,11 @@ class Servers:
             raise NotProven(f"{link_address(address)}: {problem}")
         return key
 
-    async def _change(self, authority: NodeKeys, edit: _Edit, *, awaited: set[str], wait_s: float) -> ServersAnswer:
+    async def _change(self, authority: NodeKeys, edit: _Edit, *, awaited: set[str]) -> ServersAnswer:
         """Sign the edited list, and wait for the confirmations of the reachable nodes and the awaited ones."""
         async with self._changing:
             with suppress(TimeoutError):
-                async with asyncio.timeout(wait_s):
+                async with asyncio.timeout(_CONFIRM_S):
                     # A restored authority may get a newer list meanwhile. Then it edits that one.
                     self._sign(authority, edit)
                     while self._exchange.unconfirmed({*awaited, *self._removals.reachable}):
@@ -223,7 +228,7 @@ class Servers:
 
     def _sign(self, authority: NodeKeys, edit: _Edit) -> None:
         listed = self._listed()
-        edited = edit(listed)
+        edited = tuple(server for server in edit(listed) if server.key not in self._removals.entries)  # removed meanwhile
         if edited != listed:
             self._book.sign(authority, self._actor.node_id, edited)
             self._step()

@@ -178,6 +178,8 @@ def _mesh(listed: Iterable[RoleLine]) -> list[str]:
     names = f": {router['unreachable_names']}" if router.get("unreachable_names") else ""
     lines = [f"  mesh {reached} other nodes reachable, {away} unreachable{names} (see `majula nodes` and `majula links`)"]
     for role in links:
+        if role == roles.AUTO_LINK and not figures[role].get("peer_names"):
+            continue  # each member has it, in case its mesh gets a further server
         line = f"  {role}: {figures[role].get('peer_names') or 'no peer'}"
         if relayed := figures[role].get("relayed_peer_names"):
             line += f" (relayed: {relayed})"

@@ -490,9 +490,7 @@ class Operations(Requests):
         )
         return found
 
-    async def add_server(
-        self, node_id: str, address: str, wait_s: float = 5.0, *, node: str = "", timeout_s: float = ASK_S
-    ) -> ServersAnswer:
+    async def add_server(self, node_id: str, address: str, *, node: str = "", timeout_s: float = ASK_S) -> ServersAnswer:
         """Tell all members of a further public node, or of its new address. Ask the authority.
 
         A member with a public address, which is to become a further server.
@@ -500,7 +498,6 @@ class Operations(Requests):
         Args:
             node_id: The id of the member.
             address: The address that it has got by `--public`, as HOST or HOST:PORT.
-            wait_s: The maximum number of seconds to wait for the members to confirm the list.
             node: The node of the mesh that answers. By default, this client's node.
             timeout_s: The seconds to wait for the answer.
         Returns:
@@ -512,22 +509,19 @@ class Operations(Requests):
         """
         found: ServersAnswer = await self.ask(
             identity_operations.ADD_SERVER,
-            identity_operations.AddServerRequest(node_id=node_id, address=address, wait_s=wait_s),
+            identity_operations.AddServerRequest(node_id=node_id, address=address),
             node=node,
             timeout_s=timeout_s,
         )
         return found
 
-    async def remove_server(
-        self, node_id: str, wait_s: float = 5.0, *, node: str = "", timeout_s: float = ASK_S
-    ) -> ServersAnswer:
+    async def remove_server(self, node_id: str, *, node: str = "", timeout_s: float = ASK_S) -> ServersAnswer:
         """Take a further public node off the list of servers. Ask the authority.
 
         A further server to take off the list. It stays a member.
 
         Args:
             node_id: The id of the server.
-            wait_s: The maximum number of seconds to wait for the members to confirm the list.
             node: The node of the mesh that answers. By default, this client's node.
             timeout_s: The seconds to wait for the answer.
         Returns:
@@ -539,7 +533,7 @@ class Operations(Requests):
         """
         found: ServersAnswer = await self.ask(
             identity_operations.REMOVE_SERVER,
-            identity_operations.RemoveServerRequest(node_id=node_id, wait_s=wait_s),
+            identity_operations.RemoveServerRequest(node_id=node_id),
             node=node,
             timeout_s=timeout_s,
         )

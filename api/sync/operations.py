@@ -395,9 +395,7 @@ class Operations(Requests):
         """
         return self._thread.wait(self._async.servers(node=node, timeout_s=timeout_s))
 
-    def add_server(
-        self, node_id: str, address: str, wait_s: float = 5.0, *, node: str = "", timeout_s: float = ASK_S
-    ) -> ServersAnswer:
+    def add_server(self, node_id: str, address: str, *, node: str = "", timeout_s: float = ASK_S) -> ServersAnswer:
         """Tell all members of a further public node, or of its new address. Ask the authority.
 
         A member with a public address, which is to become a further server.
@@ -405,7 +403,6 @@ class Operations(Requests):
         Args:
             node_id: The id of the member.
             address: The address that it has got by `--public`, as HOST or HOST:PORT.
-            wait_s: The maximum number of seconds to wait for the members to confirm the list.
             node: The node of the mesh that answers. By default, this client's node.
             timeout_s: The seconds to wait for the answer.
         Returns:
@@ -415,16 +412,15 @@ class Operations(Requests):
             LimitReached: the client has reached a limit; `limit` in the detail names it.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
         """
-        return self._thread.wait(self._async.add_server(node_id, address, wait_s, node=node, timeout_s=timeout_s))
+        return self._thread.wait(self._async.add_server(node_id, address, node=node, timeout_s=timeout_s))
 
-    def remove_server(self, node_id: str, wait_s: float = 5.0, *, node: str = "", timeout_s: float = ASK_S) -> ServersAnswer:
+    def remove_server(self, node_id: str, *, node: str = "", timeout_s: float = ASK_S) -> ServersAnswer:
         """Take a further public node off the list of servers. Ask the authority.
 
         A further server to take off the list. It stays a member.
 
         Args:
             node_id: The id of the server.
-            wait_s: The maximum number of seconds to wait for the members to confirm the list.
             node: The node of the mesh that answers. By default, this client's node.
             timeout_s: The seconds to wait for the answer.
         Returns:
@@ -434,7 +430,7 @@ class Operations(Requests):
             Conflict: the name is in use, or another change came first; read the current state and try again.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.
         """
-        return self._thread.wait(self._async.remove_server(node_id, wait_s, node=node, timeout_s=timeout_s))
+        return self._thread.wait(self._async.remove_server(node_id, node=node, timeout_s=timeout_s))
 
     def config(self, *, defaults: bool = True, revision: int = 0, node: str = "", timeout_s: float = ASK_S) -> ConfigDocument:
         """Show the current configuration, without secrets.

@@ -328,23 +328,19 @@ class AddServerRequest(msgspec.Struct, frozen=True):
 
     node_id: The id of the member.
     address: The address that it has got by `--public`, as HOST or HOST:PORT.
-    wait_s: The maximum number of seconds to wait for the members to confirm the list.
     """
 
     node_id: NodeId
     address: Annotated[str, msgspec.Meta(max_length=300)]
-    wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 5.0
 
 
 class RemoveServerRequest(msgspec.Struct, frozen=True):
     """A further server to take off the list. It stays a member.
 
     node_id: The id of the server.
-    wait_s: The maximum number of seconds to wait for the members to confirm the list.
     """
 
     node_id: NodeId
-    wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 5.0
 
 
 class ServerLine(msgspec.Struct, frozen=True):

@@ -35,6 +35,7 @@ RUN_BY = {
     "docs/guides/jetstream.md": ("documents/test_from_nothing.py", "console yaml"),
     "docs/guides/links.md": ("netns/test_machines.py", "console yaml"),
     "docs/guides/machines.md": ("netns/test_machines.py", "console"),
+    "docs/guides/servers.md": ("netns/test_second_server.py", "console"),
     "docs/guides/mesh.md": ("documents/test_linking.py", "console yaml"),
     "docs/guides/messages.md": ("documents/test_guides.py", "python text"),
     "docs/guides/middleware.md": ("documents/test_guides.py", "python text"),

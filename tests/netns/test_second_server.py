@@ -90,7 +90,11 @@ def until_findings(machine: Machine, *expected: tuple[str, str]) -> list[str]:
 
 def until_registered(machine: Machine, server: str) -> None:
     def is_registered(link: dict) -> bool:
-        return link["channel"] == "signaling" and f"//{server}.example.org" in link["address"] and link["state"] in ("up", "listening")
+        return (
+            link["channel"] == "signaling"
+            and f"//{server}.example.org" in link["address"]
+            and link["state"] in ("up", "listening")
+        )
 
     until_listed(machine, "links", is_registered)
 

@@ -46,7 +46,7 @@ TRAFFIC = (
 """Operations that change nothing of the node: the data of programs, and a probe."""
 NEED_OTHER_NODES = {
     *("cluster.invite", "cluster.revoke_invite", "cluster.join", "cluster.renew", "cluster.confirm", "cluster.remove"),
-    *("cluster.announce", "links.connect", "raft.confirm"),
+    *("cluster.announce", "links.connect", "raft.confirm", "servers.add", "servers.remove"),
 }
 """Their handlers write entries, but only at an authority, with a signaling server, or after `majula restore`."""
 

@@ -14,10 +14,18 @@ from tests.cluster.telemetry import (
     findings_of_mesh,
     findings_of_programs,
     findings_of_proxies,
+    findings_of_servers,
     findings_of_stores,
 )
 
-MODULES = (findings_of_machine, findings_of_mesh, findings_of_programs, findings_of_proxies, findings_of_stores)
+MODULES = (
+    findings_of_machine,
+    findings_of_mesh,
+    findings_of_programs,
+    findings_of_proxies,
+    findings_of_servers,
+    findings_of_stores,
+)
 SCENES = {name: value for module in MODULES for name, value in vars(module).items() if isinstance(value, Scene)}
 
 

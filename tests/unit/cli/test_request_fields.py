@@ -48,8 +48,6 @@ NOT_OFFERED = {
     "pub": "ack",
     "send": "wait_s",
     "send --all": "wait_s",
-    "servers add": "wait_s",
-    "servers remove": "wait_s",
     "store accept-loss": "wait_s",
     "store purge": "dry_run",
     "sub": "sync",

@@ -150,3 +150,36 @@ def test_links_of_a_version_without_relays_are_read_and_oversized_relays_are_not
     assert decode_links(msgspec.msgpack.encode(msgspec.msgpack.decode(encode_links(state))[:-2])) == state
     assert decode_links(encode_links(replace(state, relay="x" * 257))) is None
     assert decode_links(encode_links(replace(state, relayed=("b",) * 1_025))) is None
+
+
+def list_two_servers(group, *, failing_over):
+    """`n0` and `n4` are the servers. The other voters are of a version without the list."""
+    for at in failing_over:
+        node = group.world.nodes[f"n{at}"]
+        core(node).configure(replace(core(node).settings, uses_servers=True, has_signaling=True), group.world.now)
+        core(node).set_servers({"n0": "first.test:1", "n4": "second.test:1"}, group.world.now)
+        node.step()
+
+
+@pytest.mark.parametrize(("failing_over", "bottlenecks"), [("123", ()), ("12", ()), ("1", ("n0",))])
+def test_server_is_no_bottleneck_for_voters_that_would_fail_over(failing_over, bottlenecks):
+    group = Group("01 02 03 04", "123")
+    list_two_servers(group, failing_over=failing_over)
+    assert group.lasting() == bottlenecks
+
+
+def test_spare_that_is_away_does_not_count():
+    group = Group("01 02 03 04", "123")
+    list_two_servers(group, failing_over="123")
+    group.world.kill("n4")
+    assert group.lasting() == ("n0",)
+
+
+def test_links_through_the_second_relay_depend_on_the_second_server():
+    group = Group("41 42 43 12 13 23 04", "123")
+    list_two_servers(group, failing_over="123")
+    group.world.kill("n0")
+    for at in "123":
+        core(group.world.nodes[f"n{at}"]).link_message(ROLE, link.Registered("n4"), group.world.now)
+    group.set_way("12 13 23", "relayed")
+    assert group.lasting() == ("n4",)
