@@ -4,7 +4,6 @@ import asyncio
 import os
 import signal
 import stat
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,11 +11,9 @@ import aiohttp
 import pytest
 import pytest_asyncio
 from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
 
-from majula.storage import write_file
 from majula.testing import Node, free_ports
-from tests.cluster.rigs.acme_rig import Pebble, needs_pebble
+from tests.cluster.rigs.acme_rig import Pebble, age, needs_pebble
 from tests.cluster.rigs.proxy_rig import Service
 from tests.patience import until
 
@@ -65,16 +62,6 @@ async def test_host_gets_a_certificate_whose_files_are_private(rig):
     assert await get(rig, "shop.test") == 200
     assert (f"https://shop.test:{rig.https}/",) in [one.urls for one in (await rig.client.proxies()).proxies]
     assert {stat.S_IMODE(one.stat().st_mode) & 0o077 for one in (folder.parent, folder, *folder.iterdir())} == {0}
-
-
-def age(file, host):
-    """Replace the certificate by one with the same key, near its end."""
-    key, now = serialization.load_pem_private_key(file.read_bytes(), None), datetime.now(UTC)
-    name = x509.Name.from_rfc4514_string("CN=old")
-    old = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(days=61), now + timedelta(days=29))
-    old = old.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False).sign(key, hashes.SHA256())
-    key_text = file.read_bytes().partition(b"-----BEGIN PRIVATE")
-    write_file(file, old.public_bytes(serialization.Encoding.PEM) + key_text[1] + key_text[2])
 
 
 async def test_renewal_under_load_needs_no_reload_and_loses_no_request(rig):

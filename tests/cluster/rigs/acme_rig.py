@@ -7,12 +7,16 @@ import os
 import shutil
 import ssl
 import subprocess
+from datetime import UTC, datetime, timedelta
 
 import aiohttp
 import psutil
 import pytest
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 
+from majula.storage import write_file
 from tests.cluster.rigs.node_rig import free_ports
 from tests.patience import until
 
@@ -31,11 +35,21 @@ async def listening(command, ports, **environment):
         await process.wait()
 
 
+def age(file, host):
+    """Replace the certificate by one with the same key, near its end."""
+    key, now = serialization.load_pem_private_key(file.read_bytes(), None), datetime.now(UTC)
+    name = x509.Name.from_rfc4514_string("CN=old")
+    old = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(days=61), now + timedelta(days=29))
+    old = old.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False).sign(key, hashes.SHA256())
+    key_text = file.read_bytes().partition(b"-----BEGIN PRIVATE")
+    write_file(file, old.public_bytes(serialization.Encoding.PEM) + key_text[1] + key_text[2])
+
+
 class Pebble:
     """settings: the value of `proxy.acme`. trust: verifies the certificates that it issues."""
 
     @contextlib.asynccontextmanager
-    async def running(self, folder, http_port, lifetime_s=90 * 86_400):
+    async def running(self, folder, http_port, lifetime_s=90 * 86_400, *, remembers_proofs=True):
         ports = free_ports(4)
         directory, roots, dns, self._names = (f"127.0.0.1:{port}" for port in ports)
         authority = trustme.CA()
@@ -48,7 +62,11 @@ class Pebble:
         self.settings = {"email": "a@mail.test", "directory": f"https://{directory}/dir", "agree_tos": True}
         self.settings["ca_file"] = f"{folder}/pebble-ca.pem"
         names = f"pebble-challtestsrv -dns01={dns} -management={self._names} -http01= -https01= -tlsalpn01= -defaultIPv6="
-        steady = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "100"}
+        steady = {
+            "PEBBLE_VA_NOSLEEP": "1",
+            "PEBBLE_WFE_NONCEREJECT": "0",
+            "PEBBLE_AUTHZREUSE": "100" if remembers_proofs else "0",
+        }
         async with (
             listening(names, ports[2:]),
             listening(f"pebble -config={folder}/pebble.json -dnsserver={dns}", ports[:2], **steady),
@@ -58,6 +76,13 @@ class Pebble:
             async with self._session.get(f"https://{roots}/roots/0", ssl=own) as root:
                 self.trust = ssl.create_default_context(cadata=await root.text())
             yield self
+
+    async def point(self, host, address):
+        """Let the name lead to this address alone."""
+        for verb in ("clear-a", "add-a"):
+            record = {"host": f"{host}.", "addresses": [address]}
+            async with self._session.post(f"http://{self._names}/{verb}", json=record) as answer:
+                assert answer.ok
 
     async def resolve(self, host, *, fails):
         url = f"http://{self._names}/{'set' if fails else 'clear'}-servfail"
