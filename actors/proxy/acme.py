@@ -75,6 +75,8 @@ class AcmeAccount:
         self._ordering = ""
         self.obstacle = ""
         """Why this installation can order nothing."""
+        self.other_servers: tuple[str, ...] = ()
+        """As in `Order`."""
 
     async def load(self) -> None:
         """Read the history. Without it the authority still enforces its limits, so a damaged one stops nothing."""
@@ -135,7 +137,9 @@ class AcmeAccount:
     async def _order(self, host: str, held: Held, patience: float) -> None:
         settings, account_file = self.settings, f"{self._folder}/account.key"
         order = Order(host, settings.email, settings.directory, settings.ca_file, account_file, self._challenges, self.file(host))
-        order = replace(order, unfinished=self._history.of(host).unfinished, patience_s=patience)
+        order = replace(
+            order, unfinished=self._history.of(host).unfinished, patience_s=patience, other_servers=self.other_servers
+        )
         self._history = self._history.begun(host, self._limits, time.time())
         result = OrderResult()
         try:

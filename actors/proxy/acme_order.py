@@ -227,7 +227,10 @@ def _reason(error: Exception, order: Order) -> str:
         failed = error.failed_authzrs[0].body
         problems = [_in_words(challenge.error) for challenge in failed.challenges or () if challenge.error]
         why = "; ".join(problems) or failed.status.name
-        return f"the authority could not verify the host ({why}): port 80 of {order.host} must lead to proxy.http of this node"
+        advice = f"port 80 of {order.host} must lead to proxy.http of this node"
+        if others := " or ".join(order.other_servers):
+            advice += f", or to {others}, which then must be up, use --acme, and serve this host too"
+        return f"the authority could not verify the host ({why}): {advice}"
     if isinstance(error, errors.IssuanceError):
         error = error.error
     if isinstance(error, messages.Error):

@@ -18,6 +18,7 @@ from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.io.access_file import AccessFile
+from majula.actors.proxy.challenges import Challenges
 from majula.actors.proxy.direct_dials import Withdrawal
 from majula.actors.proxy.mapped_paths import MappedPaths
 from majula.actors.proxy.reconciler import NginxReconciler
@@ -97,6 +98,10 @@ class ProxyManagerActor(MajulaActor):
         self._ports = self._reconciler.ports
         self._certificates = self._reconciler.certificates
 
+        self._other_servers: tuple[str, ...] = ()
+        self._challenges = Challenges(self, self._nginx.folder, settings=lambda: self._settings)
+        self.serve(self._challenges)
+
         # A task reads the access log of nginx into the counters of each proxy, and into the log of visitors.
         self._log_task: asyncio.Task[None] | None = None
         self._traffic: dict[str, ProxyTraffic] = {}
@@ -151,8 +156,17 @@ class ProxyManagerActor(MajulaActor):
             self._mapped_paths.session_ended(message.session)
         elif isinstance(message, SessionRenewed):
             self.spawn(self._mapped_paths.session_renewed(message), name="proxy.session_renewed")
-        elif not isinstance(message, ServersChanged):
+        elif isinstance(message, ServersChanged):
+            self._use_servers(message)
+        else:
             self._mapped_paths.receive(message, sender.actorAddressString)
+
+    def _use_servers(self, message: ServersChanged) -> None:
+        self._other_servers = ()
+        if self.node_id in message.servers:  # Every member gets the list, but only servers prove hosts for each other.
+            self._other_servers = tuple(node for node in message.servers if node != self.node_id)
+        self._challenges.use_servers(self._other_servers)
+        self._certificates.use_servers(self._other_servers)
 
     def on_writable(self, target: Address) -> None:
         self._mapped_paths.writable(target)
@@ -345,6 +359,7 @@ class ProxyManagerActor(MajulaActor):
             certificate=certificate_state,
             certificate_error=certificate_error,
             problem=self._why_unserved(proxy),
+            other_servers=self._other_servers,
         )
 
     @serves(operations.CHECK_SITE, bound=_CHECKING)

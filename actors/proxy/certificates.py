@@ -64,6 +64,7 @@ class Certificates:
         self._warned_at: dict[tuple[str, float], float] = {}  # by file and expiry
         self._copies: set[str] | None = None
         self._tidy_at = 0.0
+        self._other_servers: tuple[str, ...] | None = None  # None: not told yet
 
     async def read(self, settings: ProxySettings, entries: Entries) -> None:
         """Read all files again."""
@@ -105,6 +106,7 @@ class Certificates:
         self._is_taken = True
         self._hindrance = "" if has_http else "the port of proxy.http is closed"
         if self._account is not None and has_http and not self._was_ordering:  # its certificate may be newer than the reading
+            self._account.other_servers = self._other_servers or ()
             await self._account.order_next(self._obtained())
         copies = {one.copy for one in self.usable.values()}
         if copies != self._copies:
@@ -115,6 +117,14 @@ class Certificates:
     def hurry(self, hosts: Iterable[str]) -> None:
         if self._account is not None:
             self._account.hurry(hosts)
+
+    def use_servers(self, others: tuple[str, ...]) -> None:
+        """Note which nodes pass challenges on. A new one may be what the failed orders have lacked."""
+        former = self._other_servers
+        self._other_servers = others
+        if former is not None and set(others) - set(former):  # the first list is no news: a restart ends no pause
+            self.hurry(self._automatic)
+            self._has_changed.set()
 
     def stop(self) -> None:
         """End the order under way."""

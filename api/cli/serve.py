@@ -66,7 +66,11 @@ def _service(text: str) -> Target:
     "--at", default="", metavar="NODE", shell_complete=complete_node, help="The node that visitors reach. Default: this one."
 )
 @click.option(
-    "--host", required=True, type=_host, metavar="HOST", help="The host name of the site. It must lead to the node of --at."
+    "--host",
+    required=True,
+    type=_host,
+    metavar="HOST",
+    help="The host name of the site. It must lead to the node of --at, or to another server that has the site.",
 )
 @password_options
 @REWRITE_HOST
@@ -116,6 +120,15 @@ def serve(
         click.echo(printable(f"It has no certificate: {reason}"), err=True)
     elif not line.certificate:
         click.echo(f"The web server in front of that node must pass {request.host} on to it; that was not tried.", err=True)
+    if line.other_servers:  # then a certificate does not show where the name leads
+        click.echo(printable(_among_servers(at or "this node", request.host, line)), err=True)
+
+
+def _among_servers(at: str, host: str, line: SiteLine) -> str:
+    return (
+        f"Visitors come to {at} only while DNS leads {host} there and its ports are open; that was not tried."
+        f" This command changes nothing at {' and '.join(line.other_servers)}: each server has its own site and password."
+    )
 
 
 def _refusal(options: NodeOptions, target: Target, at: str, request: ServeRequest, *, asks_password: bool) -> str:

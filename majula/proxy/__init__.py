@@ -11,7 +11,7 @@ Read in this order:
 - `prefixes`, `headers`, `host_rewrite`, `passwords`, `uploads`: what happens to a request on its way.
 - `nginx`, `locations`, `upstreams`, `directives`: its configuration, as data. `certificates`: which one a host gets.
 - `signaling_route`: how members reach a public node by its HTTPS port.
-- `acme`: when a certificate is ordered.
+- `acme`: when a certificate is ordered. `challenges`: how its order is proven, also at another server.
 - `health`: when a target is up.
 - `traffic`: the figures from nginx's log. `visitor_log`: the lines of the optional access log.
 """

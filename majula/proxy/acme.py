@@ -101,6 +101,8 @@ class Order(Struct, frozen=True):
     unfinished: Unfinished | None = None
     """An earlier order to continue in place of a new one."""
     patience_s: float = PATIENCE_S
+    other_servers: tuple[str, ...] = ()
+    """The nodes that pass challenges on to this one."""
 
 
 class OrderResult(Struct, frozen=True):

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
-from majula.proxy.acme import CHALLENGE_PATH, CHALLENGE_ROOT, why_unobtainable
+from majula.proxy.acme import why_unobtainable
 from majula.proxy.certificates import Certificate, covering, is_address, without_name
+from majula.proxy.challenges import challenge_locations, challenge_upstream
 from majula.proxy.directives import Directive, Machine, block, everything, line
 from majula.proxy.hosts import proxies_by_host, serving_name
 from majula.proxy.locations import closed_locations, host_rules, locations_of, request_rules
@@ -48,6 +49,7 @@ def configuration(
     if for_addresses is None and any(map(is_address, public_hosts)):
         for_addresses = ENVELOPE
     http += [upstream(proxy, machine, settings.tunnel.node_id) for proxy in proxies]
+    http += challenge_upstream(settings, machine)
     http += _other_hosts(settings, machine, for_addresses)
     if public_hosts:
         http.append(signaling_upstream(machine))
@@ -134,7 +136,8 @@ def _servers(
         buffered = with_upload_buffers(locations, settings)
         yield from _server(_listen(settings, machine, "https", "ssl"), *files, *named, *route, *buffered)
         locations = [everything(308, origin("https", "$host", settings) + "$request_uri")]
-    yield from _server(_listen(settings, machine, "http"), *named, *_challenges(settings), *locations)
+    challenges = challenge_locations(settings, is_served_host=True)
+    yield from _server(_listen(settings, machine, "http"), *named, *challenges, *locations)
 
 
 def _public_server(host: str, certificate: Certificate, settings: ProxySettings, machine: Machine) -> Iterator[Directive]:
@@ -145,7 +148,8 @@ def _public_server(host: str, certificate: Certificate, settings: ProxySettings,
 
 def _other_hosts(settings: ProxySettings, machine: Machine, for_addresses: Certificate | None) -> Iterator[Directive]:
     """The servers for unknown hosts. With 444, nginx closes the connection without an answer."""
-    yield from _server(_listen(settings, machine, "http", "default_server"), *_challenges(settings), everything(444))
+    challenges = challenge_locations(settings, is_served_host=False)
+    yield from _server(_listen(settings, machine, "http", "default_server"), *challenges, everything(444))
     listen = _listen(settings, machine, "https", "ssl", "http2", "default_server")
     names = []
     if for_addresses is not None:  # the default server gets the handshakes without a name
@@ -178,13 +182,3 @@ def _authorities(proxies: Collection[Proxy], machine: Machine) -> Iterator[Direc
         yield line("proxy_ssl_conf_command", "VerifyCAPath", machine.ca_folder)
         if any(proxy.grpc for proxy in proxies):
             yield line("grpc_ssl_conf_command", "VerifyCAPath", machine.ca_folder)
-
-
-def _challenges(settings: ProxySettings) -> Iterator[Directive]:
-    """The proofs of the node's own orders, then those of another ACME client."""
-    other = [line("root", settings.challenge_dir), line("disable_symlinks", "on", "from=$document_root")]
-    if settings.acme:
-        tried = line("try_files", "$uri", "@challenge_dir" if settings.challenge_dir else "=404")
-        yield block("location", "^~", CHALLENGE_PATH, of=[line("root", CHALLENGE_ROOT), tried])
-    if settings.challenge_dir:
-        yield block("location", "@challenge_dir" if settings.acme else CHALLENGE_PATH, of=other)

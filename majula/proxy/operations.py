@@ -15,6 +15,7 @@ NAME_IN_WORDS: Final = "of up to 64 letters, digits and ._-, the first a letter 
 SITE_HOST: Final = r"[a-z0-9_][a-z0-9_-]{0,62}(?:\.[a-z0-9_][a-z0-9_-]{0,62})*"
 """The pattern of a site's host. It allows one spelling, so that none gets past a scope that denies the host."""
 HOST_CHARACTERS: Final = 253
+CHALLENGE_TOKEN: Final = "[A-Za-z0-9_-]{22,128}"  # noqa: S105 - at least 128 bits in base64url (RFC 8555, 8.3)
 DEFAULT_USER: Final = "guest"
 CHECK_INTERVAL_S: Final = 2.0
 
@@ -227,6 +228,24 @@ class CertificatesAnswer(msgspec.Struct, frozen=True):
     problem: str = ""
 
 
+class ChallengeRequest(msgspec.Struct, frozen=True):
+    """A request for the operation `proxies.challenge`.
+
+    token: The token of an ACME challenge HTTP-01.
+    """
+
+    token: Annotated[str, msgspec.Meta(pattern=f"^{CHALLENGE_TOKEN}{END}")]
+
+
+class ChallengeAnswer(msgspec.Struct, frozen=True):
+    """The answer to a challenge.
+
+    proof: The key authorization, which the node's port 80 also gives to anybody who knows the token.
+    """
+
+    proof: str
+
+
 class SiteRequest(msgspec.Struct, frozen=True):
     """A request for `sites.show`, `sites.check` or `sites.remove`.
 
@@ -276,6 +295,7 @@ class SiteLine(msgspec.Struct, frozen=True):
     certificate: The state of its certificate. It is empty if the site has no certificate.
     certificate_error: The last error of its certificate.
     problem: The reason why nginx does not serve the site.
+    other_servers: The mesh's other servers, if this node is one. The site's name may then lead to one of them instead.
     """
 
     url: str
@@ -284,6 +304,7 @@ class SiteLine(msgspec.Struct, frozen=True):
     certificate: str
     certificate_error: str
     problem: str
+    other_servers: tuple[str, ...] = ()
 
 
 class SiteCheck(msgspec.Struct, frozen=True):
@@ -406,6 +427,19 @@ CERTIFICATES = Operation(
     idle=CertificatesAnswer(()),
 )
 
+CHALLENGE = Operation(
+    name="proxies.challenge",
+    summary="Get the proof for a running order of a certificate. The servers of a mesh request it from each other by themselves.",
+    request=ChallengeRequest,
+    example='{"token": "TOKEN_OF_THE_ACME_CHALLENGE"}',
+    answer=ChallengeAnswer,
+    scope="",  # the proof is public, and no `remote_policy` should stop a renewal
+    path="/challenges/{token}",
+    method="GET",
+    errors=(NotFound,),
+    role=roles.PROXY_MANAGER,
+)
+
 SERVE = Operation(
     name="sites.set",
     summary="Serve a host from a service of the caller's own node, until the site is removed or the caller loses its right.",
@@ -499,4 +533,4 @@ UNMAP = Operation(
     role=roles.PROXY_MANAGER,
 )
 
-OPERATIONS = (LIST, SET, REMOVE, CONFIG, CERTIFICATES, SERVE, SITE, CHECK_SITE, UNSERVE, MAPPINGS, MAP, UNMAP)
+OPERATIONS = (LIST, SET, REMOVE, CONFIG, CERTIFICATES, CHALLENGE, SERVE, SITE, CHECK_SITE, UNSERVE, MAPPINGS, MAP, UNMAP)

@@ -69,6 +69,7 @@ export const REQUEST_FIELDS = {
   "proxies.remove": ["name"],
   "proxies.config": [],
   "certificates.list": [],
+  "proxies.challenge": ["token"],
   "sites.set": ["host", "url", "user", "password", "has_exposed", "rewrite_host"],
   "sites.show": ["host"],
   "sites.check": ["host"],

@@ -864,6 +864,17 @@ interface Operations {
     readonly answer: CertificatesAnswer;
   };
   /**
+   * Get the proof for a running order of a certificate. The servers of a mesh request it from each other by
+   * themselves.
+   */
+  readonly "proxies.challenge": {
+    readonly request: {
+      /** The token of an ACME challenge HTTP-01. */
+      readonly token: string;
+    };
+    readonly answer: ChallengeAnswer;
+  };
+  /**
    * Serve a host from a service of the caller's own node, until the site is removed or the caller loses its right.
    * Needs the scope `serve:<host>`.
    */
@@ -1596,6 +1607,11 @@ interface CertificatesAnswer {
   readonly certificates: readonly CertificateLine[];
   /** The reason why `proxy.acme` cannot order any certificate. */
   readonly problem: string;
+}
+/** The answer to a challenge. */
+interface ChallengeAnswer {
+  /** The key authorization, which the node's port 80 also gives to anybody who knows the token. */
+  readonly proof: string;
 }
 /** Set, delete, renew or check a key. */
 interface ChangeInput {
@@ -2785,6 +2801,8 @@ interface SiteLine {
   readonly certificate_error: string;
   /** The reason why nginx does not serve the site. */
   readonly problem: string;
+  /** The mesh's other servers, if this node is one. The site's name may then lead to one of them instead. */
+  readonly other_servers: readonly string[];
 }
 /** A client that does not read fast enough, with the bytes that wait for it and the number of dropped messages. */
 interface SlowClient {
