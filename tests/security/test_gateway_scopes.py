@@ -41,6 +41,7 @@ SERVED = [operation for operation in all_operations() if operation.path and oper
 OPEN_TO_ANYBODY = {"sessions.open", "sessions.close", "sessions.events", "sessions.packages", "calls.fetch", "calls.cancel"} | {
     "cluster.join",
     "cluster.renew",
+    "proxies.challenge",  # port 80 gives the same answer to anybody who knows the token
     "sessions.renew",  # the new token is its proof
     "stores.unfollow",  # it ends only a follow of the session itself
 }
