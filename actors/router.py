@@ -14,6 +14,7 @@ The rules are in `majula.routing` and `majula.tables`. A handler passes its even
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 import time
 from collections import ChainMap
@@ -190,13 +191,15 @@ class RouterActor(MajulaActor):
         self._settings = msgspec.structs.replace(config, node_id=self.node_id)
         # A node without channels has no identity, and belongs to no mesh.
         self._members: _Members | None = None
+        is_authority = False
         if config.identity is not None:
-            from majula.identity.files import load_identity  # noqa: PLC0415 - needs cryptography
+            from majula.identity.files import AUTHORITY_KEY, load_identity  # noqa: PLC0415 - needs cryptography
 
             # Reading files may block, so it runs in a thread.
             identity = await self.loop.run_in_executor(None, load_identity, config.identity, secrets.token_bytes)
             last_seen = await asyncio.to_thread(LastSeenFile, Path(config.identity.data_dir))
             self._members = _Members(identity.trust, last_seen)
+            is_authority = await asyncio.to_thread(os.path.exists, Path(config.identity.data_dir, AUTHORITY_KEY))
 
         now = self.loop.time()
         # The loop's clock has whole milliseconds, and a round trip can be shorter.
@@ -234,6 +237,7 @@ class RouterActor(MajulaActor):
         self._armed_at = inf
 
         if self._members is not None:
+            self._core.duplicates.is_authority = is_authority
             self._update_authority(self._members.trust)
             self.spawn(self._members.last_seen.keep_writing(self._core), name="last seen")
         self._arm_timer()

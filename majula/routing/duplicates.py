@@ -24,6 +24,8 @@ REFUSALS: Final = 256
 """Different refusals that are remembered. The least recent one is forgotten first."""
 _SHOWN: Final = 3
 _HOST_CHARACTERS: Final = 64
+# After a restore the refused machine may be the one to keep, and a `majula join` would give up the authority's key.
+_ONE_AUTHORITY: Final = "A mesh has one authority: run `majula down --disable` on the machine that was replaced, or on the copy"
 
 
 def host_of(address: str) -> str:
@@ -43,6 +45,8 @@ class Duplicates:
     def __init__(self, settings: RouterSettings) -> None:
         self.authority: str | None = None
         """The id of the mesh's authority; empty: the certificate does not name it; None: this node has no certificate."""
+        self.is_authority = False
+        """Whether this node has the authority's key. Its first certificate does not say so."""
         self._node_id = settings.node_id
         self._data_dir = settings.identity.data_dir if settings.identity is not None else ""
         self._is_mere_server = settings.identity is None
@@ -70,36 +74,43 @@ class Duplicates:
         recent = [one for one, at in self._noted_at.items() if now < at + REMEMBERED_S]
         own = [one for one in recent if one.node == self._node_id]
         if refused := [one for one in own if one.is_refused_here]:
+            advice = f"If this is the copy, {self._cure(self._data_dir)}. Otherwise stop the other one"
             yield findings.DUPLICATE_KEY(
                 f"this machine is refused as a copy of {self._node_id}: another one with the same key"
                 f"{_at(one.kept for one in refused)} was there first, says {_listed(one.by for one in refused)}. "
-                f"If this is the copy, {self._cure(self._data_dir)}. Otherwise stop the other one",
+                + self._advice(self._node_id, advice),
                 subject="refused",
             )
         if kept := [one for one in own if not one.is_refused_here]:
             yield findings.DUPLICATE_KEY(
                 f"a second {self._node_id} with the same key{_at(one.refused for one in kept)} is refused by "
                 f"{_listed(one.by for one in kept)}; this machine was there first. "
-                f"On whichever is the copy, {self._cure()}",
+                + self._advice(self._node_id, f"On whichever is the copy, {self._cure()}"),
                 subject="kept",
             )
         if not own and self._own_noted_at < overtaken_at and now < overtaken_at + OVERTAKEN_S:
             yield findings.DUPLICATE_KEY(
                 f"two machines announce themselves as {self._node_id} with the same key, and neither is refused. "
-                f"On the copy, {self._cure()}"
+                + self._advice(self._node_id, f"On the copy, {self._cure()}")
             )
         for node in sorted({one.node for one in recent} - {self._node_id}):
             of_node = [one for one in recent if one.node == node]
+            advice = f"Either may be the original. On the copy, {self._cure()}. Removing {node} would shut out both"
             yield findings.MEMBER_DUPLICATED(
                 f"two machines run as {node} with the same key: the first{_at(one.kept for one in of_node)} keeps its place, "
                 f"the second{_at(one.refused for one in of_node)} is refused by {_listed(one.by for one in of_node)}. "
-                f"Either may be the original. On the copy, {self._cure()}. Removing {node} would shut out both",
+                + self._advice(node, advice),
                 subject=node,
             )
 
     def _forget_own(self, by: str, *, is_refused_here: bool) -> None:
         stale = (self._node_id, by, is_refused_here)
         self._noted_at = {one: at for one, at in self._noted_at.items() if (one.node, one.by, one.is_refused_here) != stale}
+
+    def _advice(self, node: str, for_member: str) -> str:
+        """The next step if two machines run as this node."""
+        is_authority = node == self.authority or (node == self._node_id and self.is_authority)
+        return _ONE_AUTHORITY if is_authority else for_member
 
     def _cure(self, data_dir: str = "") -> str:
         """The advice on what to do with a copy.

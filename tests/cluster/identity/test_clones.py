@@ -10,18 +10,23 @@ import asyncio
 import json
 import os
 import re
+import secrets
 import shutil
 import signal
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 
 import aiohttp
 import pytest
 
+from majula.identity.files import init_authority
 from majula.signaling import protocol
 from majula.testing import Node, free_ports
 from majula.testing.processes import descendants
+from tests.cluster.rigs.findings_rig import Stage
 from tests.cluster.rigs.homes import JOIN, Home, public_address
+from tests.cluster.rigs.identity_rig import join
 from tests.cluster.rigs.mesh_rig import MeshRig
 from tests.cluster.rigs.node_rig import NodeRig
 from tests.cluster.rigs.signaling_rig import SignalingRig
@@ -159,6 +164,26 @@ def test_copy_of_a_joined_machine_is_told_so_and_joins_by_the_cure_in_its_findin
         for name in ("home", "twin"):
             vps.run(f"majula ping {name}")
         assert json.loads(twin.run("majula status --json"))["findings"] == []
+
+
+async def test_two_machines_of_the_authority_and_their_witness_advise_only_to_stop_one(tmp_path):
+    async with Stage(tmp_path) as stage:
+        port, joining_port = free_ports(2)
+        address = f"127.0.0.1:{port}"
+        hub = stage.node("hub", mesh={"auth": "authority"}, channels=[{"type": "server", "listen_addr": address}])
+        settings = {"mesh": {"auth": "authority"}, "channels": [{"type": "client", "remote_addr": address}]}
+        vps = stage.node("vps", **settings, public={"address": f"127.0.0.1:{joining_port}"})
+        vps.data_dir.mkdir(mode=0o700)
+        init_authority(vps.data_dir, "vps", secrets.token_bytes, time.time())
+        vps.client = await (await stage.start(vps)).connect()
+        await join(vps, hub)
+        await stage.start(hub)
+        await hub.until_said("node.joined")
+
+        (tmp_path / "restored").mkdir()
+        restored = await stage.start(_with_data(stage.node("vps", parent=tmp_path / "restored", **settings), vps))
+        for node, code in ((vps, "duplicate_key"), (restored, "duplicate_key"), (hub, "member_duplicated")):
+            assert "A mesh has one authority" in await until_finding(node, code)
 
 
 def _await_text(home: Home, code: str) -> str:

@@ -215,6 +215,21 @@ def test_texts_tell_the_machines_apart_and_have_the_cure() -> None:
     assert len(f"router: {kept.text}") <= 256
 
 
+def test_neither_of_two_authorities_is_told_to_join_or_to_move_its_data() -> None:
+    refusal = link.Duplicated("vps", "vps2", "192.0.2.1", "192.0.2.2")
+    kept = duplicates("vps", refusal)
+    refused = duplicates("vps", replace(refusal, is_refused_here=True))
+    overtaken = duplicates("vps")
+    for own in (kept, refused, overtaken):
+        own.authority = ""  # as its first certificate has it
+        own.is_authority = True
+    for machine in (kept, refused, overtaken, duplicates("vps2", refusal)):
+        (finding,) = machine.findings(0.0, overtaken_at=0.0 if machine is overtaken else -inf)
+        assert finding.text.endswith("run `majula down --disable` on the machine that was replaced, or on the copy")
+        assert "join" not in finding.text and "data" not in finding.text
+        assert len(f"router: {finding.text}") <= 256
+
+
 def test_machine_that_gets_the_place_is_no_longer_called_refused() -> None:
     copy = duplicates("home", replace(REFUSAL, is_refused_here=True))
     copy.admitted_by("other")
