@@ -306,7 +306,8 @@ DUPLICATE_KEY: Final = _declare(
     "problem",
     "Another machine runs with the name and the key of this node, as after the copy of a disk. The text says which one is "
     "refused. It ends 20 s after the last refusal.",
-    "Stop the copy, move its data directory away, and let it join under a name of its own.",
+    "Stop the copy, move its data directory away, and let it join under a name of its own. Of two authorities, only stop the "
+    "one that was replaced.",
 )
 NO_LINK: Final = _declare(
     "no_link",
@@ -344,11 +345,19 @@ NAME_NOT_RESOLVED: Final = _declare(
     "DNS does not resolve the name of a server, so the node reaches it at its last address, and would lose it if it moved.",
     "Repair the name servers of this machine, or the DNS record of the name.",
 )
+SERVER_REPLACED: Final = _declare(
+    "server_replaced",
+    "warning",
+    "The node is connected to a server at an address that the server's name has left. If that is a replaced machine that runs "
+    "again, the mesh is split.",
+    "Run `majula down --disable` on the former machine. If both addresses lead to one machine, run `majula restart` here.",
+)
 MEMBER_DUPLICATED: Final = _declare(
     "member_duplicated",
     "warning",
     "Two other machines use one name and key. This node has refused the second one, or is the authority.",
-    "Stop the copy, move its data directory away, and let it join under a name of its own. Do not remove the name.",
+    "Stop the copy, move its data directory away, and let it join under a name of its own. Do not remove the name. Of two "
+    "authorities, only stop the one that was replaced.",
 )
 
 # --- tunnels, files, proxies
@@ -597,7 +606,10 @@ def other_version(running: str, installed: str) -> Finding:
 
 
 def of_role(role: str, found: Iterable[Finding]) -> tuple[Finding, ...]:
-    """The findings of one role as they travel: with its name, and bounded in number and length."""
+    """The findings of one role as they travel: with its name, and bounded in number and length.
+
+    A finding that names a role keeps it. If several roles report the same one for `runner`, the node lists it once.
+    """
     kept: list[Finding] = []
     for _, group in groupby(sorted(dict.fromkeys(found), key=rank), key=lambda one: one.code):
         same = list(group)
@@ -605,7 +617,7 @@ def of_role(role: str, found: Iterable[Finding]) -> tuple[Finding, ...]:
         if more := same[MOST_OF_A_CODE:]:
             kept.append(replace(more[0], text=f"{len(more)} more with the code {more[0].code}", subject=""))
     return tuple(
-        replace(one, role=role, text=_cut(_encodable(one.text), _TEXT_CHARACTERS), subject=_encodable(one.subject))
+        replace(one, role=one.role or role, text=_cut(_encodable(one.text), _TEXT_CHARACTERS), subject=_encodable(one.subject))
         for one in kept
     )
 

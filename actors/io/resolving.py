@@ -22,6 +22,7 @@ from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
 from majula.datadir import FORMAT, decode_stored, load_file, store_file
 from majula.errors import ConfigError
+from majula.link.name_watch import NameWatch
 from majula.link.settings import SIGNALING
 from majula.signaling.forward_proxy import is_this_machine
 from majula.storage import not_stored
@@ -132,9 +133,12 @@ class ServerName:
     """The host that a channel dials, with the addresses at which its server has proved itself.
 
     An answer of DNS wins over these addresses. One that comes too late for its dial serves the next one.
+    While a connection uses the name, it is watched for a move: see `majula.link.name_watch`.
     """
 
-    def __init__(self, actor: MajulaActor, data_dir: Path, channel: str, host: str) -> None:
+    def __init__(self, actor: MajulaActor, data_dir: Path, channel: str, host: str, *, is_metered: bool = False) -> None:
+        self._actor = actor
+        self._is_metered = is_metered
         self._file = _file_of(data_dir, channel)
         self.host = host
         self._proven: Addresses = ()  # the last one first
@@ -145,17 +149,21 @@ class ServerName:
         self._is_wanted, self._has_ended = asyncio.Event(), asyncio.Event()
         self._disk = LateWrite(actor, self._store, name="link.server_address")
         self._looking_up = actor.spawn(self._keep_looking_up(), name="link.resolve")
+        self._watch: NameWatch | None = None
+        self._watching: asyncio.Task[None] | None = None
+        self._is_in_use = asyncio.Event()
 
     @classmethod
-    async def load(cls, actor: MajulaActor, data_dir: Path, channel: str, host: str) -> ServerName:
+    async def load(cls, actor: MajulaActor, data_dir: Path, channel: str, host: str, *, is_metered: bool = False) -> ServerName:
         """Make one, and wait until it has read its file."""
-        name = cls(actor, data_dir, channel, host)
+        name = cls(actor, data_dir, channel, host, is_metered=is_metered)
         await name._is_loaded.wait()
         return name
 
     def close(self) -> None:
         """End the lookups and the writes: the server is no longer dialed at this host."""
         self._looking_up.cancel()
+        self.watch("")
         self._disk.close()
         self._failure = NotResolved(self.host, "it is no longer a server's name")
         self._is_loaded.set()
@@ -179,6 +187,20 @@ class ServerName:
         return bool(self._answer)
 
     def proved(self, address: str) -> None:
+        """The server has proved itself at this IP address, and the node now uses that connection."""
+        self.remember(address)
+        self.watch(address)
+
+    def watch(self, address: str) -> None:
+        """Watch whether the name leaves this IP address, in place of the former one; empty: watch none."""
+        if self._watching is not None:
+            self._watching.cancel()
+        self._watch = None
+        if needs_dns(self.host) and _is_address(address):
+            self._watch = NameWatch(self.host, address, self._answer, is_metered=self._is_metered)
+            self._watching = self._actor.spawn(self._keep_watching(self._watch), name="link.watch_name")
+
+    def remember(self, address: str) -> None:
         """The server has proved itself at this IP address. Former addresses stay while DNS has them, or says nothing."""
         if not needs_dns(self.host) or not _is_address(address):
             return
@@ -196,7 +218,13 @@ class ServerName:
         return f"{failure}: {CHECK_DNS}; at its last address, {self._proven[0]}: {reason}"
 
     def findings(self) -> Iterator[findings.Finding]:
-        """The warning that DNS fails. Ask only while the channel reaches its server."""
+        """The warnings that DNS fails, or leads elsewhere.
+
+        Ask only while the channel reaches its server. The watch makes no lookups while nobody asks.
+        """
+        self._is_in_use.set()
+        if self._watch is not None:
+            yield from self._watch.findings()
         if self._failures > 1 and self._proven:
             text = f"{self._failure}, so the node uses its last address, {self._proven[0]}, and would not follow a move"
             yield findings.NAME_NOT_RESOLVED(f"{text}: {CHECK_DNS}", subject=self.host)
@@ -217,6 +245,17 @@ class ServerName:
             self._is_wanted.clear()
             self._has_ended.set()
             self._has_ended.clear()
+
+    async def _keep_watching(self, watch: NameWatch) -> None:
+        # These lookups leave `_failures` alone: a failure would begin those of `RECHECK_S`, also at a metered node.
+        while True:
+            await asyncio.sleep(watch.pause_s)
+            self._is_in_use.clear()
+            await self._is_in_use.wait()
+            try:
+                watch.answered(await look_up(self.host))
+            except NotResolved:
+                watch.failed()
 
     async def _store(self) -> None:
         try:

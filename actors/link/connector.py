@@ -18,8 +18,10 @@ from majula.actors.link.replicas import ReplicaWatch
 from majula.actors.link.sockets import LinkSocket, SocketOwner, connect_tcp, dial, split
 from majula.actors.link.tls import client_context
 from majula.actorsystem.actor import MajulaActor
+from majula.link.dialing import SPARE
 from majula.link.settings import LinkSettings
 from majula.routing.duplicates import host_of
+from majula.routing.settings import AUTHORITY_CHANNEL, PUBLIC_CHANNEL
 
 
 class Connector:
@@ -62,7 +64,8 @@ class Connector:
         """Prepare a client channel. If its host name lists replicas of this node, `dial_replicas` will get their addresses."""
         settings = self._settings
         host, _ = split(settings.address)
-        self._server_name = await ServerName.load(self._actor, Path(settings.identity.data_dir), settings.name, host)
+        data_dir = Path(settings.identity.data_dir)
+        self._server_name = await ServerName.load(self._actor, data_dir, settings.name, host, is_metered=settings.is_metered)
         self._resolve = self._server_name.resolve
 
         looks_for_replicas = needs_dns(host) and not settings.peer_id and not settings.is_metered
@@ -72,15 +75,35 @@ class Connector:
 
     def set_server(self, node: str, address: str) -> None:
         """This node is a further server at this address; empty: it is none."""
-        if (former := self._further_servers.pop(node, None)) is not None:
-            former.close()
+        former = self._further_servers.get(node)
+        if former is not None and former.host == host_of(address):
+            return  # a restarted router repeats itself, and an open connection must stay watched
+        if former is not None:
+            self._further_servers.pop(node).close()
         if address:
-            data_dir = Path(self._settings.identity.data_dir)
-            self._further_servers[node] = ServerName(self._actor, data_dir, f"{self._settings.name}@{node}", host_of(address))
+            settings = self._settings
+            data_dir = Path(settings.identity.data_dir)
+            name = ServerName(self._actor, data_dir, f"{settings.name}@{node}", host_of(address), is_metered=settings.is_metered)
+            self._further_servers[node] = name
 
     def name_of(self, peer: str) -> ServerName | None:
         """The host by which this peer is dialed, if the peer is a further server or that of a client channel."""
         return self._further_servers.get(peer, self._server_name)
+
+    def proved(self, sock: LinkSocket, name: ServerName) -> None:
+        """The peer of this socket has proved itself. name: the result of `name_of` for that peer."""
+        name.remember(sock.unproven_ip)
+        if sock.slot not in (0, SPARE):
+            return  # the first connection decides which machine the link is with
+        is_by_name = host_of(sock.address) == name.host  # `mesh.peers` may list another address of a further server
+        name.watch(sock.unproven_ip if is_by_name and self._dials_one_server(sock) else "")
+
+    def _dials_one_server(self, sock: LinkSocket) -> bool:
+        """Whether the name stands for one machine. That of another channel may list replicas, or a load balancer."""
+        settings = self._settings
+        if sock.expects or settings.name == AUTHORITY_CHANNEL:
+            return True
+        return settings.name == PUBLIC_CHANNEL and not settings.own_hosts
 
     async def connect(self, sock: LinkSocket) -> str:
         """Connect a socket to its address. Returns the reason of a failure, or an empty string after a success."""

@@ -15,4 +15,5 @@ Read in this order:
 - `local_frames`: frames from this node's own actors.
 - `admission`: which connections a server channel accepts.
 - `dialing`, `targets`: when a peer is dialed, and which peers. `replicas`: which addresses of a name that lists this node too.
+- `name_watch`: whether the name of a server has left the address of a connection.
 """

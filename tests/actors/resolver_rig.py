@@ -62,9 +62,11 @@ class Machine:
 
         monkeypatch.setattr(resolving, "store_file", count)
 
+    def actor(self):
+        return SimpleNamespace(loop=asyncio.get_running_loop(), spawn=self._spawn)
+
     async def start(self, host=NAME):
-        actor = SimpleNamespace(loop=asyncio.get_running_loop(), spawn=self._spawn)
-        return await ServerName.load(actor, self.folder, "signaling", host)
+        return await ServerName.load(self.actor(), self.folder, "signaling", host)
 
     async def restarted(self, address=OLD):
         """After its server has proved itself at this address."""
@@ -74,6 +76,7 @@ class Machine:
 
     def _spawn(self, coroutine, *, name):
         self.tasks.append(asyncio.create_task(coroutine, name=name))
+        return self.tasks[-1]
 
 
 @pytest.fixture

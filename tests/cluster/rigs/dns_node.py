@@ -5,6 +5,7 @@ import socket
 from pathlib import Path
 
 from majula.actors.io import resolving
+from majula.link import name_watch
 from majula.runner.__main__ import main
 from majula.signaling import approaches
 
@@ -21,6 +22,8 @@ def use_records():
 
     socket.getaddrinfo = getaddrinfo
     resolving.RECHECK_S = 0.2
+    name_watch.PAUSES_S = (0.2,)
+    name_watch.CONFIRM_S = 0.0
     approaches.is_this_machine = lambda _: True  # port 443 is not the test's
 
 

@@ -86,6 +86,25 @@ async def name_server_fails_and_the_peer_restarts(stage):
     records.write_text("127.0.0.1")
 
 
+@scene(Expected(findings.SERVER_REPLACED, "runner", "connected to b.test at 127.0.0.1, but that name now leads to 127.0.0.2"))
+async def name_of_a_server_moves_while_the_former_machine_runs(stage):
+    records = stage.folder / "records"
+    records.write_text("127.0.0.1")
+    token = secrets.token_hex(32)
+    (port,) = free_ports(1)
+    channel = {"type": "client", "remote_addr": f"b.test:{port}", "peer_id": "b"}
+    a = stage.node("a", token=token, channels=[channel], environment={"DNS_RECORDS": str(records)})
+    b = stage.node("b", token=token, channels=[{"type": "server", "listen_addr": f"127.0.0.1:{port}"}])
+    await stage.start(a, b)
+    await a.until_said("node.joined")
+    yield
+    records.write_text("127.0.0.2")
+    yield
+    await b.stop()
+    b.config.write_text(b.config.read_text().replace(f"127.0.0.1:{port}", f"127.0.0.2:{port}"))
+    await start_again(b)
+
+
 # --- identity
 
 
