@@ -66,6 +66,10 @@ class Duplicates:
         """This machine has a link to that node, or is registered there, so it is no longer refused there."""
         self._forget_own(node, is_refused_here=True)
 
+    def is_refused(self, now: float) -> bool:
+        """Whether this machine has recently been refused, because another one has its place."""
+        return any(one.is_refused_here and now < at + REMEMBERED_S for one, at in self._noted_at.items())
+
     def findings(self, now: float, *, overtaken_at: float = -inf) -> Iterator[Finding]:
         """The findings about duplicate keys.
 

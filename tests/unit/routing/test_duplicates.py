@@ -19,6 +19,7 @@ from majula.routing.claimants import CLAIMS, Claimants
 from majula.routing.duplicates import REFUSALS, REMEMBERED_S, Duplicates, host_of
 from majula.routing.forwarding import Hop
 from majula.routing.router_messages import CopyRefused, Pong, encode_message
+from majula.routing.servers import AWAY_S
 from majula.routing.settings import RouterSettings
 from majula.wire.frames import PREFIX_BYTES
 from majula.wire.mesh import life
@@ -228,6 +229,19 @@ def test_neither_of_two_authorities_is_told_to_join_or_to_move_its_data() -> Non
         assert finding.text.endswith("run `majula down --disable` on the machine that was replaced, or on the copy")
         assert "join" not in finding.text and "data" not in finding.text
         assert len(f"router: {finding.text}") <= 256
+
+
+def test_refused_authority_does_not_call_the_server_that_refuses_it_away() -> None:
+    made = world(nodes=1)
+    router = core(made.nodes["n0"])
+    router.settings = replace(router.settings, uses_servers=True)
+    router.set_servers({"n0": "", "vps2": "vps2.test:18443"}, made.now)
+    made.run(made.now + 2 * AWAY_S)
+    assert codes(made)["n0"] == ["server_away"]
+    tell(made, "n0", link.Duplicated("n0", "vps2", "192.0.2.1", is_refused_here=True))
+    assert codes(made)["n0"] == ["duplicate_key"]
+    made.run(made.now + 2 * REMEMBERED_S)
+    assert codes(made)["n0"] == ["server_away"]
 
 
 def test_machine_that_gets_the_place_is_no_longer_called_refused() -> None:
