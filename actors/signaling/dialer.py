@@ -76,7 +76,8 @@ class ServerDialer:
         """The host of a server, with the addresses at which it has proved itself."""
         if server not in self._names:
             channel = SIGNALING if server is self.choice.first else f"{SIGNALING}@{server.node}"
-            self._names[server] = ServerName(self._actor, self._data_dir, channel, urlsplit(server.settings.url).hostname or "")
+            host = urlsplit(server.settings.url).hostname or ""
+            self._names[server] = ServerName(self._actor, self._data_dir, channel, host, is_metered=server.settings.is_metered)
         return self._names[server]
 
     def take(self) -> Opened | None:

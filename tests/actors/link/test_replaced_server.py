@@ -10,7 +10,9 @@ from msgspec.structs import replace
 from majula.actors.io import resolving
 from majula.actors.link import replicas
 from majula.actors.link.connector import Connector
+from majula.actors.signaling.dialer import ServerDialer
 from majula.link import name_watch
+from majula.link.settings import SignalingClientSettings
 from tests.actors.link.rig import settings
 from tests.actors.resolver_rig import NAME, NEW, OLD, dns, machine
 from tests.patience import PATIENCE_S, until
@@ -84,6 +86,15 @@ async def test_link_to_a_server_is_watched(connect, channel):
 async def test_other_link_causes_no_lookup(connect, machine, dns, monkeypatch, channel):
     monkeypatch.setattr(replicas, "FIRST_PAUSES_S", (PATIENCE_S,))
     _, name = await connect(**channel)
+    await outlast_a_watch(machine, beside=lambda: list(name.findings()))
+    assert NAME not in dns.asked
+
+
+async def test_metered_signaling_client_makes_no_early_lookup(machine, dns, tmp_path):
+    client = SignalingClientSettings(url=f"ws://{ADDRESS}/ws", udp_port=1, data_dir=str(tmp_path), is_metered=True)
+    dialer = ServerDialer(machine.actor(), client, tries_443=False)
+    name = dialer.name_of(dialer.choice.first)
+    name.proved(OLD)
     await outlast_a_watch(machine, beside=lambda: list(name.findings()))
     assert NAME not in dns.asked
 
