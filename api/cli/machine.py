@@ -52,17 +52,24 @@ def _start_options(command: Callable[..., None]) -> Callable[..., None]:
 @click.option(
     "--public",
     metavar="HOST[:PORT]",
-    help="Begin a mesh, which other machines join at this address. The node uses PORT (18443) and the next one, TCP and UDP.",
+    help=(
+        "Begin a mesh, which other machines join at this address. At a member: be a further server of its mesh. The node uses"
+        " PORT (18443) and the next one, TCP and UDP."
+    ),
 )
+@click.option("--no-public", is_flag=True, help="Make a further server a plain member again.")
 @_start_options
 def up(**options: object) -> NoReturn:
     """Start this machine's node in the background. The first time, write its configuration file.
 
-    Without options the node stands alone. With --public it begins a mesh, and `majula invite` invites other machines.
+    Without options the node stands alone. With --public it begins a mesh, and `majula invite` invites other machines. A
+    member becomes a further server by --public, and prints the command with which the authority tells the other members.
 
     The command names the file, on Linux ~/.config/majula/majula.yaml, and returns when the node is ready. It restarts a running
     node only if an option changes something, and takes the change back if the node does not come up with it.
     """
+    if options["no_public"] and options["public"] is not None:
+        raise click.UsageError("use either --public or --no-public")
     run_runner("machine", "up", json.dumps(options))
 
 
@@ -87,13 +94,21 @@ def down(yes: bool, **options: object) -> NoReturn:
 
 @click.command(cls=Command, context_settings={"allow_extra_args": True})
 @INVITE_SOURCE
-@click.option("--public", metavar="HOST[:PORT]", help="Be a further server of the mesh, at this address.")
+@click.option(
+    "--public",
+    metavar="HOST[:PORT]",
+    help="Be a further server of the mesh, at this address. The node uses PORT (18443) and the next one, TCP and UDP.",
+)
+@click.option("--new-mesh", is_flag=True, help="Leave the present mesh for that of the invite, and keep name, settings and data.")
 @_start_options
 def join(**options: object) -> NoReturn:
     """Join a mesh with an invite, and start this machine's node.
 
     The command asks for the invite, which `majula invite` prints at the mesh's first node. The node gets the name in the invite,
     if there is one. The command returns when the node is linked.
+
+    With --public it then prints the command with which the authority tells the other members. With --new-mesh it lists the
+    rights that go by names: they pass to whichever machine takes the name in the new mesh.
     """
     if click.get_current_context().args:  # click's own message would repeat the invite
         raise click.UsageError("other users could read an invite in an argument: run `majula join`, which asks for it")

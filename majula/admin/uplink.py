@@ -114,7 +114,7 @@ def await_link(config: NodeConfig, patience_s: float) -> LinkLine | None:
     It waits longer while the relay may still come about.
     """
     deadline = time.monotonic() + max(_RELAY_S, 2 * patience_s)  # the relay needs more than twice the round trips of a channel
-    link = background.link_of(config, machine_file.CHANNEL, patience_s)
+    link = background.link_of(config, background.uplink_name(config), patience_s)
     while link is not None and link.state not in ("up", "refused") and time.monotonic() < deadline:
         if not config.signaling_server.enabled:
             break

@@ -63,6 +63,12 @@ def authority_channel(config: NodeConfig) -> Channel | None:
     return next((one for one in config.channels if (one.name, one.type) == (AUTHORITY_CHANNEL, "client")), None)
 
 
+def dialing_channel(config: NodeConfig) -> Channel | None:
+    """The channel by which a node of `majula join` dials the authority; None: this is no such node."""
+    of_member = (one for one in config.channels if (one.name, one.type) == (PUBLIC_CHANNEL, "client"))
+    return next(of_member, authority_channel(config))
+
+
 def strands_members(before: NodeConfig, after: NodeConfig) -> str:
     """The refusal of a change of `public.address` that is not as `majula up --public` makes it; empty: there is none."""
     old, new = before.public, after.public

@@ -5,5 +5,6 @@
 - `background`: a node that outlives its command; `service`: one that systemd, launchd or the Task Scheduler starts.
 - `restart`: how a running node is replaced, in a process of `detached`.
 - `address_change`: a new address of the public node.
+- `further_server`: a member that is public too. `new_mesh`: a member that changes its mesh.
 - `first_layout`: the layout of a new node on a small or old machine.
 """

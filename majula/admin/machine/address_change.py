@@ -25,10 +25,10 @@ from majula.config.moving import canonical, public_channel, strands_members
 from majula.config.values import split_address
 from majula.errors import ConfigError, MajulaError
 from majula.identity.address_operations import ANNOUNCE, AnnounceAnswer, AnnounceRequest, MemberAddress
-from majula.identity.files import load_address_book
+from majula.identity.files import load_address_book, load_removals, load_server_book
 from majula.identity.invites import Invitation
 from majula.identity.settings import FORMER_ADDRESSES
-from majula.routing.settings import PUBLIC_CHANNEL
+from majula.routing.settings import AUTHORITY_CHANNEL, PUBLIC_CHANNEL
 from majula.runner.exits import BAD_CONFIG, NOT_READY, USAGE, NodeExit
 from majula.storage import read_file
 from majula.system.files import AND_THEN
@@ -144,13 +144,15 @@ def announce(node: OwnNode, awaited: tuple[str, ...]) -> None:
     socket_address = background.socket_of(node.config)
     if socket_address is None:
         raise NodeExit(NOT_READY, "the members are told, but their answers cannot be shown without `native.unix`")
+    servers = tuple(server.node for server in load_server_book(node.data_dir).servers(load_removals(node.data_dir).entries))
     try:
-        answer = asyncio.run(_announce(socket_address, awaited))
+        # A restored authority reaches its members by way of the further servers, and may still be dialing them.
+        answer = asyncio.run(_announce(socket_address, (*awaited, *servers)))
     except MajulaError as error:
         raise NodeExit(NOT_READY, f"the members could not be asked: {error.message}") from error
     if answer.address != canonical(public.address):
         raise NodeExit(NOT_READY, f"the node still runs with {answer.address}: run `majula restart`, and repeat the command")
-    print("\n".join(_report(answer, public.former)), flush=True)
+    print("\n".join(_report(answer, public.former, servers)), flush=True)
     if _has_failed(answer):
         raise NodeExit(NOT_READY, f"not all linked members have {answer.address}: the same command asks them again")
 
@@ -161,7 +163,8 @@ async def _announce(socket_address: str, awaited: tuple[str, ...]) -> AnnounceAn
         return answer
 
 
-def _report(answer: AnnounceAnswer, former: tuple[str, ...]) -> Iterator[str]:
+def _report(answer: AnnounceAnswer, former: tuple[str, ...], servers: tuple[str, ...]) -> Iterator[str]:
+    """The lines for the owner. servers: the names of the further servers."""
     moved = [member.node for member in answer.members if member.state == "moved"]
     others = [member for member in answer.members if member.state != "moved"]
     yield f"members that have the address: {', '.join(moved) or 'none'}"
@@ -173,7 +176,12 @@ def _report(answer: AnnounceAnswer, former: tuple[str, ...]) -> Iterator[str]:
     if not moved and any(member.state == "unreachable" for member in others):
         yield "if the address is wrong, repeat the command with the right one, or with a former one"
     elif others:
+        if not moved and not servers:
+            yield "if a further server is missing in `majula servers`, members follow after `majula servers add NAME ADDRESS`"
         yield f"by hand, at a member that reaches the address:  {_by_hand(answer.address)}"
+        if any(member.node in servers for member in others):
+            setting = f"channels.{AUTHORITY_CHANNEL}.remote_addr={link_address(answer.address)}"
+            yield f"at a further server instead:  {command_line(['majula', 'config', 'apply', '--set', setting])}"
     if former:
         yield f"still served, for members and open invites: {', '.join(former)}"
     if former and not _has_failed(answer):

@@ -13,14 +13,15 @@ from pathlib import Path
 from typing import BinaryIO
 
 import majula
-from majula.admin.machine.machine_file import CHANNEL
 from majula.api.cli import control
 from majula.api.local_sockets import LOCK, holder_of, locks_of
 from majula.api.node_status import NodeStatus
 from majula.config import NodeConfig
+from majula.config.moving import dialing_channel
 from majula.errors import Unavailable
 from majula.findings import RAFT_NO_LEADER, RAFT_NOT_WORKING, READING
 from majula.routing.operations import LinkLine
+from majula.routing.settings import PUBLIC_CHANNEL
 from majula.runner.exits import CRASHED, NOT_READY, NodeExit
 from majula.runner.plain_lines import plain_text
 from majula.runner.process import LOG_FILE
@@ -152,7 +153,19 @@ def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | N
     channel: empty: any.
     """
     socket = socket_of(config)
-    return None if socket is None else asyncio.run(_await_link(socket, channel, patience_s, config.signaling_server.peer_id))
+    if socket is None:
+        return None
+    dialing = dialing_channel(config)
+    public_node = ""
+    if dialing is not None and dialing.name == channel:
+        public_node = dialing.peer_id or config.signaling_server.peer_id
+    return asyncio.run(_await_link(socket, channel, patience_s, public_node))
+
+
+def uplink_name(config: NodeConfig) -> str:
+    """The name of the channel between the authority and its members, at either end."""
+    dialing = dialing_channel(config)
+    return PUBLIC_CHANNEL if dialing is None else dialing.name
 
 
 def socket_of(config: NodeConfig) -> str | None:
@@ -172,10 +185,10 @@ async def _await_link(address: str, channel: str, patience_s: float, public_node
         while True:
             links = await client.links()
             line = next((one for one in links if one.channel == channel), LinkLine(channel, "", "waiting"))
-            if line.state == "covered" or not channel:
-                line = next((one for one in links if one.state == "up"), line)
-            if line.state != "up" and channel == CHANNEL:  # the relay may stand in for it
+            if line.state != "up" and public_node:  # the relay, or a link that the other end has dialed, may stand in for it
                 line = next((one for one in links if one.state == "up" and one.peer == public_node), line)
+            elif line.state == "covered" or not channel:
+                line = next((one for one in links if one.state == "up"), line)
             if line.state == "up" or time.monotonic() > deadline:
                 return line
             await asyncio.sleep(_POLL_S)

@@ -11,7 +11,7 @@ import os
 import secrets
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -20,16 +20,15 @@ import msgspec
 
 from majula.admin import uplink
 from majula.admin.joining import JoinFailed, fetch_certificates, read_invite
-from majula.admin.machine import address_change, background, first_layout, machine_file
+from majula.admin.machine import address_change, background, first_layout, further_server, machine_file, new_mesh
 from majula.admin.machine.own_node import Options, OwnNode
 from majula.admin.machine.restart import stop
 from majula.admin.machine.service import Service
 from majula.api import folders
 from majula.config.channels import has_links
 from majula.config.load import Surroundings
-from majula.config.moving import authority_channel
 from majula.config.plain import given_values
-from majula.config.values import PUBLIC_PORT, public_address, split_address
+from majula.config.values import public_address, split_address
 from majula.errors import DiskFull
 from majula.identity import verdicts
 from majula.identity.certificate import SKEW_S, issuer_node_of, key_of, read_certificate
@@ -40,7 +39,6 @@ from majula.operations import rfc3339
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_WRITE, NOT_READY, OK, USAGE, WRONG_SYSTEM, NodeExit, unusable
 from majula.storage import DISK_FAULTS, read_file
 from majula.system import CAN_FORK_ROLES, files, needs_linux, pidfd_problem, programs
-from majula.system.terminal import command_line
 
 JOIN_LINK_S = 20.0
 _UP_LINK_S = 3.0
@@ -86,8 +84,12 @@ def up(options: Options) -> None:
         raise NodeExit(USAGE, f"this machine has begun to join a mesh: finish with `majula join`. {node.how_to_leave()}")
     else:
         address_change.refuse_edited_address(node)
+    if options.no_public:
+        text = further_server.text_without(node, text)
     may_move = options.public is not None and node.authority is not None and node.config.public is not None
     config = address_change.checked(node, text) if may_move else node.check(text)
+    if options.metered and node.is_further_server and not options.no_public:
+        further_server.refuse_metered(config)
     uplink.keep_proxy(node.config)
     founds = options.public is not None and node.authority is None and not node.certificate
     awaited: tuple[str, ...] = ()
@@ -97,17 +99,21 @@ def up(options: Options) -> None:
         text = _as_public(node, node.text_with(options.name), options.public)
     text = _with_first_layout(node, text, options)
     node.apply(text, partial(init_authority, node.data_dir, config.node_id, secrets.token_bytes, time.time()) if founds else None)
-    if not options.foreground:
+    if node.is_further_server and options.public is not None and not options.foreground:
+        _need_link(node, "is public")
+    elif not options.foreground:
         _say_link(node)
-    if authority_channel(config) is not None:
-        _say_further_server(node)
+    if node.is_further_server:
+        further_server.say_next_step(node, has_new_address=options.public is not None)
+    elif options.no_public:
+        further_server.say_last_step(node)
     elif public := config.public:
         print(f"machines join at {public.address}: open the ports {public.port} and {public.port + 1}, both for TCP and UDP")
         print("invite one:  majula invite")
         print("only this machine has the mesh's authority, so keep a backup elsewhere:  majula backup FILE")
     if options.foreground:
         node.become()
-    if options.public is not None and authority_channel(config) is None:
+    if options.public is not None and not node.is_further_server:
         address_change.announce(node, awaited)
 
 
@@ -135,12 +141,12 @@ def _say_link(node: OwnNode) -> None:
         print(node.config.node_id, _link(node, _UP_LINK_S)[1])
 
 
-def _say_further_server(node: OwnNode) -> None:
-    public = node.config.public
-    assert public is not None
-    command = command_line(["majula", "servers", "add", node.config.node_id, public.address.removesuffix(f":{PUBLIC_PORT}")])
-    print(f"open the ports {public.port} and {public.port + 1}, both for TCP and UDP")
-    print(f"then tell the members, at {issuer_node_of(node.certificate)}:  {command}")
+def _need_link(node: OwnNode, achieved: str) -> None:
+    """Wait for the link to the authority and print it, or fail. achieved: what the command has done all the same."""
+    is_linked, words = _link(node, JOIN_LINK_S)
+    if not is_linked:
+        raise NodeExit(NOT_READY, f"{node.config.node_id} {achieved}, but {words}")
+    print(node.config.node_id, words)
 
 
 def _public_address(given: str) -> str:
@@ -153,8 +159,8 @@ def _public_address(given: str) -> str:
 def _as_public(node: OwnNode, text: bytes, given: str) -> bytes:
     address = _public_address(given)
     former = node.config.public
-    if node.authority is None and node.certificate and (node.dials_public_node or authority_channel(node.config)):
-        return machine_file.as_further_server(text, address)
+    if node.certificate and node.dials_public_node:
+        return machine_file.with_signaling_peer(further_server.text_for(node, text, address), issuer_node_of(node.certificate))
     if node.authority is None and node.is_in_mesh:
         raise NodeExit(USAGE, f"this machine is in a mesh already: `majula up` starts its node. {node.how_to_leave()}")
     if former is not None and node.authority is not None:
@@ -168,14 +174,25 @@ def join(options: Options) -> None:
     """Get a certificate with an invite, start the node, and wait for its link."""
     node = OwnNode(options)
     invitation = read_invite(options.source)
-    _check_invite(node, invitation, options.name)
-    invitation = address_change.at_present_address(node, invitation)
+    _check_invite(node, invitation, options)
+    changes_mesh = _is_in_other_mesh(node, invitation)
+    if changes_mesh:
+        new_mesh.refuse_other_name(node, invitation.node_id or options.name)
+    else:
+        invitation = address_change.at_present_address(node, invitation)
     text = machine_file.as_member(node.text_with(invitation.node_id or options.name), invitation.address)
+    is_member = bool(node.certificate) and text == node.stored and not changes_mesh
+    if changes_mesh:
+        text = machine_file.without_server_identity(text)
     if options.public is not None:
-        text = machine_file.as_further_server(text, _public_address(options.public))
-    name = node.check(text).node_id
-    is_member = bool(node.certificate) and text == node.stored
-    store_keys = None
+        text = further_server.text_for(node, text, _public_address(options.public))
+    if options.public is not None and is_member:  # also if the authority does not answer now
+        text = machine_file.with_signaling_peer(text, issuer_node_of(node.certificate))
+    config = node.check(text)
+    if options.metered and node.is_further_server:
+        further_server.refuse_metered(config)
+    name = config.node_id
+    store_keys: Callable[[], None] | None = None
     try:
         # A member asks too: the authority may have forgotten it.
         certificate, root = fetch_certificates(f"http://{invitation.address}", invitation, name, node.data_dir)
@@ -189,30 +206,39 @@ def join(options: Options) -> None:
         if not is_member or read_certificate(node.certificate).expires_at <= time.time():
             text = machine_file.with_signaling_peer(text, issuer_node_of(certificate))
             store_keys = partial(store_certificates, node.data_dir, certificate, root)
-    uplink.keep_proxy(node.config)
-    node.apply(_with_first_layout(node, text, options), store_keys)
+        if changes_mesh:
+            store_keys = partial(new_mesh.store, node.file, text, node.data_dir, certificate, root)
+    uplink.keep_proxy(config if changes_mesh else node.config)
+    if changes_mesh:
+        new_mesh.say_kept(config)  # first: the restart may end this login
+    node.apply(_with_first_layout(node, text, options), store_keys, is_final=changes_mesh)
+    if not options.foreground:
+        _need_link(node, "has joined")
+    if node.is_further_server:
+        further_server.say_next_step(node, has_new_address=options.public is not None)
     if options.foreground:
         node.become()
-    if options.public is not None:
-        node = OwnNode(options)
-        _say_further_server(node)
-        return
-    is_linked, words = _link(node, JOIN_LINK_S)
-    if not is_linked:
-        raise NodeExit(NOT_READY, f"{name} has joined, but {words}")
-    print(name, words)
 
 
-def _check_invite(node: OwnNode, invitation: Invitation, name: str | None) -> None:
-    if not invitation.address:
-        raise NodeExit(USAGE, "this invite has no address, so it is for `majula node join`: get one from `majula invite`")
+def _is_in_other_mesh(node: OwnNode, invitation: Invitation) -> bool:
     # A member whose data directory was put aside, as the finding of a copied machine advises.
     is_emptied = not node.certificate and node.config.mesh.auth == "authority" and node.dials_public_node
-    if node.is_in_mesh and not is_emptied and (not node.root or fingerprint(key_of(node.root)) != invitation.authority):
-        raise NodeExit(USAGE, f"this machine is in another mesh, as {node.config.node_id}. {node.how_to_leave()}")
+    return node.is_in_mesh and not is_emptied and (not node.root or fingerprint(key_of(node.root)) != invitation.authority)
+
+
+def _check_invite(node: OwnNode, invitation: Invitation, options: Options) -> None:
+    if not invitation.address:
+        raise NodeExit(USAGE, "this invite has no address, so it is for `majula node join`: get one from `majula invite`")
+    if _is_in_other_mesh(node, invitation):
+        where = f"this machine is in another mesh, as {node.config.node_id}"
+        if node.authority is not None:
+            raise NodeExit(USAGE, f"{where}, and is its authority, which cannot change its mesh. {node.how_to_leave()}")
+        if not options.new_mesh:
+            advice = "`majula join --new-mesh` moves it to the mesh of this invite, with its data and settings"
+            raise NodeExit(USAGE, f"{where}: {advice}. {node.how_to_leave()}")
     if node.authority is not None:
         raise NodeExit(USAGE, "this machine has made the invite: run `majula join` on the invited one")
-    if name is not None and invitation.node_id not in ("", name):
+    if options.name is not None and invitation.node_id not in ("", options.name):
         raise NodeExit(USAGE, f"this invite is for the name {invitation.node_id}: leave out --name, or get another invite")
 
 
@@ -224,7 +250,7 @@ def _explained(error: JoinFailed, node: OwnNode, invitation: Invitation) -> str:
             return f"{error.reason}: check that address, run `majula up` there and open its TCP port {port}; then join again"
         case verdicts.KEY_REMOVED:
             return f"{_REMOVED} {node.how_to_leave()}"
-        case "name_taken" if not invitation.node_id:
+        case "name_taken" if not invitation.node_id and not node.certificate:  # a member keeps its name
             return f"{error.reason}. The invite is still valid: `majula join --name NAME`"
         case _:
             return error.reason

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from majula.config.changes.editing import Change, edited, merged
 from majula.config.plain import given_values
 from majula.config.schema.signaling import Public
 from majula.routing.settings import AUTHORITY_CHANNEL, PUBLIC_CHANNEL
-from majula.wire.addresses import join_address, link_address, signaling_keys
+from majula.wire.addresses import join_address, joining_address, link_address, signaling_keys
 
 CHANNEL = PUBLIC_CHANNEL
 
@@ -88,16 +89,33 @@ def as_member(text: bytes, address: str) -> bytes:
 def as_further_server(text: bytes, address: str) -> bytes:
     """A member that is a public node too, at `address`. Its channel to the authority gets another name."""
     if not _is_further_server(text):
-        authority = (given_values(text).get("signaling_server") or {}).get("peer_id")
-        dialing = {"name": AUTHORITY_CHANNEL, "peer_id": authority}
-        text = _changed(text, {"channels": {CHANNEL: dialing}, "signaling_server": None})
+        text = _changed(text, {"channels": {CHANNEL: {"name": AUTHORITY_CHANNEL}}, "signaling_server": None})
     return as_public(text, address)
 
 
+def as_plain_member(text: bytes) -> bytes:
+    """The reverse of `as_further_server`."""
+    dialing = _channel(text, AUTHORITY_CHANNEL)
+    text = _changed(text, {"public": None, "channels": {CHANNEL: None} if _channel(text, CHANNEL) else {}})
+    text = _changed(text, {"channels": {AUTHORITY_CHANNEL: {"name": CHANNEL, "peer_id": None}}})
+    text = as_member(text, joining_address(dialing["remote_addr"]))
+    return with_signaling_peer(text, dialing.get("peer_id", ""))
+
+
+def without_server_identity(text: bytes) -> bytes:
+    """The file of a member, without the name and key that it has demanded of its public node."""
+    if _is_further_server(text):
+        return text
+    return _changed(text, {"channels": {CHANNEL: {"peer_id": None}}, "signaling_server": {"key": None}})
+
+
 def _is_further_server(text: bytes) -> bool:
-    values = given_values(text)
-    names = [channel.get("name") for channel in values.get("channels") or ()]
-    return bool(values.get("public")) and AUTHORITY_CHANNEL in names
+    return bool(given_values(text).get("public")) and _channel(text, AUTHORITY_CHANNEL).get("type") == "client"
+
+
+def _channel(text: bytes, name: str) -> dict[str, Any]:
+    """The entry of this channel; empty: there is none."""
+    return next((entry for entry in given_values(text).get("channels") or () if entry.get("name") == name), {})
 
 
 def with_signaling_peer(text: bytes, node_id: str) -> bytes:

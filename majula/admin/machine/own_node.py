@@ -26,6 +26,7 @@ from majula.config.channels import has_links
 from majula.config.fallback import fallback_of
 from majula.config.files import host_name, replace_file, shown
 from majula.config.load import Surroundings, read_node_config
+from majula.config.moving import authority_channel, dialing_channel
 from majula.config.unusable_keys import without_unusable_keys
 from majula.errors import ConfigError
 from majula.identity.certificate import read_certificate
@@ -48,6 +49,8 @@ class Options(msgspec.Struct, frozen=True):
     name: str | None = None
     port: int | None = None
     public: str | None = None
+    no_public: bool = False
+    new_mesh: bool = False
     source: str | None = None
     """Where the invite is read from."""
     compact: bool = False
@@ -79,7 +82,7 @@ class OwnNode:
             advice = f"the newest file in {files.quoted(revisions)} has its last text, after a first line"
             raise NodeExit(BAD_CONFIG, f"{self.file} is empty; {advice}. To begin anew, delete it")
         self._text = self.stored or machine_file.first_text(host_name(), folders.data_dir())
-        self.config = self._read(self._text)
+        self.config = self.read(self._text)
         self.data_dir = Path(self.config.data_dir)
         self.certificate, self.root = load_certificates(self.data_dir)
         """The node's own certificate, and that of its authority; empty: it has none."""
@@ -96,7 +99,11 @@ class OwnNode:
 
     @property
     def dials_public_node(self) -> bool:
-        return any(one.name == machine_file.CHANNEL and one.type == "client" for one in self.config.channels)
+        return self.authority is None and dialing_channel(self.config) is not None
+
+    @property
+    def is_further_server(self) -> bool:
+        return self.authority is None and authority_channel(self.config) is not None
 
     def how_to_leave(self) -> str:
         """A sentence with commands that put the node's files aside."""
@@ -131,7 +138,7 @@ class OwnNode:
         """The configuration of this text. Raises if it is invalid, or if a port is in use that it asks for anew."""
         if text != self.stored:
             self._need_valid_file()
-        config = self._read(text)
+        config = self.read(text)
         former = {listener.port for listener in make_plan(self.config).listeners} if self.stored else set()
         for listener in make_plan(config).listeners:
             if not listener.host or listener.port in former:
@@ -146,12 +153,15 @@ class OwnNode:
                 raise NodeExit(CANNOT_BIND, f"{reason}; `{option}` chooses another port")
         return config
 
-    def apply(self, text: bytes, store_keys: Callable[[], object] | None = None, *, restarts: bool = False) -> None:
+    def apply(
+        self, text: bytes, store_keys: Callable[[], object] | None = None, *, restarts: bool = False, is_final: bool = False
+    ) -> None:
         """Let the node run with this file, wait until it is ready, and say so. With `--foreground`, only store the change.
 
         Args:
             store_keys: called while the node is stopped. It must be fit for pickle.
             restarts: also if nothing changes.
+            is_final: the former file does not fit the new keys, so a failure does not bring it back.
         """
         service = self._service
         store = None
@@ -172,17 +182,17 @@ class OwnNode:
                 stop(service, self.data_dir)
                 store()
             if self._options.foreground:
-                self.stored, self.config = text, self._read(text)
+                self.stored, self.config = text, self.read(text)
                 return
             if self._options.service:
                 service.install()
-            start(self.file, self._read(text), service, by_unit=service.is_usable)
+            start(self.file, self.read(text), service, by_unit=service.is_usable)
             words = "is up"
         elif self._options.foreground:
             raise NodeExit(ALREADY_RUNNING, f"{self.config.node_id} runs already (pid {pid}): `majula down` stops it")
         else:
-            words = "is up" if self._change(pid, text, store, restarts=restarts) else "is up already"
-        self.stored, self.config = text, self._read(text)
+            words = "is up" if self._change(pid, text, store, restarts=restarts, is_final=is_final) else "is up already"
+        self.stored, self.config = text, self.read(text)
         self._say(words, background.until_groups_settle(self.config, background.until_ready(self.config)))
 
     def _need_valid_file(self) -> None:
@@ -193,20 +203,22 @@ class OwnNode:
         if self._problems:
             raise ConfigError(problems=self._problems)
 
-    def _change(self, pid: int, text: bytes, store: Callable[[], None] | None, *, restarts: bool) -> bool:
+    def _change(self, pid: int, text: bytes, store: Callable[[], None] | None, *, restarts: bool, is_final: bool) -> bool:
         """Restart the running node if that is needed. Returns whether it was."""
         service = self._service
         is_wanted = restarts or store is not None
         if not is_wanted and not self._options.service:
             return False
-        config = self._read(text)
+        config = self.read(text)
         status = background.status_of(self.config)
         in_force = self._text_in_force(status)
-        has_edits = bool(self.stored) and in_force != self.stored
+        has_edits = bool(self.stored) and in_force != self.stored and not is_final
         if store is not None and has_links(config) and not self.is_in_mesh:  # its new certificate allows no other name
             in_force = machine_file.with_name(in_force, config.node_id, os.environ)
-        former = LaunchSpec(in_force, self._read(in_force), service.job.text, service.is_active)
+        former = LaunchSpec(in_force, self.read(in_force), service.job.text, service.is_active)
         check_restart(pid, self.file, status, former, config)
+        if is_final:
+            former = msgspec.structs.replace(former, text=text, config=config)
         if self._options.service:
             service.install()
         # The restart may end the user's last login, and with it a unit that does not outlast logins.
@@ -226,7 +238,7 @@ class OwnNode:
         number = status.configuration.in_force if status and status.configuration else 0
         with suppress(ConfigError, NodeExit):  # it is damaged, or names a secret that is gone
             if number and (found := RevisionStore(self.data_dir / "config").read(number)):
-                running = self._read(found[1])
+                running = self.read(found[1])
                 if active_config(running, self.config) == running != self.config:
                     return found[1]
         return self.stored
@@ -247,7 +259,8 @@ class OwnNode:
         os.chdir(self.file.parent)
         programs.hand_over(background.RUNNER, [str(self.file)])
 
-    def _read(self, text: bytes) -> NodeConfig:
+    def read(self, text: bytes) -> NodeConfig:
+        """The configuration of this text. Raises if it is invalid."""
         loaded = read_node_config(text, shown(self.file), Surroundings.own(directory=self.file.parent))
         if refusals := without_unusable_keys(loaded).refusals:
             raise ConfigError(problems=refusals)

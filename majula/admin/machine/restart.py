@@ -21,7 +21,7 @@ import msgspec
 
 from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import RunDirError, needs_spare_root, prepare
-from majula.admin.machine import background, machine_file
+from majula.admin.machine import background
 from majula.admin.machine.detached import run_detached
 from majula.admin.machine.service import Service
 from majula.api import folders
@@ -31,6 +31,7 @@ from majula.api.node_status import NodeStatus
 from majula.config import NodeConfig
 from majula.config.channels import has_links
 from majula.config.files import replace_file, unusable
+from majula.config.moving import dialing_channel
 from majula.errors import DiskFull, MajulaError
 from majula.identity.settings import NODE_CERTIFICATE
 from majula.runner.exits import BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
@@ -180,9 +181,10 @@ class Restart:
     def _replace(self, store: Callable[[], None] | None) -> None:
         former, new = self._former, self._new
         # While the public node is away, a link to another member may be the owner's only way to this machine.
-        is_member = any(one.name == machine_file.CHANNEL and one.type == "client" for one in former.config.channels)
-        channel = "" if is_member and not _is_linked(former.config, machine_file.CHANNEL, 0) else machine_file.CHANNEL
-        must_link = new != former and _is_linked(former.config, channel, 0)
+        uplink = background.uplink_name(former.config)
+        takes_any = dialing_channel(former.config) is not None and not _is_linked(former.config, uplink, 0)
+        must_link = new != former and _is_linked(former.config, "" if takes_any else uplink, 0)
+        channel = "" if takes_any else background.uplink_name(new.config)  # a member may become a further server
         self._stop()
         if store is not None:
             store()
