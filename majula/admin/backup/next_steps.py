@@ -14,14 +14,14 @@ from majula.admin.backup.archive import Manifest
 from majula.api import folders
 from majula.config import NodeConfig
 from majula.config.channels import has_links
+from majula.config.moving import authority_channel, dialing_channel
 from majula.config.schema.node import RaftGroup
 from majula.config.values import split_address
 from majula.datadir import load_file
 from majula.errors import ConfigError
-from majula.identity.files import AUTHORITY_KEY
+from majula.identity.files import AUTHORITY_KEY, load_removals, load_server_book
 from majula.proxy.entries import decode_entries
 from majula.proxy.installation import missing_programs
-from majula.routing.settings import PUBLIC_CHANNEL
 from majula.signaling.forward_proxy import read_proxy, variables_of
 from majula.system import HAS_SYSTEMD
 from majula.system.files import AND_THEN, command_for, quoted
@@ -34,6 +34,7 @@ def left_to_do(
     yield "the old machine must stay off: it has the same keys"
     yield from _network(config)
     yield from _moves(config)
+    yield from _further_servers(config)
     yield from _kept_proxy(config)
     if not has_service:
         yield f"to start the node at {'boot' if HAS_SYSTEMD else 'logon'}, run `majula up --service`"
@@ -73,9 +74,10 @@ def _network(config: NodeConfig) -> Iterator[str]:
         if _is_name(host):
             names.add(host)
         else:
+            where = "each member that it names as offline" if authority_channel(config) is None else "the authority"
             yield (
                 f"members dial the IP address {host}: give it to this machine. Else run `majula up --public NEW` here, and the"
-                " line that it prints at each member that it names as offline"
+                f" line that it prints at {where}"
             )
     if names:
         yield f"in DNS, let {', '.join(sorted(names))} lead to this machine; nodes that dial a name follow by themselves"
@@ -91,12 +93,23 @@ def _moves(config: NodeConfig) -> Iterator[str]:
         if public.former:
             yield f"members that have missed a move dial {', '.join(public.former)}: if you can, let that lead here too"
         yield f"if the server has left {public.address} since the backup, run `majula up --public` with its present address"
-    for channel in config.channels:
-        if channel.type == "client" and channel.name == PUBLIC_CHANNEL:
-            yield (
-                "if the server has moved since the backup and this node does not link, repeat `majula up --public` there, and"
-                " run the line that it prints here"
-            )
+    if dialing_channel(config) is not None:
+        server = "server" if config.public is None else "authority"
+        yield (
+            f"if the {server} has moved since the backup and this node does not link, repeat `majula up --public` there, and"
+            " run the line that it prints here"
+        )
+
+
+def _further_servers(config: NodeConfig) -> Iterator[str]:
+    """The steps by which the members find an authority with a new address."""
+    data_dir = Path(config.data_dir)
+    if config.public is None or not (data_dir / AUTHORITY_KEY).exists():
+        return
+    with suppress(ConfigError):  # the node reports it
+        if names := [server.node for server in load_server_book(data_dir).servers(load_removals(data_dir).entries)]:
+            yield f"for a new address, run `majula up --public NEW`: the members follow by way of {' or '.join(names)}"
+    yield "if the mesh has got a further server since the backup, and no member links, run `majula servers add NAME ADDRESS`"
 
 
 def _kept_proxy(config: NodeConfig) -> Iterator[str]:
