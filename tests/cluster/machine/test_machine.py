@@ -59,7 +59,6 @@ def test_single_node_is_left_alone_by_another_up_and_can_join_later(home: Home, 
     assert "# mine" in home.file.read_text()
     before = home.pid, home.file.read_text()
     assert "later is linked to vps" in home.run(JOIN, invite)
-    assert "in a mesh already" in home.run("majula up --public 127.0.0.1", code=USAGE)
     assert "cannot become other" in home.refusal(altered(invite, node_id="other")).reason
     refusal = home.refusal(altered(invite, authority="0000:0000")).reason
     assert "in another mesh" in refusal

@@ -90,6 +90,11 @@ def test_channel_with_a_name_that_a_server_needs_is_refused(name):
     assert f"the name of your channel {name}" in refusal_of_up(public=SECOND)
 
 
+def test_member_that_was_linked_by_hand_does_not_become_public():
+    change({"channels": {"public": {"name": "own"}}})
+    assert "in a mesh already" in refusal_of_up(public=SECOND)
+
+
 def test_address_of_the_authority_is_refused():
     assert "is the address of the mesh's authority" in refusal_of_up(public=FIRST)
 
