@@ -17,6 +17,7 @@ from majula.actors.io import proxy_file
 from majula.admin.machine import background, machine_file
 from majula.config import NodeConfig
 from majula.errors import MajulaError
+from majula.identity.files import load_server_book
 from majula.identity.verdicts import DUPLICATE_KEY, KEY_REMOVED
 from majula.link.settings import SIGNALING
 from majula.messages.link import CONNECTING
@@ -146,11 +147,13 @@ def way_in_words(link: LinkLine) -> str:
 
 
 def why_not_relayed(config: NodeConfig) -> str:
-    """A sentence for a member that is not linked to its public node, after a space; empty: it has no signaling server."""
+    """A sentence for a member that is not linked to its public node, after a space; empty: there is nothing to add."""
     if not config.signaling_server.enabled:
         return ""
     if server := _unreached_server(config):
         return f" Nor is its relay reached: {server.reason}."
+    if load_server_book(Path(config.data_dir)).newest.servers:  # the relay may be that of a further server
+        return ""
     return " Its relay does not lead to it, which needs this version of Majula there, and its channel without ip_whitelist."
 
 

@@ -153,6 +153,9 @@ def announce(node: OwnNode, awaited: tuple[str, ...]) -> None:
     if answer.address != canonical(public.address):
         raise NodeExit(NOT_READY, f"the node still runs with {answer.address}: run `majula restart`, and repeat the command")
     print("\n".join(_report(answer, public.former, servers)), flush=True)
+    is_restored = node.authority is not None and node.authority.register.was_restored
+    if is_restored and not servers and all(member.state == "offline" for member in answer.members):
+        print("if the mesh has got a further server since the backup, members follow after `majula servers add NAME ADDRESS`")
     if _has_failed(answer):
         raise NodeExit(NOT_READY, f"not all linked members have {answer.address}: the same command asks them again")
 
@@ -176,8 +179,6 @@ def _report(answer: AnnounceAnswer, former: tuple[str, ...], servers: tuple[str,
     if not moved and any(member.state == "unreachable" for member in others):
         yield "if the address is wrong, repeat the command with the right one, or with a former one"
     elif others:
-        if not moved and not servers:
-            yield "if a further server is missing in `majula servers`, members follow after `majula servers add NAME ADDRESS`"
         yield f"by hand, at a member that reaches the address:  {_by_hand(answer.address)}"
         if any(member.node in servers for member in others):
             setting = f"channels.{AUTHORITY_CHANNEL}.remote_addr={link_address(answer.address)}"

@@ -19,7 +19,7 @@ from majula.config.changes.editing import edited
 from majula.config.plain import given_values
 from majula.identity import files
 from majula.identity.invites import make_invite, read_invitation, write_invitation
-from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY, USAGE
+from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_READY
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
 from tests.cluster.rigs.homes import JOIN, Home, public_address

@@ -52,12 +52,14 @@ def test_members_follow_a_restored_authority_which_adopts_their_list(machines: M
     vps.run(printed_command(vps3.run(f"{SINGLE_JOIN} --public {third}", vps.invite("vps3"))))
     vps.run("majula down")
     until_servers(home, {"vps2": second, "vps3": third})
+    assert "Its relay does not lead" not in home.run("majula up")
 
     new = machines.empty()
     said = new.run(f"majula restore {archive} --port $PORT")
     assert ("the members follow by way of vps2" in said) == knows_server
     if not knows_server:
         assert "`majula servers add NAME ADDRESS`" in said
+        assert "members follow after `majula servers add" in new.run(f"majula up --public {moved}")
         new.run(adding)
     said = new.run(f"majula up --public {moved}")
     assert "vps2" in said.partition("members that have the address:")[2].splitlines()[0]
