@@ -118,6 +118,7 @@ class Connector:
             connect=connect,
             resolve=self._resolve if further is None else further.resolve,
             follows_name=self._follows_names and further is None,
+            is_public_node=further is not None or self._settings.name in (PUBLIC_CHANNEL, AUTHORITY_CHANNEL),
         )
         if failure and (name := self.name_of(sock.expects)) is not None:
             return name.explain(failure)

@@ -376,8 +376,6 @@ interface Operations {
       readonly node_id: string;
       /** The address that it has got by `--public`, as HOST or HOST:PORT. */
       readonly address: string;
-      /** The maximum number of seconds to wait for the members to confirm the list. Default: 5.0. */
-      readonly wait_s?: number;
     };
     readonly answer: ServersAnswer;
   };
@@ -386,8 +384,6 @@ interface Operations {
     readonly request: {
       /** The id of the server. */
       readonly node_id: string;
-      /** The maximum number of seconds to wait for the members to confirm the list. Default: 5.0. */
-      readonly wait_s?: number;
     };
     readonly answer: ServersAnswer;
   };
