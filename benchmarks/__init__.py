@@ -39,7 +39,7 @@ Read in this order:
 - `users`       5,000 users with signed tokens connect, and return after a restart; `users_player.mjs` plays them.
 - `crowd/`      5,000 clients under bursts, arrivals and a restart, beside nats-server, and 2,000 followers; a miss exits with 1.
 - `before`      an earlier commit beside this checkout and the peers, in one run; each `turn` measures some of its `rows`.
-- `idlelink`    the bytes that an idle link sends; `readings/` those of a device with sparse readings, beside Mosquitto.
+- `idlelink`    the bytes that an idle link sends; `readings/` those of a device beside Mosquitto, and of a second server.
 - `sleep`       how soon links return after a suspend; run it as `python -m benchmarks.sleep`.
 - `compact`     what `processes: compact` and `single` save on an idle linked node, and their speed.
 - `growth`      whether a node grows under a mixed `load`; `idle` what an unused node costs.

@@ -1,7 +1,8 @@
 """What does a link send that nobody uses? `python -m benchmarks idlelink`: whole IP packets in both directions; needs root.
 
 The first table, `links`, has pairs of nodes with TLS and default settings, side by side in a network namespace. The second has
-real members that send one reading each 10 s, beside a bridge of Mosquitto. nftables counts.
+real members that send one reading each 10 s, beside a bridge of Mosquitto. The third, `servers`, has idle members with one
+server and with two, also while all servers are silent. nftables counts.
 """
 
 from __future__ import annotations
@@ -19,15 +20,17 @@ import msgspec
 
 import majula
 from benchmarks import linked_nodes, machine, node, report, targets, tunnel
-from benchmarks.readings import cases, network, table
+from benchmarks.readings import cases, network, servers, servers_table, table
 from benchmarks.readings.measure import measure
 from benchmarks.scope import Scope, StartFailed, wait_until
 from tests.netns.needs import missing
 from tests.netns.space import Space, enter
 
 _LINKS = "links"
+_SERVERS = "servers"
 _LINKS_S, _LINKS_SETTLE_S = 60.0, 10.0
 _READINGS_S, _READINGS_SETTLE_S = 300.0, 60.0  # a member's periodic traffic has periods of minutes
+_SERVERS_S = 1_200.0  # the pauses of a metered member grow for the first half
 _PATIENCE_S = 30.0
 _CASES = [(protocol, use) for use in ("nothing", "tunnel connection", "Raft group") for protocol in ("tcp", "kcp")]
 
@@ -41,7 +44,7 @@ class Sample(msgspec.Struct, frozen=True):
 
 
 class IdleLinkRun(msgspec.Struct, kw_only=True):
-    """One run of `python -m benchmarks idlelink`. seconds, samples: of the first table. readings: the second."""
+    """One run of `python -m benchmarks idlelink`. seconds, samples: of the first table. readings, servers: the other two."""
 
     benchmark: str = "idlelink"
     machine: machine.Machine
@@ -49,14 +52,19 @@ class IdleLinkRun(msgspec.Struct, kw_only=True):
     seconds: float
     samples: list[Sample]
     readings: table.Readings | None = None
+    servers: servers_table.Servers | None = None
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    names = [_LINKS, *cases.CASES]
+    names = [_LINKS, *cases.CASES, _SERVERS]
     parser.add_argument(
         "--cases", nargs="+", choices=names, default=names, metavar="CASE", help=f"of {', '.join(names)} (default: all)"
     )
-    parser.add_argument("--secs", type=float, help=f"how long to count (default {_LINKS_S:g} for links, else {_READINGS_S:g})")
+    parser.add_argument(
+        "--secs",
+        type=float,
+        help=f"how long to count (default {_LINKS_S:g} for links, {_SERVERS_S:g} for servers, else {_READINGS_S:g})",
+    )
     parser.add_argument(
         "--settle",
         type=float,
@@ -66,7 +74,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--others",
         type=_others,
         default=table.OTHERS_OF_TARGETS,
-        help=f"ordinary members beside the server and the device (default {table.OTHERS_OF_TARGETS})",
+        help=f"ordinary members beside the servers and the device (default {table.OTHERS_OF_TARGETS})",
     )
     parser.add_argument("--capture", type=Path, metavar="FOLDER", help="write the packets of each device to FOLDER/CASE.pcap")
 
@@ -75,12 +83,21 @@ def run(arguments: argparse.Namespace) -> None:
     if lack := missing():
         raise StartFailed(lack)
     record = IdleLinkRun(machine=machine.describe(), began=report.now(), seconds=arguments.secs or _LINKS_S, samples=[])
+    members_settle_s = _READINGS_SETTLE_S if arguments.settle is None else arguments.settle
     if names := [name for name in cases.CASES if name in arguments.cases]:
         record.readings = measure(
             names,
             others=arguments.others,
-            settle_s=_READINGS_SETTLE_S if arguments.settle is None else arguments.settle,
+            settle_s=members_settle_s,
             count_s=arguments.secs or _READINGS_S,
+            captures=arguments.capture,
+            pin=arguments.pin,
+        )
+    if _SERVERS in arguments.cases:
+        record.servers = servers.measure(
+            others=arguments.others,
+            settle_s=members_settle_s,
+            count_s=arguments.secs or _SERVERS_S,
             captures=arguments.capture,
             pin=arguments.pin,
         )
@@ -90,7 +107,10 @@ def run(arguments: argparse.Namespace) -> None:
     path = arguments.out or report.RESULTS / f"idlelink-{record.began}.json"
     report.write(record, path)
     print(f"\n{render(record)}\nRecord: {path}")
-    if record.readings and (problems := table.problems(record.readings)):
+    problems = table.problems(record.readings) if record.readings else []
+    if record.servers:
+        problems += servers_table.problems(record.servers)
+    if problems:
         raise StartFailed("\n".join(problems))
 
 
@@ -148,6 +168,8 @@ def render(record: IdleLinkRun) -> str:
     tables = [_render_links(record)] if record.samples else []
     if record.readings:
         tables.append(table.render(record.readings))
+    if record.servers:
+        tables.append(servers_table.render(record.servers))
     return "\n".join(tables)
 
 

@@ -279,6 +279,9 @@ RAFT_HANGING_DISK = Target(title="from a hanging disk at the leader to the next 
 IDLE_LINK = Target(title="idle link, a month", must=1.0, goal=0.3, is_ceiling=True, unit=" GB")
 READINGS_DEFAULT = Target(title="default: a month", must=600.0, is_ceiling=True, unit=" MB")
 READINGS_METERED = Target(title="metered / mosquitto", must=3.0, goal=1.5, is_ceiling=True)
+SPARE_ORDINARY = Target(title="idle ordinary member: two servers / one", must=1.3, is_ceiling=True)
+# It sends no more. The edges of a window of 1,200 s can add one to its 24 rounds of heartbeats and pings.
+SPARE_METERED = Target(title="idle metered member: two servers / one", must=1.05, is_ceiling=True)
 FAILOVER_FAST = Target(title="the same with fast heartbeats", must=0.5, is_ceiling=True, unit=" s")
 STORE_APPEND = Target(title="CPU time of an append, to a server that syncs", must=0.5, is_ceiling=True, unit=" x")
 STORE_BACKLOG_TIME = Target(title="time of a fetch, large to small backlog", must=1.25, is_ceiling=True, unit=" x")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import shutil
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -13,9 +12,9 @@ from benchmarks.readings import brokers, network
 from benchmarks.readings.cases import CASES, PERIOD_S
 from benchmarks.readings.members import MajulaSite
 from benchmarks.readings.network import DEVICE
-from benchmarks.readings.site import Site
+from benchmarks.readings.site import Site, prepare_captures
 from benchmarks.readings.table import Readings, Usage
-from benchmarks.scope import Scope, StartFailed
+from benchmarks.scope import Scope
 
 
 def measure(
@@ -32,15 +31,14 @@ def measure(
     """
     if any(CASES[name].is_mosquitto for name in names):
         brokers.require_programs()
-    if captures and shutil.which("tcpdump") is None:
-        raise StartFailed("there is no tcpdump: install the package tcpdump")
+    if captures:
+        prepare_captures(captures)
     periods = max(1, math.ceil(count_s / PERIOD_S))
     with Scope(pinned_cores=pin) as scope, ExitStack() as networks:
         sites = [_start(networks, scope, name, others) for name in names]
         if captures:
-            captures.mkdir(parents=True, exist_ok=True)
             for site in sites:
-                site.capture(captures.absolute() / f"{site.name}.pcap")
+                site.capture(captures)
         _send_readings(sites, math.ceil(settle_s / PERIOD_S))
         for site in sites:
             network.start_counting(site.spaces[DEVICE])
@@ -59,8 +57,7 @@ def _start(networks: ExitStack, scope: Scope, name: str, others: int) -> Site:
     if case.is_mosquitto:
         site = brokers.MosquittoSite(name, case, scope, network.build(networks, [DEVICE]))
     else:
-        members = [DEVICE, *(f"member{number + 1}" for number in range(others))]
-        site = MajulaSite(name, case, scope, network.build(networks, members))
+        site = MajulaSite(name, case, scope, network.build(networks, network.member_names(others)))
     site.start()
     return site
 

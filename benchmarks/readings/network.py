@@ -1,8 +1,8 @@
 """The network of one case. Each box is a namespace, and none has a way out.
 
     device -- router -- internet -- router -- member1, and so on
-                           |
-                         server
+                         |    |
+                    server    spare, in a mesh with two servers
 
 The routers masquerade, as those of `tests.netns.machines` do.
 """
@@ -17,10 +17,12 @@ import msgspec
 
 from tests.netns.space import Space
 
-SERVER, DEVICE = "server", "device"
+SERVER, SPARE, DEVICE = "server", "spare", "device"
 INTERFACE = "wan"
 _SERVER_NET = "198.51.100"
 SERVER_ADDRESS = f"{_SERVER_NET}.2"
+_SPARE_NET = "203.0.113"
+SPARE_ADDRESS = f"{_SPARE_NET}.2"
 MAX_MEMBERS = 256
 """Each takes one /24 of 198.18.0.0/16."""
 
@@ -44,6 +46,13 @@ _COUNTERS = f"""
     add chain inet usage out {{ type filter hook postrouting priority 0; }}
     add rule inet usage out oifname {INTERFACE} jump tally
 """
+_SILENCE = f"""
+    add table inet silence
+    add chain inet silence in {{ type filter hook prerouting priority 0; }}
+    add rule inet silence in iifname {INTERFACE} drop
+    add chain inet silence out {{ type filter hook postrouting priority 0; }}
+    add rule inet silence out oifname {INTERFACE} drop
+"""
 
 
 class Count(msgspec.Struct, frozen=True):
@@ -61,17 +70,34 @@ class Traffic(msgspec.Struct, frozen=True):
     udp: Count
 
 
-def build(stack: ExitStack, members: Sequence[str]) -> dict[str, Space]:
-    """The namespaces of the server and of these members, by name. They end with the stack."""
+def build(stack: ExitStack, members: Sequence[str], *, has_spare: bool = False) -> dict[str, Space]:
+    """The namespaces of the servers and of these members, by name. They end with the stack."""
     internet = stack.enter_context(Space())
     spaces = {name: stack.enter_context(Space()) for name in (SERVER, *members)}
     _attach(spaces[SERVER], internet, _SERVER_NET)
+    if has_spare:
+        spaces[SPARE] = stack.enter_context(Space())
+        _attach(spaces[SPARE], internet, _SPARE_NET)
     for number, name in enumerate(members):
         router = stack.enter_context(Space())
         _attach(router, internet, f"198.18.{number}")
         _attach(spaces[name], router, "192.168.1")
         router.run("nft", "-f", "-", stdin=_MASQUERADE)
     return spaces
+
+
+def member_names(others: int) -> list[str]:
+    """The device, and so many members beside it."""
+    return [DEVICE, *(f"member{number + 1}" for number in range(others))]
+
+
+def silence(space: Space) -> None:
+    """Drop every packet at the interface. It stays up, so no router reports that the machine is unreachable."""
+    space.run("nft", "-f", "-", stdin=_SILENCE)
+
+
+def end_silence(space: Space) -> None:
+    space.run("nft", "delete", "table", "inet", "silence")
 
 
 def start_counting(space: Space) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import subprocess
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -16,10 +17,17 @@ from pathlib import Path
 from benchmarks.readings.cases import READING, Case
 from benchmarks.readings.network import DEVICE, INTERFACE, SERVER
 from benchmarks.routine.mesh import PATIENCE_S, comes_true
-from benchmarks.scope import Scope, tail, wait_until
+from benchmarks.scope import Scope, StartFailed, tail, wait_until
 from tests.netns.space import Space
 
 _ARRIVAL_S = 15.0
+
+
+def prepare_captures(folder: Path) -> None:
+    """Make the folder for `Site.capture`. Raises StartFailed if this machine lacks tcpdump."""
+    if shutil.which("tcpdump") is None:
+        raise StartFailed("there is no tcpdump: install the package tcpdump")
+    folder.mkdir(parents=True, exist_ok=True)
 
 
 class Site(ABC):
@@ -62,8 +70,9 @@ class Site(ABC):
         missing = [f"the topic {topic} lacks {count} of {self._sent[topic]} readings" for topic, count in self._missing().items()]
         return [*ended, *missing]
 
-    def capture(self, file: Path) -> None:
-        """Write the packets of the device to this file, until the scope ends."""
+    def capture(self, folder: Path) -> None:
+        """Write the packets of the device to FOLDER/NAME.pcap, until the scope ends."""
+        file = folder.absolute() / f"{self.name}.pcap"
         command = ["tcpdump", "-Z", "root", "--immediate-mode", "-i", INTERFACE, "-w", str(file), "ip"]
         self.spawn(DEVICE, "tcpdump", command, says_when_ready="listening on")
 
