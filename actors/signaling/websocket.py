@@ -198,7 +198,11 @@ class SignalingSocket:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-        min(done, key=tasks.index).result()
+        try:
+            min(done, key=tasks.index).result()
+        except TimeoutError:
+            self.reset_on_close()  # TCP would otherwise repeat what is unanswered each second, for 15 minutes
+            raise
 
     async def _write(self, write_s: float) -> None:
         while await self._has_waiting.wait():

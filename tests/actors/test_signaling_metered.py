@@ -1,6 +1,7 @@
 """What a metered node and its signaling server spare each other. The actors' methods run on mocks."""
 
 from contextlib import suppress
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock
 
@@ -59,7 +60,8 @@ async def test_server_tells_its_clock_in_its_hello():
 async def test_node_says_that_it_is_metered_and_leaves_the_pings_to_the_server(monkeypatch, is_metered, ping_s):
     sock = MagicMock(handshake=AsyncMock(), run=AsyncMock())
     monkeypatch.setattr(client, "SignalingSocket", lambda websocket: sock)
-    await SignalingClient._register(node(is_metered), MagicMock(), MagicMock())
+    made = node(is_metered)
+    await SignalingClient._register(made, MagicMock(server=MagicMock(settings=made._settings)))
     assert sock.handshake.call_args.kwargs["is_metered"] == sock.run.call_args.kwargs["is_metered"] == is_metered
     assert sock.run.call_args.kwargs["ping_s"] == ping_s
 
@@ -72,19 +74,22 @@ async def test_metered_node_checks_its_public_address_only_for_a_reason(monkeypa
     made = node(is_metered)
     made._is_check_due.is_set.return_value = is_due
     made._local_addresses.return_value, made.reachability.local = local, ()
-    made._read_variables.return_value, made._port = (made._variables, ""), 9
+    made._dialer.read_variables.return_value, made._port = (made._variables, ""), 9
     monkeypatch.setattr(client, "until_set", AsyncMock(side_effect=[None, None, EnoughError]))
     with suppress(EnoughError):
         await SignalingClient._keep_checking(made, "")
     assert made.check.await_count == checks
 
 
+@pytest.mark.parametrize("refusal", [HandshakeRefused("certificate_expired", "it has expired"), None], ids=["refused", "silence"])
 @pytest.mark.parametrize(("is_metered", "pause_s"), [(False, 5), (True, 300)])
-async def test_metered_node_that_is_refused_for_hours_tries_every_five_minutes(monkeypatch, is_metered, pause_s):
+async def test_metered_node_that_fails_for_hours_tries_every_five_minutes(monkeypatch, refusal, is_metered, pause_s):
     made, pause = node(is_metered), AsyncMock(side_effect=EnoughError)
     made._actor.loop.time.side_effect = [0.0] + [7_200.0] * 9
     made._backoff.failed.return_value = 5
-    made._connect = AsyncMock(side_effect=HandshakeRefused("certificate_expired", "it has expired"))
+    made._connect = AsyncMock(return_value=refusal)
+    made._report_failure = made._may_be_back.wait = AsyncMock()
+    made._metered_pause_s = partial(SignalingClient._metered_pause_s, made)
     monkeypatch.setattr(client, "until_set", pause)
     with suppress(EnoughError):
         await SignalingClient._stay_registered(made)

@@ -10,6 +10,7 @@ from aiohttp import WSMessage, WSMsgType
 from majula.actors.signaling import websocket
 from majula.actors.signaling.websocket import SignalingSocket
 from majula.errors import ProtocolError
+from majula.system.sockets import LINGER_RESET
 from majula.wire.websocket import CONTROL_BURST
 
 
@@ -34,6 +35,15 @@ async def test_silence_after_a_ping_ends_the_connection_also_while_a_write_is_st
     sock = SignalingSocket(StuckWebSocket())
     with pytest.raises(TimeoutError, match="a ping was not answered"):
         await sock.run(sock.receive(), ping_s=0.01, pong_s=0.01, write_s=30)
+
+
+async def test_silent_connection_is_reset_so_that_tcp_stops_repeating_the_ping():
+    websocket = StuckWebSocket()
+    with socket.socket() as websocket.connection:
+        sock = SignalingSocket(websocket)
+        with pytest.raises(TimeoutError):
+            await sock.run(sock.receive(), ping_s=0.01, pong_s=0.01, write_s=30)
+        assert websocket.connection.getsockopt(socket.SOL_SOCKET, socket.SO_LINGER, len(LINGER_RESET)) == LINGER_RESET
 
 
 @pytest.mark.parametrize("is_metered", [True, False])
