@@ -4,8 +4,10 @@ import pytest
 
 from majula.link.handshake import CAPABILITIES, REST
 from majula.link.heartbeat import REST_S
+from majula.messages import link
+from majula.wire.mesh import RestingBeat
 
-from .server import Wire
+from .server import Server, Wire
 
 
 def resting(*sides, **options):
@@ -22,6 +24,16 @@ def test_each_side_rests_by_itself(sides, packets):
     wire = resting(*sides)
     assert wire.packets_in(4 * REST_S) == pytest.approx(packets, abs=2)
     assert wire.states() == ("", "")
+
+
+@pytest.mark.parametrize(("peer", "rests"), [("a", True), ("former", False)])
+def test_router_lets_only_the_connection_of_the_named_peer_rest(peer, rests):
+    server = Server()
+    connection, _, _ = server.accept("a")
+    heartbeat = connection.protocol.heartbeat
+    heartbeat.may_rest = True
+    server.connections.rest(link.Rest(peer, 1, is_on=True), 0.0)
+    assert isinstance(heartbeat.beat(1.0, 0), RestingBeat) == rests
 
 
 def test_peer_without_the_capability_gets_the_usual_beats():

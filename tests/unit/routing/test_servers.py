@@ -9,6 +9,7 @@ from majula.routing.link_state import Load
 from majula.routing.neighbours import BY_SERVER, FALLBACK_S
 from majula.routing.servers import AWAY_S, RETURNED_S, SEARCH_S
 from majula.routing.settings import KnownPeer
+from tests.simulation.mesh import ROLE
 
 from .nodes import EAST, neighbours, up
 from .routers import busy, core, listen, load_of, world
@@ -109,6 +110,24 @@ def test_metered_member_has_the_second_link_only_while_it_misses_the_first():
     assert mesh.dials() == []
     mesh.run(5.0)
     assert mesh.dials() == [link.Undial("n1")]
+
+
+def test_metered_member_dials_beside_a_stalled_link():
+    mesh = Mesh("01 02", is_metered=True)
+    stalled = link.Stalled("n0", mesh.member.neighbours.get("n0").up.connection, True)
+    mesh.member.link_message(ROLE, stalled, mesh.world.now)
+    mesh.run(AWAY_S + 3)
+    assert mesh.dials() == [DIAL]
+
+
+def test_metered_member_without_a_link_dials_by_its_own_timer():
+    mesh = Mesh("01", is_metered=True)
+    mesh.list({})
+    mesh.run(600.0)
+    mesh.list(SERVERS)
+    mesh.dials()
+    mesh.run(AWAY_S + 3)
+    assert mesh.dials() == [DIAL]
 
 
 def test_metered_member_leaves_the_search_to_its_signaling_client_while_all_servers_are_silent():
@@ -236,3 +255,17 @@ def test_traffic_to_a_further_server_makes_no_shortcut():
     mine.up(EAST, up("vps"), 0.0)
     mine.sent_to("vps2", 0.0, its_links=1)
     assert orders(mine, 0.0) == orders(mine, 30.0) == []
+
+
+def test_other_node_is_dialed_through_the_server_without_the_head_start_of_a_channel():
+    mine = confined("vps")
+    mine.configure(auto_connect="traffic", max_links=8, listed={})
+    mine.up(EAST, up("vps"), 0.0)
+    mine.sent_to("x", 0.0, its_links=1)
+    tells = [*mine.dial({"x": ()}, 0.0), *mine.dial({"x": ()}, FALLBACK_S / 2)]
+    assert [tell.message for tell in tells] == [link.Dial("x", BY_SERVER)]
+
+
+@pytest.mark.parametrize(("auto", "may_dial"), [("none", False), ("listed", True)])
+def test_node_without_servers_needs_a_timer_only_for_auto_connect(auto, may_dial):
+    assert neighbours(auto=auto).may_dial == may_dial

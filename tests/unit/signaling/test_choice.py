@@ -108,6 +108,7 @@ def test_node_leaves_a_server_that_is_no_longer_listed_at_its_address(listed):
     choice.update(listed, listed)
     assert choice.current not in choice.servers
     assert choice.order()[0] is choice.first
+    assert choice.is_preferred(choice.first)
 
 
 @pytest.mark.parametrize(

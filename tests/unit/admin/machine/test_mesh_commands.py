@@ -16,6 +16,7 @@ from majula.identity import files
 from majula.identity.certificate import issue, key_of
 from majula.identity.invites import Invitation, make_invite
 from majula.identity.keys import fingerprint
+from majula.identity.servers import Server
 from majula.runner.exits import USAGE, NodeExit
 from majula.transfer.job import Job
 from majula.transfer.operations import TransferStartRequest
@@ -117,6 +118,17 @@ def test_no_public_gives_the_file_of_the_member_back():
     assert values() == before
 
 
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_no_public_names_the_command_for_the_authority_only_if_the_members_know_the_server(tmp_path, capsys, is_listed):
+    commands.up(Options(foreground=True, public=SECOND))
+    key = files.load_keys(folders.data_dir(), os.urandom).public if is_listed else bytes(32)
+    book = files.load_server_book(folders.data_dir())
+    book.sign(files.load_authority(tmp_path / "vps").keys, "vps", (Server("home", key.hex(), SECOND),))
+    store_file(folders.data_dir() / files.SERVERS, book.encode())
+    commands.up(Options(foreground=True, no_public=True))
+    assert ("at vps:  majula servers remove home" in capsys.readouterr().out) == is_listed
+
+
 def test_new_mesh_drops_what_the_node_has_learned_and_demanded_of_the_former_one(new):
     change({"signaling_server": {"key": "11" * 32}, "channels": {"public": {"peer_id": "vps"}}})
     learned = (files.SERVERS, files.ADDRESS, "last_seen.json", "peer_addresses.json", "server_address.auto@vps2.json")
@@ -151,7 +163,10 @@ def test_new_mesh_lists_each_right_that_goes_by_a_name(new, tmp_path, capsys):
             "tunnel": {"expose": [{"address": "127.0.0.1", "ports": ["22"], "nodes": ["*"]}], "rules": [tunnel]},
             "files": [{"path": str(tmp_path / "photos"), "nodes": ["phone"]}],
             "raft": [{"group": "locks", "peers": ["home", "a", "b"]}],
-            "channels": {"lan": {"name": "lan", "type": "client", "remote_addr": "127.0.0.1:7100", "peer_id": "nas"}},
+            "channels": {
+                "lan": {"name": "lan", "type": "client", "remote_addr": "127.0.0.1:7100", "peer_id": "nas"},
+                "any": {"name": "any", "type": "client", "remote_addr": "127.0.0.1:7101"},
+            },
         }
     )
     proxy = '{"name":"blog","hosts":["blog.example.org"],"targets":[{"url":"http://127.0.0.1:80","node":"web"}]}'
@@ -168,6 +183,7 @@ def test_new_mesh_lists_each_right_that_goes_by_a_name(new, tmp_path, capsys):
         "a, b, members added later: the Raft group locks",
         "pi: an entry of mesh.peers",
         "nas: the channel lan to 127.0.0.1:7100",
+        "*: the channel any to 127.0.0.1:7101",
         "web: the visitors of the proxy blog",
         "nas: the unfinished transfer open",
     ]
