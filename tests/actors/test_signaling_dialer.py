@@ -261,3 +261,14 @@ async def test_copy_of_a_machine_does_not_try_the_next_server(mesh, monkeypatch)
     client = mesh.client()
     await until(lambda: len(mesh.first.paths) > 2 or mesh.second.paths)
     assert (client.problem_code, mesh.second.paths) == (DUPLICATE_KEY, [])
+
+
+async def test_link_that_came_up_during_the_registration_does_not_end_the_pause_of_a_copy(mesh, monkeypatch):
+    monkeypatch.setattr(Backoff, "slow", lambda backoff: NEVER_S)
+    client = mesh.client()
+    await until_registered(client, mesh.first)
+    client.hurry()
+    client.leave()
+    await until(lambda: client.problem_code or len(mesh.first.paths) > 1, poll_s=0)
+    await until_registered(mesh.client(), mesh.first)  # this takes as long as a further attempt would
+    assert (client.problem_code, len(mesh.first.paths)) == (DUPLICATE_KEY, 2)

@@ -69,6 +69,19 @@ def test_changed_list_is_ignored(change):
     assert book.newest.serial == 0
 
 
+@pytest.mark.parametrize(
+    ("servers", "change"),
+    [
+        ((SECOND,), {"authority": f"vps\nvps2 {SECOND.key} {SECOND.address}", "servers": ()}),
+        ((SECOND, THIRD), {"servers": (replace(SECOND, address=f"{SECOND.address}\nvps3 {THIRD.key} {THIRD.address}"),)}),
+    ],
+)
+def test_list_that_divides_the_signed_text_otherwise_is_ignored(servers, change):
+    home = Node("home")
+    home.exchange.receive([("evil", OFFER, msgpack.encode(replace(book_after(servers).newest, **change)))])
+    assert home.book.newest.serial == 0
+
+
 def test_list_of_another_authority_is_ignored():
     book = book_after()
     book.add(book_after((SECOND,), signer=OTHER_ROOT).newest)
@@ -150,6 +163,10 @@ def test_removals_ignore_the_rows_as_former_versions_do():
 def test_server_with_a_new_address_keeps_its_place():
     moved = replace(SECOND, address="new.test:1000")
     assert with_server((SECOND, THIRD), moved) == (moved, THIRD)
+
+
+def test_same_servers_have_the_same_order():
+    assert with_server((THIRD,), SECOND) == with_server((SECOND,), THIRD)
 
 
 def test_third_further_server_is_refused():

@@ -112,6 +112,12 @@ def test_metered_member_has_the_second_link_only_while_it_misses_the_first():
     assert mesh.dials() == [link.Undial("n1")]
 
 
+def test_metered_member_hangs_up_a_link_that_its_former_router_has_dialed():
+    mesh = Mesh(is_metered=True)
+    mesh.run(2 * RETURNED_S)
+    assert mesh.dials()[-1:] == [link.Undial("n1")]
+
+
 def test_metered_member_dials_beside_a_stalled_link():
     mesh = Mesh("01 02", is_metered=True)
     stalled = link.Stalled("n0", mesh.member.neighbours.get("n0").up.connection, True)
