@@ -160,11 +160,11 @@ class Servers:
             LimitReached: the list is full. DiskFull, Unavailable: the list is not stored here.
         """
         node = request.node_id
+        authority = self._need_authority("add", node, request.address)
         try:
             address = canonical(public_address(request.address))
         except ValueError as error:
             raise InvalidRequest(f"address: {error}") from None
-        authority = self._need_authority("add", node, address)
         if node == self._first:
             raise Conflict(f"{node} is the authority, and so the first server: `majula up --public` gives it another address")
         try:
@@ -222,7 +222,7 @@ class Servers:
                         await self._has_news.wait()
                         self._sign(authority, edit)
         if (failure := await self._disk.wait()) is not None:
-            problem = f"the members are told, but the list is not on disk here yet: {reason_of(failure)}. Then repeat the command"
+            problem = f"the members are told, but the list is not on disk here yet: {reason_of(failure)}. The node keeps trying"
             raise type(failure)(problem, **failure.detail)
         return self.show()
 

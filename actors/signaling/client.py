@@ -150,7 +150,7 @@ class SignalingClient:
 
     def hurry(self) -> None:
         """A link has come up, so the network or a server is back."""
-        if not self.problem_code:  # a refusal would come again
+        if self.problem and not self.problem_code:  # a refusal would come again
             self._may_be_back.set()
 
     def relay(self, node: str, datagrams: list[bytes]) -> None:
@@ -334,8 +334,10 @@ class SignalingClient:
         return metered_pause_s(failing_s, was_refused=True) if was_refused else metered_search_pause_s(failing_s)
 
     async def _report_failure(self, code: str) -> None:
-        local = await asyncio.to_thread(self._local_addresses)
-        problem = self._choice.problem(is_network_known=local == self._registered_from)
+        is_network_known = False
+        with contextlib.suppress(OSError):  # the process may lack descriptors
+            is_network_known = await asyncio.to_thread(self._local_addresses) == self._registered_from
+        problem = self._choice.problem(is_network_known=is_network_known)
         if code:
             problem = self._choice.current.problem  # a verdict on this node holds at all servers
         if problem != self.problem:
@@ -367,12 +369,12 @@ class SignalingClient:
 
     async def _connect(self) -> HandshakeRefused | None:
         """Register at one of the servers, and stay registered. Each failure is recorded at its server. Returns a refusal."""
-        await self._dialer.dial_any()
-        if self._dialer.opened is None:
-            return None
         refusal = None
         before = self._sock
         try:
+            await self._dialer.dial_any()
+            if self._dialer.opened is None:
+                return None
             while (opened := self._dialer.take()) is not None:
                 before = self._sock
                 async with opened.session:

@@ -310,7 +310,8 @@ majula_servers:
 ##   Nodes to which this node links automatically, in addition to its client channels. With `none`, it makes no
 ##   such links. With `listed`, it links to the `peers`. With `traffic`, it also links through the signaling
 ##   server to nodes with which its programs exchange traffic or hold elections. With `all`, it links to every
-##   node that the mesh or the signaling server knows. Type: `all`, `listed`, `none`, `traffic`.
+##   node that the mesh or the signaling server knows. In any case, a node with the channel `public` links to the
+##   further servers. Type: `all`, `listed`, `none`, `traffic`.
 #  auto_connect: "none"
 ##   Maximum number of links that `auto_connect` makes. Type: whole number, 0 to 1000.
 #  max_links: 16

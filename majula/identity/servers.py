@@ -24,11 +24,13 @@ from majula.identity.keys import NodeKeys, verify
 from majula.identity.operations import Hex32, NodeId, Signature
 from majula.identity.settings import FURTHER_SERVERS
 from majula.messages.base import DECODE_ERRORS
+from majula.operations import END
 
 OFFER: Final = "servers"
 STORED: Final = "servers.stored"
 
 _STAMP_CHARACTERS: Final = 8
+_ONE_WORD: Final = rf"^\S*{END}"  # white space separates the signed fields, so a field with it could swallow the next entry
 
 
 class Server(msgspec.Struct, frozen=True):
@@ -36,7 +38,7 @@ class Server(msgspec.Struct, frozen=True):
 
     node: NodeId
     key: Hex32
-    address: Annotated[str, msgspec.Meta(max_length=300)]
+    address: Annotated[str, msgspec.Meta(max_length=300, pattern=_ONE_WORD)]
     """HOST:PORT of its signaling server. It accepts links on the next port."""
 
 
@@ -44,7 +46,7 @@ class ServerList(msgspec.Struct, frozen=True):
     """The authority's list. A mesh that has never had a further server has the unsigned list 0."""
 
     serial: Annotated[int, msgspec.Meta(ge=0)] = 0
-    authority: Annotated[str, msgspec.Meta(max_length=128)] = ""
+    authority: Annotated[str, msgspec.Meta(max_length=128, pattern=_ONE_WORD)] = ""
     """The id of the authority's node, which is the first server."""
     servers: Annotated[tuple[Server, ...], msgspec.Meta(max_length=FURTHER_SERVERS)] = ()
     signature: Signature | None = None
@@ -72,7 +74,7 @@ class _ServersFile(msgspec.Struct, frozen=True):
 
 
 def with_server(servers: tuple[Server, ...], added: Server) -> tuple[Server, ...]:
-    """The servers with a further one. One that is listed already keeps its place.
+    """The servers with a further one, or with its new address. They are sorted by name, so that equal lists have one order.
 
     Raises:
         LimitReached: the list is full.
@@ -82,7 +84,7 @@ def with_server(servers: tuple[Server, ...], added: Server) -> tuple[Server, ...
         listed = " and ".join(server.node for server in servers)
         problem = f"a mesh has at most {FURTHER_SERVERS} further servers, and this one has {listed}"
         raise LimitReached(f"{problem}: first run `majula servers remove NAME`", limit="servers")
-    return tuple(by_node.values())
+    return tuple(by_node[node] for node in sorted(by_node))
 
 
 def without_server(servers: tuple[Server, ...], node: str) -> tuple[Server, ...]:

@@ -86,6 +86,10 @@ class ServerLinks:
     def _describe_absence(self, server: str, present: list[str]) -> str:
         address = self._servers[server]
         absence = f"the server {server} ({address}) is away" if address else f"the server {server} is away"
+        if not self._reach.answering():
+            return (
+                f"{absence}, or this server is cut off: it reaches no other node. See `majula links`, and `majula status` there"
+            )
         absence += f", and the mesh goes on by {' and '.join(present)}"
         if server == self._first:
             return f"{absence}. Joins, removals and renewals wait: start {server}, or `majula restore` its backup elsewhere"
@@ -121,7 +125,8 @@ class ServerLinks:
         """Whether a metered node wants the link to this further server."""
         first = self._neighbours.get(self._first)
         if first is not None and not first.is_stalled:
-            return server in self._dialed and now < first.since + RETURNED_S
+            is_open = server in self._dialed or self._neighbours.get(server) is not None  # a former router may have dialed it
+            return is_open and now < first.since + RETURNED_S
         missed_s = now - self._first_missed_since
         if missed_s < AWAY_S:
             return server in self._dialed

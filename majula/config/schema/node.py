@@ -454,7 +454,7 @@ class MeshOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
             "Nodes to which this node links automatically, in addition to its client channels. With `none`, it makes no such"
             " links. With `listed`, it links to the `peers`. With `traffic`, it also links through the signaling server to"
             " nodes with which its programs exchange traffic or hold elections. With `all`, it links to every node that the"
-            " mesh or the signaling server knows."
+            " mesh or the signaling server knows. In any case, a node with the channel `public` links to the further servers."
         ),
     ] = "none"
     max_links: Annotated[int, meta("Maximum number of links that `auto_connect` makes.", ge=0, le=1_000)] = 16

@@ -205,6 +205,15 @@ def test_member_that_is_cut_off_blames_no_server():
     assert mesh.warnings() == {}
 
 
+def test_server_that_is_cut_off_does_not_advise_a_restore():
+    mesh = Mesh()
+    for peer in ("n0", "n2"):
+        mesh.world.cut("n1", peer)
+    mesh.run(3 * AWAY_S)
+    assert "or this server is cut off" in mesh.warnings("n1")["n0"]
+    assert "restore" not in mesh.warnings("n1")["n0"]
+
+
 def test_server_that_only_the_mesh_reaches_is_not_away():
     mesh = Mesh("01 02")
     mesh.run(3 * AWAY_S)
