@@ -336,8 +336,9 @@ SERVER_AWAY: Final = _declare(
 SERVER_UNREACHABLE: Final = _declare(
     "server_unreachable",
     "warning",
-    "One of several servers runs, but this node does not reach its signaling server, and so could not fail over to it.",
-    "Open its ports. For a network that lets only port 443 out, run `majula proxies enable` at that server.",
+    "One of several servers runs, but is no longer public, or this node does not reach its signaling server.",
+    "Open its ports, or run `majula servers remove`. A network that lets only port 443 out needs `majula proxies enable` at "
+    "that server.",
 )
 NAME_NOT_RESOLVED: Final = _declare(
     "name_not_resolved",

@@ -238,6 +238,7 @@ class IdentityActor(MajulaActor):
             yield findings.MEMBERS_NOT_RENEWING(warning)
         if problem := self._addresses.problem():
             yield findings.ADDRESS_NOT_FOLLOWED(problem)
+        yield from self._servers.findings()
 
     # --- operations
 
@@ -271,7 +272,9 @@ class IdentityActor(MajulaActor):
 
     @serves(ADD_SERVER, bound=WAITING)
     async def add_server(self, request: AddServerRequest, caller: Caller) -> ServersAnswer:
-        return await self._servers.add(request)
+        register = self._decisions.register
+        members = None if register is None or register.was_restored else register.members
+        return await self._servers.add(request, members)
 
     @serves(REMOVE_SERVER, bound=WAITING)
     async def remove_server(self, request: RemoveServerRequest, caller: Caller) -> ServersAnswer:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from majula import roles
+from majula import findings, roles
 from majula.actors.identity.probe import NotProven, proven_key, why_closed
 from majula.actors.identity.removals import Removals, RowChanges
 from majula.actors.io.late_write import LateWrite
@@ -18,7 +18,8 @@ from majula.actorsystem.actor import MajulaActor
 from majula.config.moving import canonical
 from majula.config.values import public_address
 from majula.datadir import store_file
-from majula.errors import Conflict, InvalidRequest
+from majula.errors import Conflict, InvalidRequest, NotFound
+from majula.findings import Finding
 from majula.identity.certificate import issuer_node_of
 from majula.identity.files import SERVERS
 from majula.identity.keys import NodeKeys
@@ -74,7 +75,9 @@ class Servers:
         self._tables = tables
         self._data_dir = Path(settings.data_dir)
         self._issuer = issuer_node_of(trust.certificate) if trust.mode == "authority" else ""
-        self._exchange = ServerExchange(actor.node_id, book, is_authority=authority is not None)
+        self._exchange = ServerExchange(
+            actor.node_id, book, is_authority=authority is not None, is_public=bool(settings.public_address)
+        )
         self._disk = LateWrite(actor, self._store, name="identity.servers")
         self._changing = asyncio.Lock()
         self._has_news = asyncio.Event()
@@ -85,6 +88,13 @@ class Servers:
     def role_changed(self, role: Role, address: Address | None) -> None:
         if role in _TOLD_ROLES and address is not None:
             self._actor.send(address, self._told)
+
+    def findings(self) -> Iterator[Finding]:
+        for node, address in self._further().items():
+            if self._actor.node_id in (self._first, node) and self._exchange.is_private(node):
+                again = command_line(["majula", "up", "--public", address])
+                advice = f"run `majula servers remove {node}` at {self._first}, or `{again}` at {node}"
+                yield findings.SERVER_UNREACHABLE(f"{node} is listed as a server, but is not public: {advice}", subject=node)
 
     def show(self) -> ServersAnswer:
         """The servers, and the nodes that lack the list.
@@ -101,6 +111,8 @@ class Servers:
     def _line(self, node: str, address: str) -> ServerLine:
         hop = self._tables.held(FORWARDING_LINKS).get(node)
         is_up = node == self._actor.node_id or (hop is not None and not decode_hop(hop).is_stalled)
+        if is_up and node != self._first and self._exchange.is_private(node):
+            return ServerLine(node, address, False, "not_public")
         return ServerLine(node, address, node == self._first, "up" if is_up else "away")
 
     @property
@@ -152,15 +164,20 @@ class Servers:
 
     # --- the authority
 
-    async def add(self, request: AddServerRequest) -> ServersAnswer:
+    async def add(self, request: AddServerRequest, members: Collection[str] | None) -> ServersAnswer:
         """List a server once it has proven its name at its address.
 
+        Args:
+            members: their names; None: some may be unknown, as after a restore.
         Raises:
+            NotFound: no member has the name.
             InvalidRequest: the address is malformed. Conflict: this is not the authority, or the server is not there.
             LimitReached: the list is full. DiskFull, Unavailable: the list is not stored here.
         """
         node = request.node_id
         authority = self._need_authority("add", node, request.address)
+        if members is not None and node not in members:
+            raise NotFound(f"no member has the name {node}: `majula nodes --all` lists them; the name comes before the address")
         try:
             address = canonical(public_address(request.address))
         except ValueError as error:
@@ -170,9 +187,9 @@ class Servers:
         try:
             key = await self._probe(node, address)
         except NotProven as error:
-            command = command_line(["majula", "up", "--public", address])
-            advice = f"run `{command}` at {node}, open its ports, and repeat this command"
-            raise Conflict(f"{node} cannot serve at {address}: {error}; {advice}", reason="unreachable") from None
+            # The address may have a typo, so no advice makes it that of the server.
+            advice = f"Give the address that {node} has got by `--public`, and open its port and the next one there"
+            raise Conflict(f"{node} does not answer at {address} ({error}). {advice}", reason="unreachable") from None
         if key.hex() in self._removals.entries:
             raise Conflict(f"the machine at {address} was removed from the mesh: only a new key can join", reason=KEY_REMOVED)
         edit = partial(with_server, added=Server(node, key.hex(), address))

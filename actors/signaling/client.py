@@ -201,7 +201,7 @@ class SignalingClient:
         if self.has_tried.is_set() and self.problem:
             yield findings.SIGNALING_UNREACHABLE(f"not registered at the signaling server: {self.problem}")
         elif not self.problem and not self._settings.is_own:
-            yield from self._choice.findings()
+            yield from self._choice.findings(is_confined=self.address != self.url)
             if self._proxied is None:  # a proxy resolves the name itself
                 yield from self._name.findings()
 

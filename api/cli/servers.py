@@ -72,7 +72,11 @@ def _print_servers(answer: identity.ServersAnswer, *, removed: str = "") -> None
         names = ", ".join(answer.unconfirmed[:_NAMED])
         if more := answer.unconfirmed[_NAMED:]:
             names += f" and {len(more)} more"
-        click.echo(printable(f"not stored yet at: {names}; a member older than 0.6.0 uses only the first server"))
+        click.echo(
+            printable(
+                f"not stored yet at: {names}; a member that is older than 0.6.0 never stores it, and uses only the first server"
+            )
+        )
 
 
 def _ask(options: NodeOptions, operation: Operation, request: msgspec.Struct) -> identity.ServersAnswer:

@@ -503,6 +503,7 @@ class Operations(Requests):
         Returns:
             The public nodes of the mesh, as the asked node knows them.
         Raises:
+            NotFound: the name or id in the request does not exist.
             Conflict: the name is in use, or another change came first; read the current state and try again.
             LimitReached: the client has reached a limit; `limit` in the detail names it.
             DiskFull: the disk of the node is full; nothing was changed, unless `outcome` in the detail is `unknown`.

@@ -349,13 +349,13 @@ class ServerLine(msgspec.Struct, frozen=True):
     node: The id of the node.
     address: Its public address, as HOST:PORT. It is empty if the asked node does not know it.
     is_authority: Whether it is the mesh's authority.
-    state: Whether the asked node reaches it through the mesh: `up` or `away`.
+    state: Whether the asked node reaches it through the mesh: `up` or `away`. With `not_public`, it is up, but no server.
     """
 
     node: str
     address: str
     is_authority: bool
-    state: Literal["up", "away"]
+    state: Literal["up", "away", "not_public"]
 
 
 class ServersAnswer(msgspec.Struct, frozen=True):
@@ -503,7 +503,7 @@ ADD_SERVER = Operation(
     scope_field="=cluster",
     path="/servers",
     idempotent=True,
-    errors=(Conflict, LimitReached, DiskFull),
+    errors=(NotFound, Conflict, LimitReached, DiskFull),
     sdk="add_server",
     cli="servers add",
     role=roles.IDENTITY,

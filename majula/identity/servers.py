@@ -6,7 +6,8 @@ needs no new list.
 
 The list travels beside the removals, as two more rows of that table. Former versions ignore them.
 
-    servers         the list; the authority and the listed nodes offer it, and others only if the authority's is older
+    servers         the list; the authority and the listed nodes offer it, and others only if the authority's is older.
+                    So a listed node that has stored the list and does not offer it is no longer public
     servers.stored  the beginning of the signature of the list that is on the node's disk
 """
 
@@ -138,13 +139,15 @@ class ServerBook:
 class ServerExchange:
     """The rows of the reachable nodes, and those of this node. What others offer is added to `book`."""
 
-    def __init__(self, node_id: str, book: ServerBook, *, is_authority: bool) -> None:
+    def __init__(self, node_id: str, book: ServerBook, *, is_authority: bool, is_public: bool) -> None:
         self._node_id = node_id
         self._is_authority = is_authority
+        self._is_public = is_public
         self._book = book
         self.stored = book.newest
         """The list that is on this node's disk."""
         self._of_authority: ServerList | None = None
+        self._offering: set[str] = set()
         self._stamps: dict[str, bytes] = {}
 
     def receive(self, changes: Iterable[tuple[str, str, bytes | None]]) -> None:
@@ -152,7 +155,9 @@ class ServerExchange:
         for node, row, value in changes:
             if row == OFFER:
                 offered = _decode(value)
+                self._offering.discard(node)
                 if offered is not None:
+                    self._offering.add(node)
                     self._book.add(offered)
                 if node == self._book.newest.authority:
                     self._of_authority = offered
@@ -164,7 +169,8 @@ class ServerExchange:
     def rows(self) -> dict[str, bytes]:
         """The rows of this node. A member of a mesh without further servers has none."""
         newest = self._book.newest
-        is_server = self._is_authority or any(server.node == self._node_id for server in newest.servers)
+        is_listed = any(server.node == self._node_id for server in newest.servers)
+        is_server = self._is_authority or (is_listed and self._is_public)
         # Each row reaches each node, so offers of all members would grow with the square of their number.
         is_missed = self._of_authority is not None and self._of_authority.rank < newest.rank
         rows = {}
@@ -173,6 +179,12 @@ class ServerExchange:
         if self.stored.stamp:
             rows[STORED] = self.stored.stamp
         return rows
+
+    def is_private(self, server: str) -> bool:
+        """Whether this listed node is known to run without the section `public`."""
+        if server == self._node_id:
+            return not self._is_public
+        return not self.unconfirmed([server]) and server not in self._offering
 
     def unconfirmed(self, nodes: Iterable[str]) -> list[str]:
         """Those of these nodes that are not known to have stored the newest list."""

@@ -1,7 +1,8 @@
 """The links to the further public nodes of a mesh, and the warning that one of its servers is away.
 
 *Dialing.* A node keeps a link to each further server, by `link:auto`. Ordinary routing then carries its traffic past a lost
-server. A metered node dials them only while it misses the first one.
+server. A metered node dials them only while it misses the first one. Of two servers, the later one dials. The earlier one does
+so only when that has not come, as after its own restore at a new address.
 
 *Rest.* While both ends of such a link also have one to the first server, it is a spare, and *rests*: its heartbeats are seldom,
 and routine announcements take the way by the first server. The link still has its usual cost, and traffic wakes it. The servers
@@ -31,6 +32,8 @@ RETURNED_S: Final = 10.0
 """A metered node hangs up when its link to the first server is so old. The paths have taken that by then."""
 SEARCH_S: Final = 30.0
 """A metered node that has reached no server dials the further ones for so long. Then only its signaling client looks for them."""
+HEAD_START_S: Final = 3.0
+"""A server waits so long for a later one to dial. Two connections at once would end in a loss of the link."""
 
 
 class ServerLinks:
@@ -45,7 +48,7 @@ class ServerLinks:
         self._servers: dict[str, str] = {}
         self._first = ""
         self._away_since: dict[str, float] = {}
-        self._first_missed_since = inf
+        self._unlinked_since: dict[str, float] = {}
         self._dialed: dict[str, tuple[str, ...]] = {}
         self._told_signaling = link.ServersReached({}, ())
         self._resting: set[Connection] = set()
@@ -71,8 +74,8 @@ class ServerLinks:
         """Follow the changes of links and paths. Call it after each, and about once a second. Returns the messages to send."""
         away = [server for server in self._servers if not self._is_reached(server)]
         self._away_since = {server: self._away_since.get(server, now) for server in away}
-        is_first_missed = bool(self._servers) and not self._is_linked(self._first)
-        self._first_missed_since = min(self._first_missed_since, now) if is_first_missed else inf
+        unlinked = [server for server in self._servers if not self._is_linked(server)]
+        self._unlinked_since = {server: self._unlinked_since.get(server, now) for server in unlinked}
         return [*self._dial(now), *self._tell_signaling(), *self._rest()]
 
     def findings(self, now: float) -> Iterator[Finding]:
@@ -117,9 +120,17 @@ class ServerLinks:
         wanted = {}
         for server in sorted(self._neighbours.further_servers):
             configured = self._neighbours.listed_addresses(server)
-            if configured or not self._neighbours.is_metered or self._is_worth_paying(server, now):
+            if configured or self._is_needed(server, now):
                 wanted[server] = tuple(dict.fromkeys((*configured, link_address(self._servers[server]))))
         return wanted
+
+    def _is_needed(self, server: str, now: float) -> bool:
+        order = list(self._servers)
+        if self._node_id in order[: order.index(server)]:
+            used = self._neighbours.get(server)
+            has_dialed = used is not None and used.role == roles.AUTO_LINK
+            return has_dialed or now >= self._unlinked_since.get(server, inf) + HEAD_START_S
+        return not self._neighbours.is_metered or self._is_worth_paying(server, now)
 
     def _is_worth_paying(self, server: str, now: float) -> bool:
         """Whether a metered node wants the link to this further server."""
@@ -127,7 +138,7 @@ class ServerLinks:
         if first is not None and not first.is_stalled:
             is_open = server in self._dialed or self._neighbours.get(server) is not None  # a former router may have dialed it
             return is_open and now < first.since + RETURNED_S
-        missed_s = now - self._first_missed_since
+        missed_s = now - self._unlinked_since[self._first]
         if missed_s < AWAY_S:
             return server in self._dialed
         return missed_s < AWAY_S + SEARCH_S or self._neighbours.is_registered or self._neighbours.get(server) is not None

@@ -122,12 +122,15 @@ class ServerChoice:
             return "".join(problems.values()) or "its server is no longer on the list"
         return "; ".join(f"at {node}: {problem}" for node, problem in problems.items()) or "its server is no longer on the list"
 
-    def findings(self) -> Iterator[Finding]:
-        """The warnings of a registered node."""
+    def findings(self, *, is_confined: bool) -> Iterator[Finding]:
+        """The warnings of a registered node. is_confined: it has needed port 443 or a proxy."""
         for server in self.others():
             if server.failures >= LASTING_FAILURES:
-                text = f"the server {server.node} runs, but this node does not reach it, and so depends on {self.current.node}"
-                yield findings.SERVER_UNREACHABLE(f"{text}: {server.problem}", subject=server.node)
+                problem = server.problem
+                if server.unanswered and not is_confined:
+                    problem = f"{server.unanswered}; open its ports, and see `majula status` there"
+                text = f"the server {server.node} runs, but this node cannot register there: {problem}"
+                yield findings.SERVER_UNREACHABLE(text, subject=server.node)
 
 
 def _problem(server: SignalingServer, *, is_network_known: bool) -> str:

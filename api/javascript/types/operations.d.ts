@@ -2728,8 +2728,8 @@ interface ServerLine {
   readonly address: string;
   /** Whether it is the mesh's authority. */
   readonly is_authority: boolean;
-  /** Whether the asked node reaches it through the mesh: `up` or `away`. */
-  readonly state: "away" | "up";
+  /** Whether the asked node reaches it through the mesh: `up` or `away`. With `not_public`, it is up, but no server. */
+  readonly state: "away" | "not_public" | "up";
 }
 /** The public nodes of the mesh, as the asked node knows them. */
 interface ServersAnswer {

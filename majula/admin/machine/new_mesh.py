@@ -71,7 +71,8 @@ def kept_rights(config: NodeConfig) -> Iterator[str]:
 
 def _configured(config: NodeConfig) -> Iterator[_Right]:
     for rule in config.mesh.remote_policy:
-        yield rule.nodes, f"a rule of mesh.remote_policy, which allows {' '.join(rule.allow) or 'nothing'}"
+        denied = f", and denies {' '.join(rule.deny)}" if rule.deny else ""
+        yield rule.nodes, f"a rule of mesh.remote_policy, which allows {' '.join(rule.allow) or 'nothing'}{denied}"
     for exposed in config.tunnel.expose:
         yield exposed.nodes, f"the exposed port {', '.join(exposed.ports)} of {exposed.address}"
     for share in config.files:

@@ -84,8 +84,10 @@ def test_only_the_authority_lists_a_server_and_only_one_that_is_there(mesh):
         ask(mesh.home, "add_server", "vps2", address)
     with pytest.raises(Conflict, match=r"what answers there is not home"):
         ask(mesh.vps, "add_server", "home", address)
-    with pytest.raises(Conflict, match=r"refused.*; run `majula up --public 127.0.0.1:\d+` at vps2"):
+    with pytest.raises(Conflict, match=r"refused.*Give the address that vps2 has got by `--public`"):
         ask(mesh.vps, "add_server", "vps2", f"127.0.0.1:{free_ports(1)[0]}")
+    with pytest.raises(NotFound, match="no member has the name VPS2"):
+        ask(mesh.vps, "add_server", "VPS2", address)
     with pytest.raises(Conflict, match="vps is the authority"):
         ask(mesh.vps, "add_server", "vps", address)
     with pytest.raises(InvalidRequest, match="expected HOST or HOST:PORT"):
@@ -114,7 +116,7 @@ def test_member_of_the_last_release_works_and_is_named(mesh):
     mesh.old = mesh.join("old", release="0.5.0")
     for peer in ("vps2", "home"):
         until_pinged(mesh.old, peer)
-    assert "not stored yet at: old; a member older than" in mesh.vps.run("majula servers")
+    assert "not stored yet at: old; a member that is older than" in mesh.vps.run("majula servers")
     assert "warning" not in mesh.old.run("majula status | grep -v disk")
     mesh.old.run("majula down")
 
@@ -136,6 +138,14 @@ def test_members_return_to_the_first_server(mesh):
     block_until(lambda: linked(mesh.sensor) == {"vps": "public"})
 
 
+def test_authority_warns_of_a_listed_node_that_is_no_longer_public(mesh):
+    mesh.vps2.run("majula up --no-public")
+    mesh.vps.await_status("vps2 is listed as a server, but is not public: run `majula servers remove vps2`")
+    assert states(mesh.vps) == {"vps": "up", "vps2": "not_public"}
+    mesh.vps2.run(f"majula up --public '{mesh.addresses['vps2']}'")
+    block_until(lambda: states(mesh.vps) == {"vps": "up", "vps2": "up"})
+
+
 def test_server_that_is_taken_off_stays_a_member(mesh):
     assert "vps2 is no longer a server" in mesh.vps.run("majula servers remove vps2")
     block_until(lambda: "vps2" not in linked(mesh.home))
@@ -151,5 +161,5 @@ def test_removed_node_leaves_the_list(mesh):
     mesh.home.run("majula up")
     for member in (mesh.vps, mesh.home):
         assert states(member) == {"vps": "up"}
-    with pytest.raises(Conflict, match="was removed from the mesh"):
+    with pytest.raises(NotFound, match="no member has the name vps2"):
         ask(mesh.vps, "add_server", "vps2", mesh.addresses["vps2"])

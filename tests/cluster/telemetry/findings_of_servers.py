@@ -37,7 +37,7 @@ async def second_server_is_off(stage):
     await start_again(vps2)
 
 
-@scene(Expected(findings.SERVER_UNREACHABLE, "link:signaling", "the server vps2 runs, but this node does not reach it"))
+@scene(Expected(findings.SERVER_UNREACHABLE, "link:signaling", "the server vps2 runs, but this node cannot register there"))
 async def second_server_has_moved_and_the_authority_was_not_told(stage):
     vps2, listed = await two_servers(stage)
     yield

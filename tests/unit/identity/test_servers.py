@@ -23,10 +23,10 @@ def book_after(*lists, signer=ROOT):
 
 
 class Node:
-    def __init__(self, name, *lists):
+    def __init__(self, name, *lists, is_public=True):
         self.name = name
         self.book = book_after(*lists)
-        self.exchange = ServerExchange(name, self.book, is_authority=name == "vps")
+        self.exchange = ServerExchange(name, self.book, is_authority=name == "vps", is_public=is_public)
 
     def hears(self, other):
         rows = dict.fromkeys((OFFER, STORED)) | other.exchange.rows()
@@ -185,3 +185,12 @@ def test_damaged_file_counts_as_none(tmp_path):
     init_authority(tmp_path, "vps", lambda size: bytes([7]) * size, NOW)
     (tmp_path / SERVERS).write_bytes(b"{")
     assert load_server_book(tmp_path).newest.serial == 0
+
+
+@pytest.mark.parametrize("is_public", [True, False])
+def test_listed_node_that_is_not_public_is_recognized(is_public):
+    vps, vps2 = Node("vps", (SECOND,)), Node("vps2", (SECOND,), is_public=is_public)
+    assert not vps.exchange.is_private("vps2")
+    vps.hears(Node("vps2", (SECOND,)))
+    vps.hears(vps2)
+    assert vps.exchange.is_private("vps2") == vps2.exchange.is_private("vps2") == (not is_public)

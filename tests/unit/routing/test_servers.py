@@ -7,7 +7,7 @@ from majula import roles
 from majula.messages import link
 from majula.routing.link_state import Load
 from majula.routing.neighbours import BY_SERVER, FALLBACK_S
-from majula.routing.servers import AWAY_S, RETURNED_S, SEARCH_S
+from majula.routing.servers import AWAY_S, HEAD_START_S, RETURNED_S, SEARCH_S
 from majula.routing.settings import KnownPeer
 from tests.simulation.mesh import ROLE
 
@@ -60,13 +60,34 @@ class Mesh:
         return {one.subject: one.text for one in core(self.world.nodes[at]).findings(self.world.now) if one.code == "server_away"}
 
 
-def test_member_and_authority_dial_the_further_server_until_it_is_taken_off():
+def test_member_dials_the_further_server_until_it_is_taken_off():
     mesh = Mesh("01 02")
-    assert (mesh.dials(), mesh.dials("n0"), mesh.dials("n1")) == ([DIAL], [DIAL], [])
+    assert (mesh.dials(), mesh.dials("n1")) == ([DIAL], [])
     mesh.run(5.0)
     assert mesh.dials() == []
     mesh.list({})
     assert mesh.dials() == [link.Undial("n1")]
+
+
+def test_authority_dials_a_further_server_only_if_that_does_not_come():
+    mesh = Mesh()
+    mesh.run(2 * HEAD_START_S)
+    mesh.world.kill("n1")
+    mesh.run(HEAD_START_S - 1)
+    assert mesh.dials("n0") == []
+    mesh.run(3.0)
+    assert mesh.dials("n0") == [DIAL]
+    mesh.world.start("n1")
+    mesh.run(3.0)
+    assert mesh.dials("n0") == [link.Undial("n1")]
+
+
+def test_authority_keeps_the_link_that_it_has_dialed():
+    mesh = Mesh("02")
+    mesh.run(HEAD_START_S + 2)
+    core(mesh.world.nodes["n0"]).link_message(roles.AUTO_LINK, up("n1"), mesh.world.now)
+    mesh.run(2 * HEAD_START_S)
+    assert mesh.dials("n0") == [DIAL]
 
 
 def test_new_address_is_dialed():

@@ -57,7 +57,7 @@ def test_server_is_tried_only_while_the_mesh_reaches_it_and_then_at_once():
     choice.update(LISTED, ("vps", "vps2"))
     assert choice.others() == [choice.first]
     assert choice.first.check_at <= 0.0
-    assert list(choice.findings()) == []
+    assert list(choice.findings(is_confined=True)) == []
 
 
 def test_server_that_has_only_lost_the_race_is_tried_again_soon():
@@ -92,14 +92,16 @@ def test_spare_that_keeps_failing_is_a_warning_until_it_answers():
     choice = choice_at()
     spare = named(choice, "vps2")
     for _ in range(LASTING_FAILURES):
-        assert list(choice.findings()) == []
+        assert list(choice.findings(is_confined=True)) == []
         spare.failed(ADVICE, 0.0, unanswered="port 443: it does not answer")
     choice.update(LISTED, LISTED)
-    (warning,) = choice.findings()
+    (warning,) = choice.findings(is_confined=True)
     assert (warning.code, warning.subject) == ("server_unreachable", "vps2")
-    assert warning.text.endswith(f"and so depends on vps: {ADVICE}")
+    assert warning.text.endswith(f"cannot register there: {ADVICE}")
+    (warning,) = choice.findings(is_confined=False)
+    assert warning.text.endswith("it does not answer; open its ports, and see `majula status` there")
     spare.answered(10.0)
-    assert (list(choice.findings()), spare.check_at) == ([], 10.0 + CHECK_S)
+    assert (list(choice.findings(is_confined=True)), spare.check_at) == ([], 10.0 + CHECK_S)
 
 
 @pytest.mark.parametrize("listed", [{}, LISTED | {"vps2": "moved.test:1"}])
