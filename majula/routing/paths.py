@@ -19,7 +19,8 @@ only its affected branches are computed again: paths over a changed link, and pa
 counter for each node, which has to rise in two more cases:
 
 - The two ends of a link notice its loss one after the other. Until the far end notices, its answers still use the lost
-  link, even if the requests took another path already. So the loss counts again when the far end announces it.
+  link, even if the requests took another path already. So the loss counts again when the far end announces it,
+  unless that end has restarted or expired meanwhile.
 - A dying link can become expensive first, so that paths leave it before it is lost. Its far end may still use it for
   answers. So for two seconds a loss also counts for paths that have left the link.
 """
@@ -135,6 +136,12 @@ class Topology:
         """The link to a neighbour was lost, perhaps for a moment only. What was under way on it may be lost."""
         self._lost.add(_pair(self.node_id, peer))
         self._is_stale = True
+
+    def ended(self, node: str) -> None:
+        """The start of a node that has announced its present links is over. It will never notice their loss, nor use them."""
+        for peer in self.adjacencies(node):
+            if node not in self.adjacencies(peer):
+                self._half_lost.pop(_pair(node, peer), None)
 
     def compute(self, now: float) -> set[str]:
         """Compute the paths again. Returns the nodes whose path has lost one of its links."""

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from majula import roles
 from majula.messages import link
+from majula.routing import reach
 from majula.routing.link_state import Load
 from majula.routing.neighbours import BY_SERVER, FALLBACK_S
 from majula.routing.servers import AWAY_S, HEAD_START_S, RETURNED_S, SEARCH_S
@@ -216,6 +217,20 @@ def test_status_warns_while_a_server_is_away(lost, left, advice):
     mesh.world.start(lost)
     mesh.run(3.0)
     assert mesh.warnings() == {}
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_return_or_expiry_of_a_server_is_no_further_loss_for_the_calls_that_have_left_it(returns):
+    mesh = Mesh("01 02 03 12 13")
+    assert mesh.member.reach.topology.route("n3") == ("n2", "n0", "n3")
+    mesh.world.kill("n0")
+    mesh.run(5.0)
+    losses = mesh.member.reach.rows["n3"].losses
+    assert losses > 0
+    if returns:
+        mesh.world.start("n0")
+    mesh.run(reach.AWAY_S + 5.0)
+    assert mesh.member.reach.rows["n3"].losses == losses
 
 
 def test_member_that_is_cut_off_blames_no_server():
