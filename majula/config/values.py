@@ -190,6 +190,8 @@ def public_address(value: object) -> str:
     text = f"[{given}]" if ":" in given and _is_ip(given) else given
     if ":" not in text or text.endswith("]"):
         text += f":{PUBLIC_PORT}"
+    # Zone files and `dig` end a name with a dot.
+    text = re.sub(r"\.(?=:[0-9]+$)", "", text)
     try:
         host, port = split_address(text)
     except ValueError:

@@ -26,6 +26,12 @@ def test_public_node_listens_on_three_ports(files, monkeypatch, section, host, p
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("address", ["vps.example.org.", "vps.example.org.:18443"])
+def test_name_may_end_with_a_dot(files, address):
+    assert files.load(f"public: {{address: '{address}'}}").config.public.address == "vps.example.org:18443"
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
