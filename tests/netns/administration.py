@@ -7,7 +7,9 @@ import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from shlex import quote
 
 import pytest
 
@@ -19,6 +21,9 @@ from tests.patience import PATIENCE_S
 
 SSHD = Path("/usr/sbin/sshd")
 JOIN = "majula join --compact --token -"
+PROXY = "192.168.1.1:3128"
+PASSWORD = "s3cret.word"
+WITH_PROXY = f"https_proxy=ada:s3cret%2Eword@{PROXY}"
 
 
 def pattern_of(line: str) -> str:
@@ -127,3 +132,21 @@ def expose_ssh(server: Machine, client: Machine) -> None:
     options = f"-h /tmp/host -o ListenAddress=127.0.0.1 -o AuthorizedKeysFile={HOME}/keys"
     assert "listening" in server.start(f"{SSHD} -D -e -f /dev/null {options}", as_root=True).stdout.readline()
     server.run(f"majula expose 22 --to {client.run('hostname').strip()}")
+
+
+def set_hosts(machine: Machine, text: str) -> None:
+    assert machine.start(f"echo {quote(text)} >/etc/hosts", as_root=True).wait() == 0
+
+
+@contextmanager
+def tinyproxy(machine: Machine, resolver: Machine) -> Iterator[None]:
+    """On the machine's router, with the files of the other machine."""
+    settings = f"Port 3128\nBasicAuth ada {PASSWORD}\nConnectPort 443\nLogLevel Info"
+    resolver.run(f"echo {quote(settings)} >/tmp/tinyproxy.conf")
+    enter = ["nsenter", f"--net=/proc/{machine.router.pid}/ns/net", f"--mount=/proc/{resolver.init}/ns/mnt"]
+    with subprocess.Popen([*enter, "tinyproxy", "-d", "-c", "/tmp/tinyproxy.conf"], stdout=subprocess.PIPE, text=True) as proxy:
+        try:
+            assert any("Accepting connections" in line for line in proxy.stdout)
+            yield
+        finally:
+            proxy.kill()

@@ -5,26 +5,32 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from shlex import quote
 
 import pytest
 
 from majula.identity.certificate import issue, read_certificate
 from majula.identity.files import load_authority, load_certificates, load_keys, store_certificates
-from tests.netns.administration import JOIN, SSHD, echoes, expose_ssh, invite, let_out, until_listed
+from tests.netns.administration import (
+    JOIN,
+    PROXY,
+    SSHD,
+    WITH_PROXY,
+    echoes,
+    expose_ssh,
+    invite,
+    let_out,
+    set_hosts,
+    tinyproxy,
+    until_listed,
+)
 from tests.netns.machines import HOME, NETS, Machine, open_machines
 from tests.netns.needs import missing
 
 ENVELOPE = "wss://vps.example.org:443/majula/signaling/ws"
-PROXY = "192.168.1.1:3128"
-PASSWORD = "s3cret.word"
-WITH_PROXY = f"https_proxy=ada:s3cret%2Eword@{PROXY}"
 DATA = ".local/share/majula"
 
 
@@ -42,26 +48,8 @@ def machines() -> Iterator[dict[str, Machine]]:
         yield made
 
 
-def set_hosts(machine: Machine, text: str) -> None:
-    assert machine.start(f"echo {quote(text)} >/etc/hosts", as_root=True).wait() == 0
-
-
 def until_way(machine: Machine, peer: str, way: str) -> None:
     until_listed(machine, "links", lambda link: (link["peer"], link["state"], link["way"]) == (peer, "up", way))
-
-
-@contextmanager
-def tinyproxy(machine: Machine, resolver: Machine) -> Iterator[None]:
-    """On the machine's router, with the files of the other machine."""
-    settings = f"Port 3128\nBasicAuth ada {PASSWORD}\nConnectPort 443\nLogLevel Info"
-    resolver.run(f"echo {quote(settings)} >/tmp/tinyproxy.conf")
-    enter = ["nsenter", f"--net=/proc/{machine.router.pid}/ns/net", f"--mount=/proc/{resolver.init}/ns/mnt"]
-    with subprocess.Popen([*enter, "tinyproxy", "-d", "-c", "/tmp/tinyproxy.conf"], stdout=subprocess.PIPE, text=True) as proxy:
-        try:
-            assert any("Accepting connections" in line for line in proxy.stdout)
-            yield
-        finally:
-            proxy.kill()
 
 
 def let_certificate_expire(machine: Machine, vps: Machine) -> Path:

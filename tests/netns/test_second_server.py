@@ -17,10 +17,22 @@ from threading import Event
 
 import pytest
 
-from tests.netns.administration import JOIN, SSHD, Reader, echoes, invite, let_out, serve_ssh, until_listed
+from tests.netns.administration import (
+    JOIN,
+    PROXY,
+    SSHD,
+    WITH_PROXY,
+    Reader,
+    echoes,
+    invite,
+    let_out,
+    serve_ssh,
+    set_hosts,
+    tinyproxy,
+    until_listed,
+)
 from tests.netns.machines import NETS, Machine, open_machines
 from tests.netns.needs import missing
-from tests.netns.test_narrow_networks import PROXY, WITH_PROXY, set_hosts, tinyproxy
 from tests.patience import PATIENCE_S
 
 SERVERS = ("vps", "vps2")

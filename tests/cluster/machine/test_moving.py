@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import shutil
 import socket
@@ -18,7 +17,7 @@ from majula.errors import ConfigError
 from majula.identity.invites import read_invitation
 from majula.runner.exits import BAD_CONFIG, NOT_READY, NodeExit
 from majula.testing import free_ports
-from tests.cluster.rigs.homes import JOIN, Home, public_address
+from tests.cluster.rigs.homes import JOIN, Home, ask, public_address
 from tests.patience import block_until
 from tests.releases import release_tree
 
@@ -35,14 +34,6 @@ def join(home: Home, invite: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("INVITE", invite)
         command(home, "join", source="env:INVITE", port=home.port, compact=True)
-
-
-def ask(home: Home, method: str, *arguments: object, **options: object):
-    async def asking():
-        async with background.connect(f"unix:{next((home.folder / 'r').rglob('native*.sock'))}") as client:
-            return await getattr(client, method)(*arguments, **options)
-
-    return asyncio.run(asking())
 
 
 def dialed(home: Home) -> tuple[str, str]:

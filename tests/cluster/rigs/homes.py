@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import socket
 import subprocess
@@ -85,3 +86,11 @@ def configure(home: Home, name: str, **more: object) -> None:
     home.file.parent.mkdir(parents=True)
     home.file.touch(0o600)
     home.file.write_text(json.dumps(values | {"majula_servers": [{"port": home.port}]} | more))
+
+
+def ask(home: Home, method: str, *arguments: object, **options: object):
+    async def asking():
+        async with background.connect(f"unix:{next((home.folder / 'r').rglob('native*.sock'))}") as client:
+            return await getattr(client, method)(*arguments, **options)
+
+    return asyncio.run(asking())

@@ -9,8 +9,7 @@ import pytest
 from majula.admin.machine import background
 from majula.errors import Conflict, InvalidRequest, MajulaError, NotFound
 from majula.testing import free_ports
-from tests.cluster.machine.test_moving import ask
-from tests.cluster.rigs.homes import JOIN, Home, public_address
+from tests.cluster.rigs.homes import JOIN, Home, ask, public_address
 from tests.patience import block_until
 from tests.releases import release_tree
 
