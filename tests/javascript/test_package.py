@@ -160,7 +160,7 @@ _ASK_ALL = """
     }
     return lines;
 """
-_NOT_ASKED = ("signaling.nodes", "mesh.netcheck", "cluster.invites", "files.list", "proxies.config", "nats.show")
+_NOT_ASKED = ("signaling.nodes", "mesh.netcheck", "cluster.invites", "files.list", "proxies.config", "nats.show", "servers.list")
 """These need a part that the shared nodes lack."""
 
 
