@@ -12,7 +12,7 @@ import sysconfig
 from importlib.util import find_spec
 from pathlib import Path
 
-OLDEST_PYTHON = (3, 11)
+OLDEST_PYTHON = (3, 15)
 WRONG_SYSTEM = 71  # as in majula/runner/exits.py
 
 # The modules of the dependencies that every system needs; a test compares them with pyproject.toml.

@@ -101,7 +101,7 @@ def without_servers(run_dirs: list[Path]) -> list[Path]:
 def _locked_by(directory: Path) -> int | None:
     try:
         return int((directory / LOCK).read_bytes().partition(b"\n")[0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

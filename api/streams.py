@@ -57,7 +57,7 @@ Cancelling the future cancels the call."""
 _DECODERS: Final = {MSGPACK: msgspec.msgpack.Decoder(Batch).decode, JSON: msgspec.json.Decoder(Batch).decode}
 
 
-async def read_parts(start: Start, *, timeout_s: float, first_timeout_s: float) -> AsyncGenerator[Part, None]:
+async def read_parts(start: Start, *, timeout_s: float, first_timeout_s: float) -> AsyncGenerator[Part]:
     """The parts of a stream. One is fetched ahead. It ends without an error only after the provider has said that it is complete.
 
     Raises:

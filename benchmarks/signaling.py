@@ -68,7 +68,7 @@ class _Node:
             while True:
                 try:
                     self._websocket = await server.register(session, trust)
-                except (OSError, aiohttp.ClientError):
+                except OSError, aiohttp.ClientError:
                     await asyncio.sleep(backoff.failed())
                     continue
                 self.has_registered.set()

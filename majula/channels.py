@@ -22,7 +22,7 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -39,7 +39,6 @@ except ModuleNotFoundError as missing:
 
 __all__ = ["ChannelLayer"]
 
-T = TypeVar("T")
 
 _MOST_CHANNELS = 200_000
 _GROUP_TOPICS = 8_000  # A client has at most 10,000 subscriptions. Further groups share one to the topics of all groups.
@@ -124,7 +123,7 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ships no
         if session := self._sessions.get(os.getpid()):
             await asyncio.wrap_future(_submit(session.client.close()))
 
-    async def _run(self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
+    async def _run[T](self, method: Callable[..., Awaitable[T]], *arguments: object) -> T:
         async def connected() -> T:
             session = self._sessions.get(os.getpid())
             if session is None or session.is_closed:
@@ -423,7 +422,7 @@ class _Session:
             _log.warning("%s name=%s: %s", event, name, reason)
 
 
-def _submit(work: Coroutine[Any, Any, T]) -> Future[T]:
+def _submit[T](work: Coroutine[Any, Any, T]) -> Future[T]:
     """Run `work` in the one event loop of this process's clients. `async_to_sync` closes its own loop after each call."""
     new: Future[asyncio.AbstractEventLoop] = Future()
     loop = _loops.setdefault(os.getpid(), new)

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
@@ -70,8 +70,6 @@ COPY: Final = ".bak"
 _IN_JSON = re.compile(rb'\{\s*"checksum":\s*"([0-9a-f]{8})",')
 _LAST_LINE = re.compile(rb"checksum: ([0-9a-f]{8})\n\Z")
 
-T = TypeVar("T")
-
 
 class NewerFormat(ValueError):
     """A newer version of Majula has written the file."""
@@ -85,7 +83,7 @@ class _Versioned(msgspec.Struct):
     version: int | str = FORMAT  # a text in crash recordings: Majula's own version
 
 
-def decode_stored(data: bytes, kind: type[T]) -> T:
+def decode_stored[T](data: bytes, kind: type[T]) -> T:
     """The content of a JSON file with a field `version`.
 
     Raises:
@@ -199,7 +197,7 @@ def store_new_file(path: Path, content: bytes) -> bool:
     return True
 
 
-def load_file(
+def load_file[T](
     path: Path, decode: Callable[[bytes], T], *, or_copy: bool = True, on_copy: Callable[[str], object] | None = None
 ) -> T | None:
     """What `decode` makes of a stored file's content; None: there is no file.

@@ -92,7 +92,7 @@ class Telemetry:
             if not is_incoming:
                 propagate.inject(step.headers)
             yield
-        except (GeneratorExit, RetryLater):  # the reader has left a stream, or a job is postponed: no failure
+        except GeneratorExit, RetryLater:  # the reader has left a stream, or a job is postponed: no failure
             raise
         except BaseException as error:
             outcome = _failure(step, error)

@@ -5,12 +5,9 @@ from __future__ import annotations
 import errno
 import os
 from pathlib import Path
-from typing import TypeVar
 
 from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.system import FULL_DISK_ERRORS, files
-
-_Error = TypeVar("_Error", bound=MajulaError)
 
 UNCHANGED = "; nothing was changed"
 
@@ -19,7 +16,7 @@ DISK_FAULTS = (*FULL_DISK_ERRORS, errno.EROFS, errno.EIO)
 """Errors of a disk that is full or failing. Unlike a wrong path or owner, they may end without a change of the node."""
 
 
-def failed_write(kind: type[_Error], reason: str, **detail: object) -> _Error:
+def failed_write[Error: MajulaError](kind: type[Error], reason: str, **detail: object) -> Error:
     """An error that gives the reason, and says that nothing was changed.
 
     The detail has the reason alone, so that `reason_of` finds it in another process too.

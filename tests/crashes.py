@@ -43,7 +43,7 @@ def read_line(line: str) -> None:
     try:
         event = json.loads(line[line.index("{") :])
         name, node, role, reason = event["event"], event["node"], event["role"], event["reason"]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return
     if name in _REPORTS and _EXCEPTION.match(reason):
         _crashes.append((node, f"{role}: {reason}", ""))
@@ -93,12 +93,12 @@ class CrashCheck:
         self._patch.undo()
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_call(self) -> Generator[None, None, None]:
+    def pytest_runtest_call(self) -> Generator[None]:
         yield  # if the test fails by itself, its crashes are reported after its fixtures
         _judge()
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_teardown(self) -> Generator[None, None, None]:
+    def pytest_runtest_teardown(self) -> Generator[None]:
         try:
             yield
         finally:

@@ -293,7 +293,7 @@ class RawWebSocket:
                 opcode, payload = await self.receive()
                 if opcode == 8:
                     return int.from_bytes(payload[:2], "big")
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             return 0
 
     def close(self) -> None:

@@ -15,9 +15,6 @@ from collections import Counter, deque
 from collections.abc import Iterable, Iterator
 from functools import cache, lru_cache
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType, MemberDescriptorType, ModuleType, NoneType
-from typing import TypeVar
-
-K = TypeVar("K", str, tuple[str, str])
 
 _CONTAINERS = (dict, list, set, frozenset, deque, tuple)
 _LEAVES = {str, bytes, int, float, bool, NoneType, FunctionType, MemberDescriptorType, property}
@@ -47,7 +44,7 @@ def sizes_of_tables() -> Counter[str]:
     return _walk(("", root) for root in (*modules, *objects))
 
 
-def grown(before: Counter[K], after: Counter[K], *, by: int) -> dict[K, tuple[int, int]]:
+def grown[K: (str, tuple[str, str])](before: Counter[K], after: Counter[K], *, by: int) -> dict[K, tuple[int, int]]:
     """The sizes that have grown by so much or more, each with both values."""
     return {name: (before[name], size) for name, size in sorted(after.items()) if size - before[name] >= by}
 

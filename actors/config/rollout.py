@@ -69,7 +69,7 @@ class RunnerLink:
             async with asyncio.timeout(APPLY_S):
                 await self._attached.wait()  # this actor may have just restarted
                 return (await self._actor.ask(roles.RUNNER, request, Prepared, APPLY_S, address=self._address)).problem
-        except (TimeoutError, NotNow):
+        except TimeoutError, NotNow:
             return f"the node's main process did not confirm the listening sockets within {APPLY_S:g} s"
 
 

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -68,7 +68,6 @@ CLOSE_S = 3.0
 
 _Result = msgspec.Struct | MajulaError | None
 _Answers = list[tuple[asyncio.Future[_Result] | None, _Result]]
-_Answer = TypeVar("_Answer", bound=msgspec.Struct | None)
 
 
 class _Request(NamedTuple):
@@ -379,7 +378,7 @@ class TokenWriter:
         else:
             self._actor.send(sender, Spent(message.number))
 
-    async def _queue(self, wanted: Change | auth.AuditRequest, answer: type[_Answer]) -> _Answer:
+    async def _queue[Answer: msgspec.Struct | None](self, wanted: Change | auth.AuditRequest, answer: type[Answer]) -> Answer:
         """Queue a request and wait for its answer, which is of the type `answer`.
 
         Raises:

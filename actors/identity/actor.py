@@ -15,7 +15,6 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec import msgpack
 from msgspec.structs import replace
@@ -97,10 +96,6 @@ from majula.routing.forwarding import FORWARDING_LINKS, decode_hop
 from majula.storage import not_stored, reason_of
 from majula.system import clock
 from majula.tables import Changed, Effect, TableExchange
-
-A = TypeVar("A")
-T = TypeVar("T")
-
 
 # Requests that wait for the disk. A write takes milliseconds, so a queue of this length means an attack or a disk that hangs.
 WAITING = Bound(256, "too many requests wait")
@@ -306,7 +301,7 @@ class IdentityActor(MajulaActor):
     async def confirm(self, request: ConfirmRequest, caller: Caller) -> ConfirmAnswer:
         return await self._change(CONFIRM, caller, lambda now: self._decisions.confirm(request, now))
 
-    async def _change(self, operation: Operation, caller: Caller, decide: Callable[[float], Decision[A]]) -> A:
+    async def _change[A](self, operation: Operation, caller: Caller, decide: Callable[[float], Decision[A]]) -> A:
         """Decide, store the change, then answer. One at a time."""
         async with self._changing:
             decision = await asyncio.to_thread(decide, time.time())
@@ -324,7 +319,7 @@ class IdentityActor(MajulaActor):
             raise type(failure)(problem, **failure.detail)
         return decision.answer
 
-    async def _change_at_once(self, operation: Operation, caller: Caller, decide: Callable[[float], Decision[A]]) -> A:
+    async def _change_at_once[A](self, operation: Operation, caller: Caller, decide: Callable[[float], Decision[A]]) -> A:
         """Decide, apply, then store: a disk must neither keep a stolen machine in nor let a member expire."""
         async with self._turn_unless_stalled():
             decision = await asyncio.to_thread(decide, time.time())
@@ -343,7 +338,7 @@ class IdentityActor(MajulaActor):
                     await held.enter_async_context(self._changing)
             yield
 
-    def _report(self, operation: Operation, caller: Caller, decision: Decision[A]) -> None:
+    def _report[A](self, operation: Operation, caller: Caller, decision: Decision[A]) -> None:
         if decision.event is not None:
             self.event(decision.event.name, **decision.event.fields)
         if decision.audited is not None:
@@ -472,7 +467,7 @@ class IdentityActor(MajulaActor):
         self.arm(min(self._tables.next_deadline(), self._check_at))
 
 
-async def _on_disk(write: Callable[[Path, T], None], path: Path, data: T) -> None:
+async def _on_disk[T](write: Callable[[Path, T], None], path: Path, data: T) -> None:
     """Write in a thread. Raises DiskFull or Unavailable if that fails."""
     try:
         await asyncio.to_thread(write, path, data)

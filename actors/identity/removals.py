@@ -235,6 +235,6 @@ async def _voting_in(node: str, requests: NodeRequests) -> tuple[str, ...] | Non
     """The Raft groups in which a node votes; None: no gateway tells them."""
     try:
         listed: raft.GroupsAnswer = await asyncio.wait_for(requests.ask("", raft.LIST, raft.GroupsRequest()), _GROUPS_S)
-    except (MajulaError, TimeoutError):
+    except MajulaError, TimeoutError:
         return None
     return tuple(line.group for line in listed.groups if node in line.members)

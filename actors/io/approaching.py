@@ -10,7 +10,7 @@ import time
 from base64 import b64encode
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import aiohttp
 import msgspec
@@ -41,8 +41,6 @@ _STEPS_AT_443: Final = {
     429: "this address makes too many attempts: wait a minute",
     502: "the web server there does not reach the node: see `majula status` there",
 }
-
-T = TypeVar("T")
 
 
 class NotReached(Exception):
@@ -102,7 +100,7 @@ class _Refusal(msgspec.Struct, frozen=True):
     error: str
 
 
-async def reach(
+async def reach[T](
     url: str,
     variables: ProxyVariables,
     attempt: Callable[[aiohttp.ClientSession, Approach], Awaitable[T]],
@@ -166,7 +164,7 @@ async def reach(
         await asyncio.gather(*(session.close() for session in sessions.values()))
 
 
-async def request(
+async def request[T](
     url: str,
     variables: ProxyVariables,
     body: bytes | None,
@@ -195,7 +193,7 @@ async def request(
             if answer.status == 200:
                 return msgspec.json.decode(received, type=kind), received
             msgspec.json.decode(received, type=_Refusal)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise _OtherAnswer(answer.status) from None
         return None, received
 
@@ -206,7 +204,7 @@ async def request(
     return answer, received, reached
 
 
-async def _race(
+async def _race[T](
     planned: list[Approach], attempt: Callable[[Approach], Awaitable[T]], failures: dict[Approach, BaseException]
 ) -> tuple[Approach, T] | None:
     """The first approach that succeeds, with its result.

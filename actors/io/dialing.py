@@ -6,7 +6,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, TypeGuard, TypeVar
+from typing import Any, TypeGuard
 
 from majula.system.sockets import error_text
 from majula.wire.addresses import join_address
@@ -15,10 +15,8 @@ DIAL_S = 5.0
 """Timeout for the first answer of an address. A SYN that is lost twice is sent again after 3 s. Later ones follow ever more
 seldom, so a new attempt finds a returning peer sooner."""
 
-T = TypeVar("T")
 
-
-async def connect_to_first(addresses: Sequence[str], port: int, connect: Callable[[str, int], Awaitable[T]]) -> T:
+async def connect_to_first[T](addresses: Sequence[str], port: int, connect: Callable[[str, int], Awaitable[T]]) -> T:
     """Try one IP address after the other. Raises the OSError of the last one, or that of TLS."""
     for address in addresses[:-1]:
         try:

@@ -8,9 +8,6 @@ from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
 from threading import Thread
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class DiskThread:
@@ -30,11 +27,11 @@ class DiskThread:
         """Do a job after all others. It must not raise, and the loop does not learn of its end."""
         self._jobs.put(job)
 
-    def run(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
+    def run[T](self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
         """Do a job after all others. `done` gets its result or error in the loop."""
         self._jobs.put(partial(self._do, job, done))
 
-    def submit(self, job: Callable[[], T]) -> asyncio.Future[T]:
+    def submit[T](self, job: Callable[[], T]) -> asyncio.Future[T]:
         """The future of what a job returns or raises. A job whose future is cancelled before its turn does not run."""
         future: asyncio.Future[T] = self._loop.create_future()
 
@@ -63,7 +60,7 @@ class DiskThread:
         while (job := self._jobs.get()) is not None:
             job()
 
-    def _do(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
+    def _do[T](self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
         outcome: T | Exception
         try:
             outcome = job()

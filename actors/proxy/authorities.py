@@ -118,7 +118,7 @@ def _split(blocks: list[bytes], folder: Path) -> bool:
         for number, block in enumerate(blocks):
             (folder / f"{number}.pem").write_bytes(block)
         subprocess.run(["openssl", "rehash", folder], capture_output=True, timeout=_REHASH_S, check=True)  # noqa: S603, S607
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     return any(folder.glob("*.0"))
 

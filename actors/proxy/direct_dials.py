@@ -105,7 +105,7 @@ class Withdrawal:
             found = [one.fd for one in worker.net_connections("tcp") if one.raddr and _canonical(*one.raddr) in self._endpoints]
             for descriptor in found:
                 self._reset(handle, descriptor)
-        except (OSError, psutil.AccessDenied):
+        except OSError, psutil.AccessDenied:
             # Linux before 5.6 and many containers lend no sockets. Then the worker's other connections end too.
             handle.send_signal(signal.SIGKILL)
         finally:

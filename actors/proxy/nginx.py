@@ -194,7 +194,7 @@ class Nginx:
         """The version of the installed nginx. Empty: unknown; `test` says why. It blocks."""
         try:
             return _version(_installed_program())
-        except (Unavailable, OSError, subprocess.TimeoutExpired):
+        except Unavailable, OSError, subprocess.TimeoutExpired:
             return ()
 
     def _written_pids(self) -> set[int]:
@@ -309,7 +309,7 @@ class Nginx:
             with contextlib.closing(writer):
                 writer.write(b"GET / HTTP/1.0\r\n\r\n")
                 return (await reader.read()).rpartition(b"\n")[2].decode()
-        except (ConnectionError, FileNotFoundError):
+        except ConnectionError, FileNotFoundError:
             return ""
 
 
@@ -325,7 +325,7 @@ def _has_requests(master_pid: int, ports: set[int], awaited: set[Endpoint] | Non
         if dialled and (awaited is None or dialled & awaited):
             return True
         sockets = linux.tcp_sockets([worker.pid for worker in workers])
-    except (OSError, psutil.Error):  # a worker or a socket has just ended
+    except OSError, psutil.Error:  # a worker or a socket has just ended
         return True
     return any(unacknowledged if port in ports else awaited is None for port, unacknowledged in sockets)
 

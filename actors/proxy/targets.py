@@ -261,7 +261,7 @@ class Targets:
                 raise Unavailable("the tunnel actor does not listen") from None
             except ssl.SSLCertVerificationError as error:
                 return f"its certificate is refused: {error.verify_message}", ""
-            except (OSError, ValueError, EOFError, asyncio.LimitOverrunError):
+            except OSError, ValueError, EOFError, asyncio.LimitOverrunError:
                 problem = f"it does not speak {service_of(one.target.url).scheme}"  # unless it cannot be reached
         outcome = await connect()
         return outcome.problem or problem, outcome.code

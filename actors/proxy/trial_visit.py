@@ -93,7 +93,7 @@ async def _request(endpoint: Endpoint, path: str, headers: dict[str, str]) -> _A
         with contextlib.closing(writer):
             writer.write(f"GET {path} HTTP/1.1\r\n{head}\r\n".encode())
             return await _read_answer(reader)
-    except (OSError, ValueError):  # the latter: a line is too long
+    except OSError, ValueError:  # the latter: a line is too long
         return _Answer(_NO_ANSWER)
 
 

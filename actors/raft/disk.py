@@ -9,7 +9,6 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from threading import Lock
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from majula.actors.io.disk_thread import DiskThread
@@ -21,8 +20,6 @@ from majula.raft.settings import RaftGroupSettings
 from majula.raft.state import State
 from majula.raft.store import FILE, Damaged, Store, read_state
 from majula.system.terminal import shell_word
-
-T = TypeVar("T")
 
 # How often to look whether a file that cannot be opened has changed.
 _LOOK_S = 1.0
@@ -78,7 +75,7 @@ class RaftDisk:
             self._voters = voters
             self._thread.post(partial(self._set_inventoried, voters == (self._settings.node_id,)))
 
-    def run(self, job: Callable[[Store], T], done: Callable[[T | Exception], None]) -> None:
+    def run[T](self, job: Callable[[Store], T], done: Callable[[T | Exception], None]) -> None:
         """Do a job in the thread, after all others. `done` gets its result or error in the loop."""
         assert self._store is not None
         self._thread.run(partial(job, self._store), done)

@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -43,9 +43,6 @@ _PEEK_S: Final = 2.0  # each message costs a round trip, so a peek over a slow l
 _AT_ONCE: Final = 16  # requests for single messages
 _RECEIPT_CHARACTERS: Final = 256
 _NOT_DELETED: Final = (10043, 10057)  # JetStream's `err_code`s, also for a message that does not exist
-
-_In = TypeVar("_In")
-_Out = TypeVar("_Out")
 
 
 class _Arrival(NamedTuple):
@@ -482,8 +479,8 @@ class JetStreamEngine:
         raise InvalidRequest(f"the store {self._name} is a stream of JetStream: run `nats stream backup {self._name} FOLDER`")
 
 
-async def _each(request: Callable[[_In], Awaitable[_Out]], items: Sequence[_In]) -> list[_Out]:
-    answers: list[_Out] = []
+async def _each[In, Out](request: Callable[[In], Awaitable[Out]], items: Sequence[In]) -> list[Out]:
+    answers: list[Out] = []
     for at in range(0, len(items), _AT_ONCE):
         answers += await asyncio.gather(*map(request, items[at : at + _AT_ONCE]))
     return answers

@@ -111,7 +111,7 @@ class OtherEngine:
     def _noted(self) -> int | None:
         try:
             return int(read_file(self._note(self._other)))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     def _file(self, engine: str) -> Path:

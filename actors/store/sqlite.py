@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from majula.actors.io.disk_thread import DiskThread
@@ -26,8 +26,6 @@ from majula.store.tables import Tables
 from majula.store.worker_ids import UNKNOWN, WorkerId
 from majula.system import clock
 from majula.system.memory import budget
-
-T = TypeVar("T")
 
 _TIDY_S: Final = 1.0
 _DEFER_S: Final = 30.0
@@ -168,13 +166,13 @@ class SqliteEngine:
         tables.index_topics()
         self._must_index = tables.needs_indexing()
 
-    async def _between_commits(self, function: Callable[[float, float], T]) -> T:
+    async def _between_commits[T](self, function: Callable[[float, float], T]) -> T:
         """Call a function in the thread, with the steady clock and the wall clock."""
         if self._is_closed:
             raise Unavailable("the store is stopping", retry_after_s=1.0)
         return await self._thread.submit(lambda: function(clock.now(), time.time()))
 
-    async def _ask(self, request: Callable[[Tables], T], size_bytes: int = 0, *, may_defer: bool = False) -> T:
+    async def _ask[T](self, request: Callable[[Tables], T], size_bytes: int = 0, *, may_defer: bool = False) -> T:
         if self._is_closed:
             raise Unavailable("the store is stopping", retry_after_s=1.0)
         if self._waiting_bytes > _WAITING_BYTES or len(self._waiting) >= _WAITING_REQUESTS:

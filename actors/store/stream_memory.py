@@ -59,7 +59,7 @@ class StreamMemory:
         try:
             found = await asyncio.to_thread(load_file, self._path, partial(decode_stored, kind=_Known))
             self._known = self._stored = found or _Known()
-        except (ConfigError, OSError):
+        except ConfigError, OSError:
             self._known = _Known(loss=f"{self._path.name} cannot be read, so messages may have been lost unnoticed")
         self.last_sequence = self._known.last_sequence
         self.has_crashed = self._known.is_running

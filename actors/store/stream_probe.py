@@ -126,7 +126,7 @@ class StreamProbe:
         if (message.headers or {}).get("Status") != "503":  # no responders
             try:
                 probe.streams.append(msgspec.json.decode(message.data, type=_Answer).stream)
-            except (msgspec.DecodeError, UnicodeDecodeError):  # a client that is no stream
+            except msgspec.DecodeError, UnicodeDecodeError:  # a client that is no stream
                 return
         self._was_refused = False
         probe.is_answered.set()

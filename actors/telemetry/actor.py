@@ -15,7 +15,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import inf
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from thespian.actors import ActorAddress
@@ -65,9 +64,6 @@ from majula.telemetry.operations import StatusRequest as ShowStatus
 from majula.telemetry.prometheus import NodeStatistics, ProcessUse, expose
 from majula.telemetry.roles import LoadMeter, RoleStates, aged, insecure_paths
 from majula.telemetry.settings import TelemetrySettings
-
-T = TypeVar("T")
-
 
 TICK_S = 1.0
 AFTER_PINGS_S = 0.01  # their answers bring the statistics
@@ -316,7 +312,7 @@ class TelemetryActor(MajulaActor):
             request.role, "tap", TapAnswer, listens_s=min(max(request.for_s, 0.0), 60.0), limit=request.limit
         )
 
-    async def _inspect(self, role: Role, what: What, answer: type[T], *, listens_s: float = 0.0, limit: int = 0) -> T:
+    async def _inspect[T](self, role: Role, what: What, answer: type[T], *, listens_s: float = 0.0, limit: int = 0) -> T:
         """Ask a role about itself.
 
         Raises:

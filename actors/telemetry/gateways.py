@@ -86,7 +86,7 @@ class EventPublisher:
             while self._gateways and self._queue.has_batch:
                 try:
                     await self._publish_through(self._gateways[0])
-                except (Unavailable, DeadlineExceeded):
+                except Unavailable, DeadlineExceeded:
                     await asyncio.sleep(_RETRY_PAUSE_S)
 
     async def _publish_through(self, gateway: Role) -> None:
@@ -100,7 +100,7 @@ class EventPublisher:
             batch = self._queue.take()
             try:
                 await actor.ask(gateway, partial(PublishEvents, batch=batch), ReadyForEvents, _REPLY_TIMEOUT_S)
-            except (Unavailable, DeadlineExceeded):
+            except Unavailable, DeadlineExceeded:
                 self._queue.unconfirmed(batch)
                 raise
 
@@ -151,7 +151,7 @@ class ClientCollector:
         request = partial(ReportClients, is_first=not self._statistics.knows(gateway), checked_before=checked_before)
         try:
             report = await self._actor.ask(gateway, request, ClientFigures, _REPLY_TIMEOUT_S)
-        except (Unavailable, DeadlineExceeded):
+        except Unavailable, DeadlineExceeded:
             # A report may be lost, so the next request starts from nothing.
             self._statistics.forget(gateway)
             await asyncio.sleep(_RETRY_PAUSE_S)

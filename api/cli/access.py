@@ -125,7 +125,7 @@ def _node_lines(options: NodeOptions) -> Sequence[routing.NodeLine]:
     """The nodes of the mesh; empty: the caller may not list them."""
     try:
         answer: routing.NodesAnswer = ask(options, routing.NODES, routing.NodesRequest(all=True))
-    except (PermissionDenied, Unavailable):
+    except PermissionDenied, Unavailable:
         return ()
     return answer.nodes
 
@@ -272,7 +272,7 @@ def send_denials(options: NodeOptions, client: str, node: str) -> list[str]:
     """The rules of this node that keep private messages from such a client id. node: only its rule; empty: all."""
     try:
         rules = _in_force(options)["mesh"]["remote_policy"]
-    except (PermissionDenied, Unavailable):
+    except PermissionDenied, Unavailable:
         return []
     if node:
         rules = _rule_for(node, rules)

@@ -277,7 +277,7 @@ async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None
     while entry is None:
         try:
             entry = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
-        except (ConnectionLost, Unavailable):  # if the whole process has died, its clients and laptop must connect again
+        except ConnectionLost, Unavailable:  # if the whole process has died, its clients and laptop must connect again
             await asyncio.sleep(_POLL_S)
     _expect("the key", entry.value, "celsius")
     echo(f"         the key is still there: unit={entry.value}")

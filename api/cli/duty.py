@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack, suppress
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import click
 
@@ -30,8 +30,6 @@ from majula.api.sdk.election import Duty
 from majula.election.operations import is_lock
 from majula.errors import Conflict, InvalidRequest
 from majula.system import programs
-
-T = TypeVar("T")
 
 _FIRST_PAUSE_S = 1.0
 _LONGEST_PAUSE_S = 30.0  # if all candidates are sick for one cause, the service returns this long after it at the latest
@@ -181,7 +179,7 @@ class _Candidacy:
             click.echo(printable("  ".join([state, *fields.values()])), err=self._job is not None)
 
 
-async def _first(*works: Coroutine[Any, Any, T]) -> T:
+async def _first[T](*works: Coroutine[Any, Any, T]) -> T:
     """The result of the one that ends first. The others are cancelled, and have ended when this returns."""
     tasks = [asyncio.create_task(work) for work in works]
     try:

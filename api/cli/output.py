@@ -9,15 +9,13 @@ from base64 import b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import zip_longest
 from shutil import get_terminal_size
-from typing import Any, TypeVar
+from typing import Any
 from unicodedata import combining, east_asian_width
 
 import click
 import msgspec
 
 from majula.system.terminal import is_terminal
-
-T = TypeVar("T")
 
 CLEAR_SCREEN = "\x1b[2J\x1b[1;1H"
 
@@ -133,7 +131,7 @@ def _column_widths(columns: Sequence[str], cells: Sequence[Sequence[str]]) -> li
     return [max(map(_width, column)) for column in zip(columns, *cells, strict=True)]
 
 
-def _picked(row: Sequence[T], positions: Iterable[int]) -> list[T]:
+def _picked[T](row: Sequence[T], positions: Iterable[int]) -> list[T]:
     return [row[at] for at in positions]
 
 

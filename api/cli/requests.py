@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import click
 import msgspec
@@ -36,7 +36,6 @@ from majula.wire.outcomes import NOT_APPLIED, default_outcome
 if TYPE_CHECKING:
     from majula.api.sdk.state import State, StateCallback
 
-T = TypeVar("T")
 
 # A shell waits for the completion: a node that does not answer at once completes nothing.
 _COMPLETION_S = 1.0
@@ -190,7 +189,7 @@ def complete_node(context: click.Context, parameter: click.Parameter, incomplete
         options = NodeOptions(given.get("address"), token, _COMPLETION_S, as_json=False, ca_file=given.get("ca_file") or "")
         options = options._replace(plaintext=bool(given.get("plaintext")))
         answer: routing.NodesAnswer = ask(options, routing.NODES, routing.NodesRequest())
-    except (MajulaError, OSError):
+    except MajulaError, OSError:
         return []
     return [line.node for line in answer.nodes if line.node.startswith(incomplete)]
 
@@ -266,7 +265,7 @@ class Ending:
         raise self._lost
 
 
-def run_stoppable(work: Coroutine[Any, Any, T], *, is_endless: bool = False, on_signal: Callable[[], None] | None = None) -> T:
+def run_stoppable[T](work: Coroutine[Any, Any, T], *, is_endless: bool = False, on_signal: Callable[[], None] | None = None) -> T:
     """`asyncio.run` for a command that has to tidy up. The first signal cancels `work`; further ones do not cut that short.
 
     Args:

@@ -123,7 +123,7 @@ def _looked_up(name: str) -> str:
     """An address of the name, IPv4 if it has one; empty: it has none."""
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ""
     addresses = [str(address[0]) for *_, address in found]
     return bracketed(min(addresses, key=lambda address: ":" in address))

@@ -516,7 +516,7 @@ def follow(options: NodeOptions, *, name: str, topic: str, last: int, after: str
             _cancel_at_sigterm()
             try:
                 await _print_followed(options, follower, count=count, for_s=for_s)
-            except (MajulaError, asyncio.CancelledError):  # After a failed write, the cursor would be past an unprinted message.
+            except MajulaError, asyncio.CancelledError:  # After a failed write, the cursor would be past an unprinted message.
                 _print_cursor(follower)
                 raise
             _print_cursor(follower)

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import click
 from msgspec.structs import replace
@@ -20,8 +19,6 @@ from majula.telemetry.operations import StatusAnswer
 
 MAX_START_S = 70.0  # After this time a supervisor gives an import up.
 POLL_S = 0.5
-
-T = TypeVar("T")
 
 
 async def create_patiently(
@@ -71,7 +68,7 @@ async def _has_started(name: str, status: Callable[[], Awaitable[StatusAnswer]])
     return False
 
 
-async def _until_answered(ask: Callable[[], Awaitable[T]]) -> T:
+async def _until_answered[T](ask: Callable[[], Awaitable[T]]) -> T:
     """Repeat a request that changes nothing. With `compact` and `single`, the import holds up the gateway too."""
     while True:
         with suppress(DeadlineExceeded, Unavailable):

@@ -10,7 +10,7 @@ import json
 import logging
 import signal
 from collections.abc import Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -25,8 +25,6 @@ from majula.api.sdk.jobs import RetryLater, StoredMessage
 from majula.api.sdk.verdicts import AFTER_ERROR_S, is_final
 from majula.errors import Conflict, DeadlineExceeded, MajulaError
 from majula.store.operations import Start
-
-T = TypeVar("T")
 
 
 class WorkerSettings(msgspec.Struct, frozen=True):
@@ -200,7 +198,7 @@ def _is_unreported(record: logging.LogRecord) -> bool:
     return not (record.exc_info and isinstance(record.exc_info[1], CommandFailed | NoChild))
 
 
-async def _unless(event: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | None:
+async def _unless[T](event: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | None:
     """The result of the work. None: the event came first, and the work was cancelled."""
     working = asyncio.create_task(work)
     waiting = asyncio.create_task(event.wait())

@@ -113,7 +113,7 @@ class MappedRequest:
                 writer.transport.abort()
         except ssl.SSLCertVerificationError as error:
             self._fail(Unavailable(f"the certificate of {where} is refused: {error.verify_message}; see proxy.ca_file"))
-        except (OSError, EOFError, ValueError, asyncio.LimitOverrunError):
+        except OSError, EOFError, ValueError, asyncio.LimitOverrunError:
             self._fail(Unavailable(f"{where} cannot be reached, or does not answer by HTTP", retry_after_s=1.0))
         except Exception:
             log.exception("connection.failed")  # an error of our own ends this connection only

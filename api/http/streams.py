@@ -127,7 +127,7 @@ def _render(part: Part) -> bytes:
     encoding, data = part.payload.encoding, part.payload.data
     try:
         items = map(bytes, (_split_json if encoding == JSON else _split_msgpack)(data)) if part.is_array else [data]
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise RemoteError("the items of a batch are no array", type="ValidationError") from None
     return b"".join([b"data: %b\n\n" % _as_json(encoding, item) for item in items])
 

@@ -231,7 +231,7 @@ class HttpTransport:
         """Let the application serve a request. One without a route passes the middleware too."""
         try:
             return await application(request)
-        except (web.HTTPNotFound, web.HTTPMethodNotAllowed):
+        except web.HTTPNotFound, web.HTTPMethodNotAllowed:
             assert isinstance(request, web.Request), "an application makes no other requests"
             return await self._answer(request.match_info.handler, request)
 

@@ -77,7 +77,7 @@ def read_sound_batch(text: bytes, *, nesting: int) -> list[Package]:
     """The packages of a BATCH, read and checked together; empty: the text is something else, or a package may be malformed."""
     try:
         packages = _decode_batch(text).packages if is_batch(text) else []
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return []
     return packages if packages and jsontext.is_strict(text, nesting=nesting) else []
 

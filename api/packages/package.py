@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -12,8 +12,6 @@ from majula.wire import headers, jsontext
 from majula.wire.calls import BUSY
 from majula.wire.headers import NOT_BEGUN, Fault
 from majula.wire.mistakes import unknown_names
-
-_Args = TypeVar("_Args", bound=msgspec.Struct)
 
 _MAX_ID_BYTES = 256
 _REFUSALS = frozenset({InvalidRequest.code, TooLarge.code})
@@ -159,7 +157,7 @@ def check_args(package: Package, known: Collection[str]) -> None:
     check_names(given, known, place="args")
 
 
-def decode_args(package: Package, decoder: msgspec.json.Decoder[_Args]) -> _Args:
+def decode_args[Args: msgspec.Struct](package: Package, decoder: msgspec.json.Decoder[Args]) -> Args:
     """The `args` of a package, as a struct that forbids unknown fields.
 
     Raises:
@@ -200,7 +198,7 @@ def client_named(text: bytes) -> tuple[str, str, bool] | None:
         if package.method != "REGISTER_CLIENT":
             return None
         named = decode_named(bytes(package.args) or b"{}")
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return named.client_id, named.secret, named.flows
 
@@ -270,7 +268,7 @@ def read_bare(text: bytes) -> Bare:
     """The method and id of a malformed package; empty if they cannot be read."""
     try:
         return _decode_bare(text)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return Bare()
 
 

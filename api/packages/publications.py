@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import lru_cache
 from itertools import count, repeat
 from math import inf
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from pybase64 import b64decode, b64encode
@@ -51,23 +51,21 @@ _PLAIN_NAME = rb"([ !#-\[\]-~]{0,256})"  # a pattern for printable ASCII that ne
 PayloadOf = Callable[[bytes], tuple[Encoding, bytes]]
 TextOf = Callable[[Encoding, bytes], bytes]
 PackagesOf = Callable[[Iterable[tuple[bytes, bytes]]], list[bytes]]
-_Method = TypeVar("_Method")
-_Args = TypeVar("_Args")
 
 _encode = msgspec.json.Encoder().encode
 
 
-class _Plain(msgspec.Struct, Generic[_Method, _Args], forbid_unknown_fields=True, gc=False):
+class _Plain[Method, Args](msgspec.Struct, forbid_unknown_fields=True, gc=False):
     """A publication without options."""
 
-    method: _Method
+    method: Method
     topic: str
-    args: _Args
+    args: Args
 
 
-class _Batch(msgspec.Struct, Generic[_Method, _Args], forbid_unknown_fields=True):
+class _Batch[Method, Args](msgspec.Struct, forbid_unknown_fields=True):
     method: Literal["BATCH"]
-    packages: list[_Plain[_Method, _Args]]
+    packages: list[_Plain[Method, Args]]
 
 
 class _WrappedBytes(msgspec.Struct, forbid_unknown_fields=True, gc=False):
@@ -126,10 +124,10 @@ class _BatchReader:
         """Whether no shorter text has these packages. Then it has no repeated key, space or escape around the payloads."""
         return len(text) == self._batch_bytes + len(topics) * self._package_bytes + len("".join(topics).encode()) + payload_bytes
 
-    def _read(self, text: bytes, decode: Callable[[bytes], _Batch[str, _Args]]) -> list[_Plain[str, _Args]]:
+    def _read[Args](self, text: bytes, decode: Callable[[bytes], _Batch[str, Args]]) -> list[_Plain[str, Args]]:
         try:
             packages = decode(text).packages
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return []
         return packages if len(packages) <= self._max_packages else []
 
@@ -253,7 +251,7 @@ class PublicationWriter:
         are_small = sum(map(len, messages)) < SMALL_BYTES * len(messages)  # `text_of` may know larger ones already
         if are_small and encodings.count(JSON) == len(messages) > 1 and _stay_unchanged(messages):
             return packages_of(zip(starts, messages, strict=True))
-        return packages_of(zip(starts, map(text_of, encodings, messages), strict=True))
+        return packages_of(zip(starts, map(text_of, encodings, messages, strict=True), strict=True))
 
     def _learn(self, head: bytes) -> tuple[bytes, Encoding]:
         header = decode_header(head)

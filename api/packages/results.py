@@ -50,7 +50,7 @@ def result_json(function: str, encoding: Encoding, data: bytes) -> bytes:
         return RECENT.text_of(encoding, data)
     try:
         return _encode(_plain_decoder().decode(data))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return _message_by_message(data)
 
 
@@ -61,6 +61,6 @@ def _message_by_message(data: bytes) -> bytes:
     try:
         answer = _split(data)
         answer.messages = [{name: translated(name, bytes(value)) for name, value in one.items()} for one in answer.messages]
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, InvalidRequest):  # its provider is no store
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError, InvalidRequest:  # its provider is no store
         return to_json_or_base64(MSGPACK, data)
     return _encode(answer)

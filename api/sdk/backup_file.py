@@ -13,7 +13,7 @@ import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from majula.api import folders
 from majula.api.local_sockets import LOCK
@@ -22,8 +22,6 @@ from majula.errors import InvalidRequest
 from majula.system import files
 from majula.system.files.atomic import NewFile
 from majula.wire.backup import START
-
-T = TypeVar("T")
 
 GROUP_FILE: Final = "raft.sqlite3"
 """The database of a Raft member, in its `dbpath`. A client does not import `raft.store`, which needs SQLite."""
@@ -52,7 +50,7 @@ class BackupFile:
     async def write(self, data: bytes) -> None:
         await self._in_thread(lambda new: new.out.write(data))
 
-    async def verify(self, read: Callable[[Path], T]) -> T:
+    async def verify[T](self, read: Callable[[Path], T]) -> T:
         """End the writing, and return what `read` makes of the file on the disk."""
         await self._in_thread(NewFile.close)
         return await self._in_thread(lambda new: read(new.path))
@@ -69,7 +67,7 @@ class BackupFile:
         self._thread.shutdown(wait=False)
         await asyncio.shield(discarded)
 
-    async def _in_thread(self, step: Callable[[NewFile], T]) -> T:
+    async def _in_thread[T](self, step: Callable[[NewFile], T]) -> T:
         assert self._new is not None
         return await asyncio.wrap_future(self._thread.submit(step, self._new))
 

@@ -81,7 +81,7 @@ class AsyncCallback:
         self._steps.send(None)
 
     @coroutine
-    def handle(self, messages: Iterable[object]) -> Generator[Any, Any, None]:
+    def handle(self, messages: Iterable[object]) -> Generator[Any, Any]:
         """Handle the messages, each after the one before. Await the result."""
         send, fresh_context = self._steps.send, self._context.copy
         for message in messages:
@@ -98,7 +98,7 @@ class AsyncCallback:
 @coroutine
 def _each_sent(
     callback: Callable[[Any], Any], on_error: Callable[[Any, BaseException], None], task: asyncio.Task[Any] | None
-) -> Generator[Any, Any, None]:
+) -> Generator[Any, Any]:
     while True:
         message = yield _HANDLED
         try:

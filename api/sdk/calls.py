@@ -9,7 +9,7 @@ from copy import copy
 from functools import partial
 from math import inf
 from random import Random
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -101,10 +101,8 @@ CallFields = tuple[str, Encoding, int, str, str, bool]
 _Written = tuple[float, bytes, CallFields, dict[str, str] | None]
 """Deadline, body, fields and headers of a call."""
 
-W = TypeVar("W")
 
-
-class OpenCalls(Generic[W]):
+class OpenCalls[W]:
     """The open calls of one client by number. Pure: `waiter` identifies who waits for a call.
 
     Args:

@@ -15,7 +15,6 @@ import logging
 import os
 import pickle
 import signal
-import sys
 import threading
 import time
 import typing
@@ -113,8 +112,6 @@ class _Child:
             self._results = vars(pool)["_result_queue"]._writer
             self.work = pool.submit(inside.load, *setup)
         _pool_threads.add(vars(pool)["_executor_manager_thread"])
-        if sys.version_info < (3, 11, 5):  # or the pool waits for ever to write a large job to a dead child (CPython's gh-94777)
-            vars(pool)["_call_queue"]._reader.close()
         self._process = context.process
         return pool
 

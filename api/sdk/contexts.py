@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Generator
 from contextvars import Context
 from types import CoroutineType, coroutine
-from typing import Any, TypeVar
-
-R = TypeVar("R")
+from typing import Any
 
 
 @coroutine
-def within(context: Context, awaitable: Awaitable[R]) -> Generator[Any, Any, R]:
+def within[R](context: Context, awaitable: Awaitable[R]) -> Generator[Any, Any, R]:
     """Await something in the present task, but with every step of it in `context`."""
     steps: Any = awaitable if type(awaitable) is CoroutineType else awaitable.__await__()
     run, step, sent = context.run, steps.send, None

@@ -307,7 +307,7 @@ def _is_resolvable(record: type) -> bool:
     """Whether msgspec can resolve the annotations, which it does all at once, and without local names."""
     try:
         get_type_hints(record)
-    except (NameError, AttributeError, TypeError):
+    except NameError, AttributeError, TypeError:
         return False
     return True
 

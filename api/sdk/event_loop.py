@@ -7,14 +7,12 @@ import importlib
 import sys
 from collections.abc import Coroutine
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from majula.api.sdk.watchdog import run_watched
 
-R = TypeVar("R")
 
-
-def run(main: Coroutine[Any, Any, R], *, watchdog: bool = False) -> R:
+def run[R](main: Coroutine[Any, Any, R], *, watchdog: bool = False) -> R:
     """Run a coroutine as `asyncio.run` does, but on uvloop if that is installed. uvloop halves the cost of small writes.
 
     Ctrl-C raises KeyboardInterrupt. If the program does not catch it, it ends without a traceback.

@@ -14,7 +14,7 @@ import msgspec
 
 from majula.api.sdk.callbacks import is_async, is_in_handler
 from majula.api.sdk.feeds import Feed
-from majula.api.sdk.payloads import PayloadType, T, decode_payload
+from majula.api.sdk.payloads import PayloadType, decode_payload
 from majula.errors import Compacted, ConnectionLost, InvalidRequest
 from majula.store.cursors import as_place
 from majula.store.log_pages import LogEntry
@@ -54,7 +54,7 @@ class LogMessage(msgspec.Struct, frozen=True):
         return decode_payload(self.encoding, self.data)
 
     @overload
-    def payload_as(self, type: type[T]) -> T: ...
+    def payload_as[T](self, type: type[T]) -> T: ...
 
     @overload
     def payload_as(self, type: Any) -> Any: ...

@@ -275,7 +275,7 @@ def _results(annotation: Any, scope: Scope) -> tuple[Parameter, ...]:
         annotation = scope.resolve(annotation)
         if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
             return tuple(Parameter(one.encode_name, *_type_and_note(one.type)) for one in msgspec.structs.fields(annotation))
-    except (TypeError, NameError):
+    except TypeError, NameError:
         return (Parameter("result", *_type_and_note(annotation)),)
     if (get_origin(annotation) or annotation) in _STREAMS:
         return (Parameter("item", *_type_and_note(next(iter(get_args(annotation)), Any))),)

@@ -160,7 +160,7 @@ class Inbox:
                 task = self._spawn(self._go_on(callback, result, context), name="majula messages")
                 if self._callback is callback:  # it has not replaced itself
                     self._is_direct, self._consumer = False, task
-        except (SystemExit, KeyboardInterrupt):
+        except SystemExit, KeyboardInterrupt:
             raise
         except BaseException as error:
             context.run(self.failed, error)

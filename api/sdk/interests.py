@@ -11,7 +11,7 @@ import logging
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import count
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from majula.api.sdk.last_values import LastValues
 from majula.api.sdk.message import Message
@@ -40,9 +40,6 @@ class Wanted(Protocol):
     @property
     def dropped(self) -> int: ...
     def take(self, messages: list[Message]) -> None: ...
-
-
-W = TypeVar("W", bound=Wanted)
 
 
 def is_pattern(topic: str) -> bool:
@@ -93,7 +90,7 @@ class NewsFilter:
             self._last_values.lost(self._header.topic)
 
 
-class Route(Generic[W]):
+class Route[W: Wanted]:
     """The subscriptions for runs with one header.
 
     everyone: subscriptions that get every run. groups: queue groups; the members of each take turns.
@@ -118,7 +115,7 @@ class Route(Generic[W]):
         return self.everyone + tuple(members[turn % len(members)] for members in self.groups)
 
 
-class Interests(Generic[W]):
+class Interests[W: Wanted]:
     """The subscriptions of one client, and the routes that were found for them."""
 
     def __init__(self) -> None:

@@ -11,7 +11,7 @@ from typing import Any, overload
 import msgspec
 
 from majula.api.sdk.callbacks import is_generator
-from majula.api.sdk.payloads import PayloadType, T
+from majula.api.sdk.payloads import PayloadType
 from majula.errors import InvalidRequest
 from majula.store.operations import LONGEST_RETRY_S, FetchAnswer
 
@@ -58,7 +58,7 @@ class StoredMessage(msgspec.Struct, frozen=True):
     state: str = ""
 
     @overload
-    def payload_as(self, type: type[T]) -> T: ...
+    def payload_as[T](self, type: type[T]) -> T: ...
 
     @overload
     def payload_as(self, type: Any) -> Any: ...

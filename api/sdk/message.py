@@ -7,7 +7,7 @@ from typing import Any, overload
 
 import msgspec
 
-from majula.api.sdk.payloads import PayloadType, T, decode_payload
+from majula.api.sdk.payloads import PayloadType, decode_payload
 from majula.flow import Arrived, message_id
 from majula.wire.headers import Encoding
 
@@ -39,7 +39,7 @@ class Message(msgspec.Struct, frozen=True, gc=False):
         return decode_payload(self.encoding, self.data) if self.encoding else self.data
 
     @overload
-    def payload_as(self, type: type[T]) -> T: ...
+    def payload_as[T](self, type: type[T]) -> T: ...
 
     @overload
     def payload_as(self, type: Any) -> Any: ...
@@ -107,7 +107,7 @@ class PrivateMessage(msgspec.Struct, frozen=True, gc=False):
         return decode_payload(self.encoding, self.data) if self.encoding else self.data
 
     @overload
-    def payload_as(self, type: type[T]) -> T: ...
+    def payload_as[T](self, type: type[T]) -> T: ...
 
     @overload
     def payload_as(self, type: Any) -> Any: ...

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, ExitStack, aclosing, contextmanag
 from contextvars import copy_context
 from functools import partial
 from types import TracebackType
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -53,8 +53,6 @@ class Step(Struct, frozen=True):
 Middleware = Callable[[Step], AbstractContextManager[object]]
 """A function that returns a context manager for a `Step`; usually one with `@contextlib.contextmanager`."""
 
-M = TypeVar("M", bound=Struct)
-R = TypeVar("R")
 _Manager = AbstractContextManager[object]
 _NOT_ASYNC = "a middleware returns an ordinary context manager: write a plain function with @contextlib.contextmanager"
 _END = object()
@@ -149,10 +147,10 @@ class Chain(tuple[Middleware, ...]):
                 result = await within(opened.context, opened.context.run(handler, *arguments, **keywords))
             return _streamed(opened, result)
 
-        def generator(*arguments: Any, **keywords: Any) -> Generator[Any, None, None]:
+        def generator(*arguments: Any, **keywords: Any) -> Generator[Any]:
             yield from plain(*arguments, **keywords)
 
-        async def async_generator(*arguments: Any, **keywords: Any) -> AsyncGenerator[Any, None]:
+        async def async_generator(*arguments: Any, **keywords: Any) -> AsyncGenerator[Any]:
             async with aclosing(plain(*arguments, **keywords)) as items:
                 async for item in items:
                     yield item
@@ -161,7 +159,7 @@ class Chain(tuple[Middleware, ...]):
             return async_generator if any(map(inspect.isasyncgenfunction, (handler, type(handler).__call__))) else generator
         return asynchronous if is_async(handler) else plain
 
-    def around_callback(self, callback: Callable[[M], Any], step_of: Callable[[M], Step]) -> Callable[[M], Any]:
+    def around_callback[M: Struct](self, callback: Callable[[M], Any], step_of: Callable[[M], Step]) -> Callable[[M], Any]:
         """A callback for messages of the same kind, plain or async. The client refuses what is not callable."""
         if not self or not callable(callback):
             return callback
@@ -179,7 +177,7 @@ class Chain(tuple[Middleware, ...]):
 
         return asynchronous if is_async(callback) else plain
 
-    def admit(self, message: M, step_of: Callable[[M], Step]) -> M:
+    def admit[M: Struct](self, message: M, step_of: Callable[[M], Step]) -> M:
         """Pass a message for an iterator through the middleware. Its step is empty: the body of the loop cannot be wrapped."""
         return _ended(*self._begin_message(message, step_of))
 
@@ -189,7 +187,7 @@ class Chain(tuple[Middleware, ...]):
         _show_call(opened)
         return opened
 
-    def _begin_message(self, message: M, step_of: Callable[[M], Step]) -> tuple[OpenStep, M]:
+    def _begin_message[M: Struct](self, message: M, step_of: Callable[[M], Step]) -> tuple[OpenStep, M]:
         step = step_of(message)
         opened = OpenStep(self, replace(step, headers=dict(step.headers)))  # the messages of a run share their headers
         return opened, message if opened.headers == step.headers else replace(message, headers=dict(opened.headers))
@@ -232,7 +230,7 @@ def _lasting(opened: OpenStep, awaitable: Awaitable[object], end: Callable[[Open
     return coroutine
 
 
-def _ended(opened: OpenStep, result: R) -> R:
+def _ended[R](opened: OpenStep, result: R) -> R:
     opened.end()
     return result
 
@@ -240,7 +238,7 @@ def _ended(opened: OpenStep, result: R) -> R:
 def _streamed(opened: OpenStep, result: object) -> object:
     """End the step of a handler with its result. If that is an iterator, return a generator that ends the step when it ends."""
 
-    def items(source: Iterator[object]) -> Generator[object, None, None]:
+    def items(source: Iterator[object]) -> Generator[object]:
         unstarted.detach()
         _show_call(opened)  # its deadline is now that of the whole stream
         with opened:
@@ -251,7 +249,7 @@ def _streamed(opened: OpenStep, result: object) -> object:
                 if hasattr(source, "close"):
                     opened.context.run(source.close)
 
-    async def async_items(source: AsyncIterator[object]) -> AsyncGenerator[object, None]:
+    async def async_items(source: AsyncIterator[object]) -> AsyncGenerator[object]:
         unstarted.detach()
         _show_call(opened)
         with opened:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from math import isfinite
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
@@ -20,7 +20,6 @@ from majula.wire.values import unwrap_bytes as unwrap_bytes  # noqa: PLC0414  # 
 
 Codec = Literal["msgpack", "json"]
 Encode = Callable[[object], tuple[Encoding, bytes]]
-T = TypeVar("T")
 
 _encode_json = msgspec.json.Encoder(enc_hook=plain).encode
 _encode_msgpack = msgspec.msgpack.Encoder(enc_hook=plain).encode
@@ -64,7 +63,7 @@ def _may_repeat_key(value: object) -> bool:
     """Whether two keys of a map may be the same in JSON, as 1 and "1" are."""
     try:
         _encode_sorted(value)  # it sorts only keys that are text
-    except (TypeError, ValueError, ArithmeticError):
+    except TypeError, ValueError, ArithmeticError:
         return True
     return False
 

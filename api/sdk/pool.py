@@ -13,10 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
-
-R = TypeVar("R")
-P = ParamSpec("P")
+from typing import Any
 
 _QUICK_S = 0.01
 
@@ -51,7 +48,7 @@ class Pool(Executor):
         """Whether a short job has just ended, so that the next one will hardly wait."""
         return time.monotonic() < self._quick_until
 
-    def submit(self, function: Callable[P, R], /, *arguments: P.args, **keywords: P.kwargs) -> Future[R]:
+    def submit[**P, R](self, function: Callable[P, R], /, *arguments: P.args, **keywords: P.kwargs) -> Future[R]:
         """Run a function in one of the threads.
 
         Raises:
@@ -118,7 +115,7 @@ class Pool(Executor):
             else:
                 self._run(*job)
 
-    def _run(self, future: Future[R], function: Callable[[], R]) -> None:
+    def _run[R](self, future: Future[R], function: Callable[[], R]) -> None:
         began_at = time.monotonic()
         try:
             try:

@@ -9,13 +9,13 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from random import Random
-from typing import Generic, TypeVar, overload
+from typing import overload
 
 import msgspec
 
 from majula.api.sdk.calls import Retry
 from majula.api.sdk.election import Duty, Fence
-from majula.api.sdk.payloads import PayloadType, T
+from majula.api.sdk.payloads import PayloadType
 from majula.api.sdk.raft_destroy import Destruction, GroupDestruction
 from majula.api.sdk.raft_members import CHANGE_S, MemberChange, Membership
 from majula.api.sdk.requests import ASK_S, Ask
@@ -38,22 +38,20 @@ _AWAY_S = 0.5
 """The pause of a watch whose group is away."""
 _RETRY = Retry(attempts=1 << 30)
 
-_Line = TypeVar("_Line", GetAnswer, KeyLine, ChangeLine)
 
-
-class TypedAnswer(GetAnswer, Generic[T], frozen=True):
+class TypedAnswer[T](GetAnswer, frozen=True):
     """For type checkers: the answer of `get` with a `type`."""
 
     value: T | None
 
 
-class TypedKey(KeyLine, Generic[T], frozen=True):
+class TypedKey[T](KeyLine, frozen=True):
     """For type checkers: a line of `scan` with a `type`."""
 
     value: T
 
 
-class TypedChange(ChangeLine, Generic[T], frozen=True):
+class TypedChange[T](ChangeLine, frozen=True):
     """For type checkers: a line of `watch` with a `type`."""
 
     value: T | None
@@ -81,7 +79,7 @@ class RaftGroup:
         return self._name
 
     @overload
-    async def get(self, key: str, *, local: bool = False, type: type[T], timeout_s: float = ASK_S) -> TypedAnswer[T]: ...
+    async def get[T](self, key: str, *, local: bool = False, type: type[T], timeout_s: float = ASK_S) -> TypedAnswer[T]: ...
 
     @overload
     async def get(self, key: str, *, local: bool = False, type: object = None, timeout_s: float = ASK_S) -> GetAnswer: ...
@@ -257,7 +255,7 @@ class RaftGroup:
         return self._locked(check_name(name, what="lock"), base_overtime_ms, wait_s)
 
     @overload
-    def scan(
+    def scan[T](
         self, prefix: str = "", *, local: bool = False, type: type[T], timeout_s: float = ASK_S
     ) -> AsyncIterator[TypedKey[T]]: ...
 
@@ -287,7 +285,7 @@ class RaftGroup:
                 yield _typed(line, line.key, wanted)
 
     @overload
-    def watch(
+    def watch[T](
         self, prefix: str = "", *, present: bool = True, after: int | None = None, type: type[T]
     ) -> AsyncIterator[TypedChange[T]]: ...
 
@@ -538,7 +536,7 @@ class RaftGroup:
         return changes, known, at, origin
 
 
-def _typed(line: _Line, key: str, wanted: PayloadType | None) -> _Line:
+def _typed[Line: (GetAnswer, KeyLine, ChangeLine)](line: Line, key: str, wanted: PayloadType | None) -> Line:
     if wanted is None:
         return line
     try:

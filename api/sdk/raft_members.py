@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -34,8 +34,6 @@ from majula.raft.member_operations import (
 )
 from majula.routing import operations as routing
 from majula.system.terminal import command_line
-
-T = TypeVar("T")
 
 CHANGE_S = 60.0
 """The default time for a change. A new member copies all keys within it."""
@@ -106,7 +104,7 @@ class GroupSteps:
                 raise
             raise Conflict(f"{node or 'this node or the leader'} is of an older version: update it first", older=[node]) from None
 
-    async def _repeat(self, step: Callable[[], Awaitable[T]], *, within_s: float = float("inf")) -> T:
+    async def _repeat[T](self, step: Callable[[], Awaitable[T]], *, within_s: float = float("inf")) -> T:
         """The first result of a step that is not `NotNow`. At the deadline its last error says what was waited for."""
         deadline = min(self._deadline, monotonic() + within_s)
         while True:

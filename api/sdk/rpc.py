@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, aclosing, suppress
 from math import inf
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from msgspec.structs import replace
 
@@ -14,7 +14,7 @@ from majula.api.sdk import events
 from majula.api.sdk.calls import REQUEST_S, SWEEP_S, Call, EncodedResult, Retry, check_timeout
 from majula.api.sdk.functions import Function, describe
 from majula.api.sdk.middleware import OpenStep, Passed
-from majula.api.sdk.payloads import PayloadType, T, decode_payload
+from majula.api.sdk.payloads import PayloadType, decode_payload
 from majula.api.sdk.session import Session
 from majula.api.sdk.session_core import Phase, desired_key
 from majula.api.sdk.subscription import DRAIN_S
@@ -24,8 +24,6 @@ from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, Limi
 from majula.wire import headers as wire
 from majula.wire.calls import HOLD
 from majula.wire.values import Encoded
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _ONCE = Retry(attempts=1)
 
@@ -63,7 +61,7 @@ class Rpc(Session):
     """Call functions, and offer them."""
 
     @overload
-    async def call(
+    async def call[T](
         self,
         function: str,
         arguments: object = None,
@@ -198,7 +196,7 @@ class Rpc(Session):
         return call
 
     @overload
-    def stream(
+    def stream[T](
         self,
         function: str,
         arguments: object = None,
@@ -210,7 +208,7 @@ class Rpc(Session):
         idempotent: bool = False,
         headers: dict[str, str] | None = None,
         type: type[T],
-    ) -> AsyncGenerator[T, None]: ...
+    ) -> AsyncGenerator[T]: ...
 
     @overload
     def stream(
@@ -225,7 +223,7 @@ class Rpc(Session):
         idempotent: bool = False,
         headers: dict[str, str] | None = None,
         type: Any = None,
-    ) -> AsyncGenerator[Any, None]: ...
+    ) -> AsyncGenerator[Any]: ...
 
     async def stream(
         self,
@@ -239,7 +237,7 @@ class Rpc(Session):
         idempotent: bool = False,
         headers: dict[str, str] | None = None,
         type: Any = None,
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         """Call a generator function, and yield its items. Leaving the loop closes the generator. The result of an ordinary
         function is the only item.
 
@@ -265,12 +263,14 @@ class Rpc(Session):
                     yield item
 
     @overload
-    def rpc(self, function: F, /) -> F: ...
+    def rpc[F: Callable[..., Any]](self, function: F, /) -> F: ...
 
     @overload
-    def rpc(self, /, *, name: str = "", note: str = "", idempotent: bool = False) -> Callable[[F], F]: ...
+    def rpc[F: Callable[..., Any]](self, /, *, name: str = "", note: str = "", idempotent: bool = False) -> Callable[[F], F]: ...
 
-    def rpc(self, function: F | None = None, /, *, name: str = "", note: str = "", idempotent: bool = False) -> Any:
+    def rpc[F: Callable[..., Any]](
+        self, function: F | None = None, /, *, name: str = "", note: str = "", idempotent: bool = False
+    ) -> Any:
         """Offer a plain or async function, as a decorator. Its signature becomes the metadata that `services` lists.
 
         It can be called when the gateway has read it: after `await client.flush()`. `register` also reports a refusal.
@@ -376,7 +376,7 @@ class Rpc(Session):
         idempotent: bool,
         headers: dict[str, str] | None,
         type: Any,
-    ) -> AsyncGenerator[list[Any], None]:
+    ) -> AsyncGenerator[list[Any]]:
         """The items of `stream`, as they come together. The synchronous client changes threads once for each list."""
         if self._middleware and not isinstance(headers, Passed):
             with self._middleware.begin("call", function, headers, provider, node) as passed:

@@ -672,7 +672,7 @@ class Session:
             messages = [Message(chunk[first:end], header.topic, header.encoding, header.headers, route.retained)]
         else:
             common = repeat(header.topic), repeat(header.encoding), repeat(header.headers), repeat(route.retained)
-            messages = list(map(Message, split_run(chunk, body, end), *common))
+            messages = list(map(Message, split_run(chunk, body, end), *common, strict=False))
         self._received_messages += len(messages)
         for target in route.targets() if route.groups else route.everyone:
             target.take(messages)

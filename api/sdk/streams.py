@@ -294,7 +294,7 @@ class _Stream:
             self._unheld.cancel()
 
 
-async def _each(items: Iterator[Any]) -> AsyncGenerator[Any, None]:
+async def _each(items: Iterator[Any]) -> AsyncGenerator[Any]:
     try:
         for item in items:
             yield item

@@ -11,7 +11,7 @@ from contextvars import Context
 from functools import partial
 from itertools import repeat
 from types import TracebackType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from majula.api.sdk.callbacks import (
     AsyncCallback,
@@ -32,7 +32,6 @@ from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, Maju
 
 _log = logging.getLogger("majula.sdk")
 
-T = TypeVar("T")
 
 Callback = Callable[[Message], object] | Callable[[Message], Awaitable[object]]
 ErrorCallback = Callable[[Message, Any], object]
@@ -320,7 +319,7 @@ class Subscription:
                     self._is_direct = False
                     self._start(self._go_on(callback, message, result, context))
                     return messages[[one is message for one in messages].index(True) + 1 :]
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 raise
             except BaseException as error:
                 context.copy().run(self._failed, message, error)
@@ -416,14 +415,14 @@ class Subscription:
         if count:
             self._owner.report_slow(self.topic, count)
 
-    def _convert(self, messages: list[Message], convert: Callable[[Message, T], Message], by: T) -> list[Message]:
+    def _convert[T](self, messages: list[Message], convert: Callable[[Message, T], Message], by: T) -> list[Message]:
         converted: list[Message] = []
         fresh_context = self._context.copy
         for message in messages:
             context = fresh_context()
             try:
                 converted.append(context.run(convert, message, by))
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 raise
             except BaseException as error:  # InvalidRequest, or what the type's own code or a middleware raises
                 context.run(self._failed, message, error)
@@ -436,7 +435,7 @@ class Subscription:
                 result = self._on_error(message, error)
                 if self._follow is not None:
                     self._follow(result)
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 raise
             except BaseException:
                 _log.exception("callback.failed topic=%s", self.topic)

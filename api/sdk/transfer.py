@@ -73,7 +73,7 @@ class Transfer:
         while line == before:
             try:
                 line = _line_of(await self._ask(LIST, TransfersRequest(before.peer, before.id, _POLL_S)))
-            except (ConnectionLost, NotNow):
+            except ConnectionLost, NotNow:
                 await asyncio.sleep(_PAUSE_S)
                 await self._until_connected()
         return line

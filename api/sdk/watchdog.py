@@ -11,11 +11,9 @@ import logging
 import os
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from majula.system import HAS_SYSTEMD, systemd
-
-R = TypeVar("R")
 
 _log = logging.getLogger("majula.sdk")
 
@@ -24,7 +22,7 @@ _VARIABLES: Final = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 _FEEDS_PER_TIMEOUT: Final = 4
 
 
-async def run_watched(main: Coroutine[Any, Any, R]) -> R:
+async def run_watched[R](main: Coroutine[Any, Any, R]) -> R:
     """Await the main coroutine, and feed the watchdog meanwhile. Outside systemd, only await it."""
     if not _is_under_systemd():
         return await main

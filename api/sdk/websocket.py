@@ -34,7 +34,7 @@ MESSAGE_BYTES = 1 << 18
 
 
 @types.coroutine
-def _resume(begun: Coroutine[Any, Any, None], awaited: Any) -> Generator[Any, Any, None]:
+def _resume(begun: Coroutine[Any, Any, None], awaited: Any) -> Generator[Any, Any]:
     """Finish a coroutine that was started outside a task and waits for `awaited`."""
     while True:
         try:
@@ -329,7 +329,7 @@ def refusal_of(status: int, body: bytes, retry_after: str) -> MajulaError:
     """The error that a response with an error status stands for."""
     try:
         refusal = msgspec.json.decode(body, type=_Refusal)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return ConnectionLost(f"the gateway answered {status}")
     if retry_after.isdecimal():
         refusal.detail.setdefault("retry_after_s", float(retry_after))

@@ -10,7 +10,6 @@ from typing import overload
 
 from majula.api.sdk import raft_group as asynchronous
 from majula.api.sdk.election import Fence
-from majula.api.sdk.payloads import T
 from majula.api.sdk.raft_destroy import Destruction
 from majula.api.sdk.raft_group import TypedAnswer, TypedChange, TypedKey
 from majula.api.sdk.raft_members import CHANGE_S, Membership
@@ -35,7 +34,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         return self._async.name
 
     @overload
-    def get(self, key: str, *, local: bool = False, type: type[T], timeout_s: float = ASK_S) -> TypedAnswer[T]: ...
+    def get[T](self, key: str, *, local: bool = False, type: type[T], timeout_s: float = ASK_S) -> TypedAnswer[T]: ...
 
     @overload
     def get(self, key: str, *, local: bool = False, type: object = None, timeout_s: float = ASK_S) -> GetAnswer: ...
@@ -183,7 +182,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         return on_duty(self._async.lock(name, base_overtime_ms=base_overtime_ms, wait_s=wait_s), self._thread)
 
     @overload
-    def scan(
+    def scan[T](
         self, prefix: str = "", *, local: bool = False, type: type[T], timeout_s: float = ASK_S
     ) -> Iterator[TypedKey[T]]: ...
 
@@ -208,7 +207,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
         return self._iterated(self._async.scan(prefix, local=local, type=type, timeout_s=timeout_s))
 
     @overload
-    def watch(
+    def watch[T](
         self, prefix: str = "", *, present: bool = True, after: int | None = None, type: type[T]
     ) -> Iterator[TypedChange[T]]: ...
 

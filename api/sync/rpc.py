@@ -9,7 +9,6 @@ from concurrent.futures import Future
 from typing import Any, overload
 
 from majula.api.sdk.calls import REQUEST_S, Retry
-from majula.api.sdk.payloads import T
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sync.session import Session
 
@@ -18,7 +17,7 @@ class Rpc(Session):
     """Call functions, and offer them."""
 
     @overload
-    def call(
+    def call[T](
         self,
         function: str,
         arguments: object = None,

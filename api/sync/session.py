@@ -6,7 +6,7 @@ import contextlib
 import os
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator
 from types import TracebackType
-from typing import Any, Generic, Literal, Self, TypeVar, overload
+from typing import Any, Literal, Self, overload
 
 from majula.api.sdk import signals
 from majula.api.sdk.client import Client as AsyncClient
@@ -21,21 +21,18 @@ from majula.election.operations import OVERTIME_MS
 from majula.errors import Cancelled, ConnectionLost, DeadlineExceeded, MajulaError
 from majula.transfer.operations import TransferLine
 
-F = TypeVar("F", bound=Callable[..., Any])
-T = TypeVar("T")
-A = TypeVar("A")
 _OnProgress = Callable[[TransferLine], object]
 
 open_sessions: set[Session] = set()
 """The clients that `connect` has made, until they are closed. The end of the program closes the rest."""
 
 
-async def _next(values: AsyncIterator[T]) -> T:
+async def _next[T](values: AsyncIterator[T]) -> T:
     """`anext` in the event loop. An async generator that is dropped is closed by the loop of the thread that first called it."""
     return await anext(values)
 
 
-class Wrapper(Generic[A]):
+class Wrapper[A]:
     """A blocking wrapper of an asyncio object, usable from several threads at once.
 
     Args:
@@ -55,7 +52,7 @@ class Wrapper(Generic[A]):
             check_plain(callback)
         return callback
 
-    def _iterated(self, values: AsyncIterator[T]) -> Iterator[T]:
+    def _iterated[T](self, values: AsyncIterator[T]) -> Iterator[T]:
         while True:
             try:
                 yield self._thread.wait(_next(values))
@@ -138,7 +135,7 @@ class Session(Wrapper[AsyncClient]):
         with signals.caught():
             try:
                 self._thread.wait(self._async.run_until_stopped(timeout_s=timeout_s))
-            except (Cancelled, DeadlineExceeded):
+            except Cancelled, DeadlineExceeded:
                 self.close()
                 self._thread.abandon_callbacks()
                 raise
@@ -315,7 +312,7 @@ class Session(Wrapper[AsyncClient]):
             yield duty
 
     @overload
-    def stream(
+    def stream[T](
         self,
         function: str,
         arguments: object = None,
@@ -327,7 +324,7 @@ class Session(Wrapper[AsyncClient]):
         idempotent: bool = False,
         headers: dict[str, str] | None = None,
         type: type[T],
-    ) -> Generator[T, None, None]: ...
+    ) -> Generator[T]: ...
 
     @overload
     def stream(
@@ -342,7 +339,7 @@ class Session(Wrapper[AsyncClient]):
         idempotent: bool = False,
         headers: dict[str, str] | None = None,
         type: Any = None,
-    ) -> Generator[Any, None, None]: ...
+    ) -> Generator[Any]: ...
 
     def stream(
         self,
@@ -356,7 +353,7 @@ class Session(Wrapper[AsyncClient]):
         idempotent: bool = False,
         headers: dict[str, str] | None = None,
         type: Any = None,
-    ) -> Generator[Any, None, None]:
+    ) -> Generator[Any]:
         """Call a generator function, and yield its items. Leaving the loop closes the generator. The result of an ordinary
         function is the only item.
 
@@ -385,12 +382,14 @@ class Session(Wrapper[AsyncClient]):
             yield from batch
 
     @overload
-    def rpc(self, function: F, /) -> F: ...
+    def rpc[F: Callable[..., Any]](self, function: F, /) -> F: ...
 
     @overload
-    def rpc(self, /, *, name: str = "", note: str = "", idempotent: bool = False) -> Callable[[F], F]: ...
+    def rpc[F: Callable[..., Any]](self, /, *, name: str = "", note: str = "", idempotent: bool = False) -> Callable[[F], F]: ...
 
-    def rpc(self, function: F | None = None, /, *, name: str = "", note: str = "", idempotent: bool = False) -> Any:
+    def rpc[F: Callable[..., Any]](
+        self, function: F | None = None, /, *, name: str = "", note: str = "", idempotent: bool = False
+    ) -> Any:
         """Decorator: offer a plain function. Its signature becomes the metadata that `services` lists.
 
         It runs in a callback thread. It can be called when the gateway has read it: after `client.flush()`. `register` also

@@ -22,11 +22,11 @@ _ITEMS = 256
 """The thread waits at so many items or `BATCH_BYTES`, until the event loop has taken them."""
 
 
-def generator_in_thread(function: Callable[..., Iterator[Any]]) -> Callable[..., AsyncGenerator[Encoded, None]]:
+def generator_in_thread(function: Callable[..., Iterator[Any]]) -> Callable[..., AsyncGenerator[Encoded]]:
     """An async generator function with the signature and the items of a plain one."""
 
     @functools.wraps(function)
-    async def run(*arguments: Any, **keywords: Any) -> AsyncGenerator[Encoded, None]:
+    async def run(*arguments: Any, **keywords: Any) -> AsyncGenerator[Encoded]:
         async with contextlib.aclosing(items_from_thread(lambda: function(*arguments, **keywords))) as items:
             async for item in items:
                 yield item
@@ -34,7 +34,7 @@ def generator_in_thread(function: Callable[..., Iterator[Any]]) -> Callable[...,
     return run
 
 
-async def items_from_thread(make: Callable[[], Iterator[Any]]) -> AsyncGenerator[Encoded, None]:
+async def items_from_thread(make: Callable[[], Iterator[Any]]) -> AsyncGenerator[Encoded]:
     """The items of the iterator that `make` returns. Closing this returns when that is closed, at its next item."""
     feed = _Feed()
     context = copy_context()

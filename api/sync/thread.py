@@ -18,7 +18,7 @@ import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextvars import copy_context
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from majula.api.sdk import blocking
 from majula.api.sdk.callbacks import callback_task, is_async, is_generator, is_left
@@ -30,9 +30,6 @@ from majula.api.sdk.subscription import RunCallback
 from majula.api.sync import greenlets
 from majula.api.sync.streams import as_exception, generator_in_thread, items_from_thread
 from majula.errors import ConnectionLost, InvalidRequest
-
-R = TypeVar("R")
-P = ParamSpec("P")
 
 _log = logging.getLogger("majula.sdk")
 
@@ -84,7 +81,7 @@ class LoopThread:
         """Whether a function is better run elsewhere. Threads of cancelled calls count. queued: calls that ask for one first."""
         return self._workers.unfinished + queued >= min(self._threads, concurrency) and not self._workers.is_quick
 
-    def wait(self, awaitable: Awaitable[R]) -> R:
+    def wait[R](self, awaitable: Awaitable[R]) -> R:
         """Await something in the loop and return its result. Ctrl-C, or any other exception while waiting, cancels it.
 
         Raises:
@@ -102,11 +99,11 @@ class LoopThread:
             raise
         return self._result(future)
 
-    def call(self, function: Callable[P, R], /, *arguments: P.args, **keywords: P.kwargs) -> R:
+    def call[**P, R](self, function: Callable[P, R], /, *arguments: P.args, **keywords: P.kwargs) -> R:
         """Call a plain function in the loop and return its result."""
         return self._result(self._submit(_called(function, *arguments, **keywords)))
 
-    def future(
+    def future[**P, R](
         self, function: Callable[P, asyncio.Future[R]], /, *arguments: P.args, **keywords: P.kwargs
     ) -> concurrent.futures.Future[R]:
         """Call a function that returns an asyncio future; return one for threads. Cancelling it cancels the other."""
@@ -228,7 +225,7 @@ class LoopThread:
         self._loop.run_until_complete(self._loop.shutdown_asyncgens())
         self._loop.close()
 
-    def _submit(self, coroutine: Coroutine[Any, Any, R]) -> concurrent.futures.Future[R]:
+    def _submit[R](self, coroutine: Coroutine[Any, Any, R]) -> concurrent.futures.Future[R]:
         try:
             self._check_caller()
             with self._gate:
@@ -249,7 +246,7 @@ class LoopThread:
         if self._is_stopping:
             raise ConnectionLost("the client is closed")
 
-    def _result(self, future: concurrent.futures.Future[R]) -> R:
+    def _result[R](self, future: concurrent.futures.Future[R]) -> R:
         try:
             pending = threading.Lock()  # not `future.result(timeout)`: its TimeoutError could also be that of a signal handler
             pending.acquire()
@@ -278,7 +275,7 @@ class _HandlerPool(Pool):
         super().__init__(name, threads=sys.maxsize)
         self._awaited: set[concurrent.futures.Future[Any]] = set()  # those that run, and are not past their timeout
 
-    async def run(self, function: Callable[..., R], /, *arguments: Any) -> R:
+    async def run[R](self, function: Callable[..., R], /, *arguments: Any) -> R:
         """Run a function in a thread. Cancelled at the handler's timeout, it still waits for the thread, to keep its slot."""
         job = self.submit(function, *arguments)
         self._awaited.add(job)
@@ -335,11 +332,11 @@ class _ThreadCallback(RunCallback):
         return failed
 
 
-async def _await(awaitable: Awaitable[R]) -> R:
+async def _await[R](awaitable: Awaitable[R]) -> R:
     return await awaitable
 
 
-async def _called(function: Callable[P, R], /, *arguments: P.args, **keywords: P.kwargs) -> R:
+async def _called[**P, R](function: Callable[P, R], /, *arguments: P.args, **keywords: P.kwargs) -> R:
     return function(*arguments, **keywords)
 
 
@@ -364,7 +361,7 @@ def _guarded(callback: Callable[..., object], arguments: tuple[Any, ...]) -> Non
         _log.exception("callback.failed callback=%r", callback)
 
 
-def check_result(result: R) -> R:
+def check_result[R](result: R) -> R:
     """Refuse what a plain callback leaves to await, as a lambda around an async function does."""
     if result is not None and is_left(result):
         if inspect.iscoroutine(result):
@@ -390,7 +387,7 @@ def _set_default_executor(loop: Any, pool: Pool) -> None:
 def _new_loop() -> asyncio.AbstractEventLoop:
     try:
         uvloop = importlib.import_module("uvloop")
-    except (ImportError, RuntimeError):  # the latter: it cannot be imported once the main thread has ended
+    except ImportError, RuntimeError:  # the latter: it cannot be imported once the main thread has ended
         # Made in the main thread, the loop of Windows would take the program's `signal.set_wakeup_fd`, and leave it closed.
         with Pool("majula new loop", threads=1) as pool:
             return pool.submit(asyncio.new_event_loop).result()

@@ -99,7 +99,7 @@ def _is_for_websockets(path: str) -> bool:
 def _is_key(key: str) -> bool:
     try:
         return len(base64.b64decode(key, validate=True)) == 16
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return False
 
 

@@ -99,7 +99,7 @@ async def is_admitted(limited: LimitedNode) -> bool:
             majula.connect(limited.websocket, token=f"file:{limited.token_file}", wait=False) as client,
         ):
             await client.publish("hello", 1, ack=True)
-    except (majula.MajulaError, TimeoutError):
+    except majula.MajulaError, TimeoutError:
         return False
     return True
 

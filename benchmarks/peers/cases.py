@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import msgspec
 
 from benchmarks.peers import objects
 
-Payload: TypeAlias = Any
+type Payload = Any
 """Bytes, or a dictionary where the case has objects."""
 
 # Half of a gateway's default queue to a client: the rest is for headers, base64 and the batch that overruns the window.

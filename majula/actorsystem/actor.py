@@ -17,7 +17,7 @@ from thespian.actors import Actor, ActorAddress, ActorExitRequest
 
 from majula.actorsystem.mailbox import ActorMailbox
 from majula.actorsystem.reference import BASE_NAME, Reference, Requirements
-from majula.actorsystem.replies import Ask, Reply
+from majula.actorsystem.replies import Ask
 from majula.auth.withdrawal import Withdrawals
 from majula.findings import Finding
 from majula.messages.auth import Audit
@@ -200,7 +200,7 @@ class MajulaActor(Actor):
             return False
         return mailbox.endpoint.send_message(target, mailbox.local_id, message)
 
-    async def ask(
+    async def ask[Reply: Message](
         self,
         role: Role,
         request: Callable[[int], Message],

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import count
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from majula.errors import DeadlineExceeded, Unavailable
 from majula.messages.base import Address, Message, Role
@@ -18,11 +18,9 @@ from majula.messages.base import Address, Message, Role
 if TYPE_CHECKING:
     from majula.actorsystem.mailbox import ActorMailbox
 
-Reply = TypeVar("Reply", bound=Message)
-
 
 @dataclass
-class Ask(Generic[Reply]):
+class Ask[Reply: Message]:
     """One call of `MajulaActor.ask`: its arguments, then its state."""
 
     role: Role
@@ -50,7 +48,7 @@ class Replies:
         self._numbers = count(1)
         self.pending: dict[int, Ask[Any]] = {}
 
-    async def wait_for_reply(self, ask: Ask[Reply], timeout_s: float) -> Reply:
+    async def wait_for_reply[Reply: Message](self, ask: Ask[Reply], timeout_s: float) -> Reply:
         """Send the request and return its reply, or raise as `MajulaActor.ask` says."""
         self._mailbox.immediate[ask.reply_type] = self._receive
         number = next(self._numbers)

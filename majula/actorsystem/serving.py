@@ -16,7 +16,7 @@ import inspect
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -31,8 +31,6 @@ from majula.operations import Operation
 if TYPE_CHECKING:
     from majula.actorsystem.mailbox import ActorMailbox
 
-Answer = TypeVar("Answer", bound=msgspec.Struct | None)
-Method = TypeVar("Method", bound=Callable[..., Any])
 
 _MARK: Final = "_served_operation"
 
@@ -48,7 +46,7 @@ USUAL: Final = Bound(4_096, "too many requests are under way")
 """The default bound: the number of requests that one gateway can send."""
 
 
-class Later(Generic[Answer]):
+class Later[Answer: msgspec.Struct | None]:
     """An answer that is not known yet. The method that returns it calls `answer` once, in a later turn of the loop."""
 
     __slots__ = ("_send",)
@@ -77,7 +75,7 @@ class Handler(NamedTuple):
     is_coroutine: bool
 
 
-def serves(
+def serves[Method: Callable[..., Any]](
     operation: Operation, *, bound: Bound = USUAL, ends_caller: EndsCaller = lambda request, caller: False
 ) -> Callable[[Method], Method]:
     """Mark the method that answers `operation`. Its arguments are the typed request and the Caller."""

@@ -42,7 +42,7 @@ def make_entry(number: int, wall: float, who: str, what: str, detail: dict[str, 
     cleaned = _clean(detail, 8)
     try:
         size = len(_encode(cleaned))
-    except (msgspec.EncodeError, TypeError, ValueError, OverflowError):
+    except msgspec.EncodeError, TypeError, ValueError, OverflowError:
         cleaned, size = {"unreadable": True}, 0
     if size > DETAIL_BYTES:
         cleaned = {**_shortened(cleaned), "too_large": size}
@@ -117,7 +117,7 @@ def _shortened(detail: dict[str, Any]) -> dict[str, Any]:
 def _entry(line: bytes) -> AuditEntry | None:
     try:
         return _decode(without_checksum(line)[0])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -92,7 +92,7 @@ def _parse_public_key(data: bytes) -> object:
             return load_der_public_key(der)
         except ValueError:
             return x509.load_der_x509_certificate(der).public_key()
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         return None
 
 
@@ -126,7 +126,7 @@ def _members(text: str) -> list[dict[str, Any]]:
     try:
         document = msgspec.json.decode(text, type=dict[str, Any])
         return [document] if "kty" in document else msgspec.convert(document.get("keys"), list[dict[str, Any]])
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         raise ValueError('this is not a JWK set, {"keys": [...]}: save what the issuer\'s `jwks_uri` returns') from None
 
 
@@ -139,6 +139,6 @@ def _signing_key(algorithm: Algorithm, member: dict[str, Any]) -> PublicKey | No
         return None
     try:
         key = jwt.get_algorithm_by_name(algorithm).from_jwk(member)
-    except (jwt.PyJWTError, ValueError, TypeError, UnsupportedAlgorithm):
+    except jwt.PyJWTError, ValueError, TypeError, UnsupportedAlgorithm:
         return None
     return key if _fits(key, algorithm) else None

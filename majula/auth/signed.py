@@ -82,7 +82,7 @@ def _claimed_issuer(token: str) -> object:
         raise Unverified(f"the signed token has more than {SIGNED_CHARACTERS} characters")
     try:
         return jwt.decode(token, options={"verify_signature": False}).get("iss")
-    except (jwt.PyJWTError, ValueError, RecursionError):
+    except jwt.PyJWTError, ValueError, RecursionError:
         raise Unverified("the signed token is malformed") from None
 
 

@@ -10,11 +10,9 @@ import base64
 import hashlib
 import hmac
 import re
-from typing import Generic, NoReturn, TypeVar
+from typing import NoReturn
 
 from majula.wire.signed_tokens import SIGNED_SHAPE
-
-T = TypeVar("T")
 
 PREFIX = "mjl_"
 SECRET_BYTES = 32
@@ -100,7 +98,7 @@ def digest_of(token: str) -> str:
     return hashlib.sha256(token.encode("utf-8", "surrogateescape")).hexdigest()
 
 
-class TokenIndex(Generic[T]):
+class TokenIndex[T]:
     """Values of type T by the digest of their token.
 
     The dict finds the first 64 bits, and the whole digest is compared in constant time. So the time of a lookup shows an attacker

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from celery._state import get_current_worker_task
 from kombu.utils import json
@@ -20,7 +20,6 @@ from majula import errors
 from majula.celery.url import BrokerUrl
 from majula.errors import ConnectionLost, InvalidRequest, NoProvider
 
-T = TypeVar("T")
 Envelope = dict[str, Any]
 """A message as kombu has it: `body`, `headers`, `properties`, `content-type` and `content-encoding`."""
 
@@ -115,7 +114,7 @@ class Broker:
             use(append)
             warn_once(f"delay.unsupported store={store.name}: delayed tasks wait in workers, and 1,000 stop the queue ({error})")
 
-    def use(self, store: majula.sync.Store, request: Callable[..., T], timeout_s: float = PATIENCE_S) -> T:
+    def use[T](self, store: majula.sync.Store, request: Callable[..., T], timeout_s: float = PATIENCE_S) -> T:
         """Make a request of a store, and create the store first if that is this node's job.
 
         Raises:
@@ -168,7 +167,7 @@ class Broker:
         return "" if dials or identity.known or len(self.client.nodes()) > 1 else identity.node_id
 
 
-def _patiently(request: Callable[[], T], *, is_hopeless: Callable[[], bool] = lambda: False) -> T:
+def _patiently[T](request: Callable[[], T], *, is_hopeless: Callable[[], bool] = lambda: False) -> T:
     """Make a request. Within a task, repeat it through any outage, or Celery would drop its retry or the rest of its chain."""
     while True:
         try:

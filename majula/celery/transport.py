@@ -305,7 +305,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         try:
             self._sockets[0].settimeout(timeout_s)
             self._sockets[0].recv(4096)
-        except (BlockingIOError, TimeoutError):
+        except BlockingIOError, TimeoutError:
             return False
         return True
 

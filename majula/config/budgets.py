@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from majula.config.schema.node import Limits, NodeConfig
 from majula.system import memory
-
-S = TypeVar("S", bound=Struct)
 
 Place = tuple[str | int, ...]
 IsGiven = Callable[..., bool]
@@ -49,5 +46,5 @@ def _fitted_limits(limits: Limits, place: Place, is_given: IsGiven) -> Limits:
     return replace(limits, slow_consumer=slow)
 
 
-def _with_defaults(section: S, place: Place, is_given: IsGiven, **defaults: int) -> S:
+def _with_defaults[S: Struct](section: S, place: Place, is_given: IsGiven, **defaults: int) -> S:
     return replace(section, **{key: value for key, value in defaults.items() if not is_given(*place, key)})

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from difflib import get_close_matches
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct, inspect
 
@@ -22,7 +22,6 @@ from majula.config.values import READERS
 Path = tuple[str | int, ...]
 """Path of a value: keys of the file and list positions, ``("majula_servers", 0, "port")``."""
 
-S = TypeVar("S", bound=Struct)
 
 _type_info: Callable[[type], inspect.Type] = cache(inspect.type_info)  # of the few schemas; it takes longer than a whole file
 
@@ -72,7 +71,7 @@ def decode_node(
     return None if config is None else fitted_to_memory(config, places.is_given)
 
 
-def decode(
+def decode[S: Struct](
     kind: type[S], tree: Located, problems: Problems, places: Places, checks: Mapping[type, Check], *, locate: Locate = str
 ) -> S | None:
     """The tree as the struct `kind` of a schema; else as `decode_node`."""

@@ -67,7 +67,7 @@ def note_of(file: Path) -> Note | None:
     """The note about the file as it is now; None: no note is about this text."""
     try:
         note = msgspec.json.decode(files.read_bytes(_note_path(file)), type=Note)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     text = None
     with suppress(ConfigError):

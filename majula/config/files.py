@@ -201,7 +201,7 @@ def has_members(data_dir: str) -> bool:
         return len(msgspec.json.decode(files.read_bytes(Path(data_dir, AUTHORITY_REGISTER)), type=_Register).members) > 1
     except FileNotFoundError:
         return False
-    except (OSError, ValueError):  # it is an authority, and may have some
+    except OSError, ValueError:  # it is an authority, and may have some
         return True
 
 

@@ -12,7 +12,7 @@ They travel beside the removals, as two more rows of that table. Former versions
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -28,7 +28,6 @@ ADDRESS: Final = "address"
 PROGRESS: Final = "progress"
 REASON_CHARACTERS: Final = 400
 
-T = TypeVar("T")
 _Address = Annotated[str, msgspec.Meta(max_length=300)]
 
 
@@ -176,7 +175,7 @@ class AddressExchange:
         return self._listing - self._others.keys()
 
 
-def _decode(value: bytes | None, kind: type[T]) -> T | None:
+def _decode[T](value: bytes | None, kind: type[T]) -> T | None:
     try:
         return None if value is None else msgspec.msgpack.decode(value, type=kind)
     except DECODE_ERRORS:

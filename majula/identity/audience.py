@@ -64,7 +64,7 @@ class AudienceCipher:
         """Decrypt a value that `seal_value` has encrypted."""
         try:
             return _decrypt(_decrypt(audience_key, value_key), body)
-        except (InvalidTag, ValueError):  # the latter: a key or nonce of a wrong length
+        except InvalidTag, ValueError:  # the latter: a key or nonce of a wrong length
             return None
 
     def _encrypt(self, key: bytes, plain: bytes) -> bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -55,8 +55,6 @@ _INSTEAD_OF_REMOVAL: Final = {
     "pinned": "with mesh.auth: pinned, each node decides by its own file. Delete {node} from mesh.peers on all other nodes",
 }
 
-A = TypeVar("A")
-
 
 class NamedRight(msgspec.Struct, frozen=True):
     """Something that the authority holds for certain nodes."""
@@ -67,7 +65,7 @@ class NamedRight(msgspec.Struct, frozen=True):
     """Where the right is given, in words."""
 
 
-class Decision(msgspec.Struct, Generic[A], frozen=True):
+class Decision[A](msgspec.Struct, frozen=True):
     """The result of an operation. Nothing has changed yet: call `stored` once the register is on disk."""
 
     answer: A
@@ -118,7 +116,7 @@ class IdentityDecisions:
         """The register in force; None: this node is not the authority."""
         return None if self._authority is None else self._authority.register
 
-    def stored(self, decision: Decision[A]) -> None:
+    def stored[A](self, decision: Decision[A]) -> None:
         """Apply a decision whose register is on disk. A removal and a renewal apply before that."""
         if self._authority is not None and decision.register is not None:
             self._authority = msgspec.structs.replace(self._authority, register=decision.register.without_keys(self._removed))

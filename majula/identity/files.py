@@ -26,7 +26,6 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -55,7 +54,6 @@ from majula.storage import read_file, sync_directory, write_file
 from majula.system import files
 
 RandomBytes = Callable[[int], bytes]
-T = TypeVar("T")
 
 KEY = "identity.key"
 AUTHORITY_CERTIFICATE = "identity/authority.crt"
@@ -300,7 +298,7 @@ def has_foreign_certificate(data_dir: Path) -> bool:
         key, stored = (without_checksum(read_file(data_dir / name))[0] for name in (KEY, NODE_CERTIFICATE))
         certificate = read_certificate(_decode_certificate(data_dir / NODE_CERTIFICATE, stored))
         return certificate.key != NodeKeys.from_pem(key).public
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 
@@ -308,7 +306,7 @@ def _certificate(path: Path) -> bytes:
     return _load(path, partial(_decode_certificate, path)) or b""
 
 
-def _load(path: Path, decode: Callable[[bytes], T]) -> T | None:
+def _load[T](path: Path, decode: Callable[[bytes], T]) -> T | None:
     try:
         return load_file(path, decode)
     except OSError as error:
@@ -332,7 +330,7 @@ def _decode_certificate(path: Path, content: bytes) -> bytes:
     return found
 
 
-def _load_private(path: Path, decode: Callable[[bytes], T]) -> T | None:
+def _load_private[T](path: Path, decode: Callable[[bytes], T]) -> T | None:
     if path.exists() and (exposure := files.exposure_of_secret(path)):
         raise ConfigError(f"{path} can be read or written by others {exposure}, and consider who may have read it")
     return load_file(path, decode)

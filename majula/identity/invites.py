@@ -80,7 +80,7 @@ def read_invitation(text: str) -> Invitation:
         data = base64.b32decode(digits + "=" * (-len(digits) % 8), casefold=True)
         body = data[:-4]
         random, address, node_id, authority = _decode_invitation(body)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise ValueError(_DAMAGED) from None
     if data != body + _checksum(body) or len(random) != INVITE_BYTES:
         raise ValueError(_DAMAGED)

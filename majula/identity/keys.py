@@ -89,7 +89,7 @@ def verify(key: bytes, data: bytes, signature: bytes) -> bool:
     """Whether the ed25519 key has signed exactly this. Never raises, whatever the bytes are."""
     try:
         Ed25519PublicKey.from_public_bytes(key).verify(signature, data)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

@@ -125,7 +125,7 @@ class Register(msgspec.Struct, frozen=True):
         """The pattern within which a new node with a valid invite has chosen its id; empty: this is no such request."""
         try:
             invite = self._valid_invite(request, now_wall_s)
-        except (Unauthorized, InvalidRequest):
+        except Unauthorized, InvalidRequest:
             return ""
         is_new = invite.is_open(now_wall_s) and request.node_id not in self.members
         return invite.names if is_new and "*" in invite.names else ""

@@ -195,7 +195,7 @@ class Trust:
         try:
             read = _decode_block(block)
             body = _decode_body(read.body)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return Rejected("malformed", "the introduction is malformed")
         if not is_node_id(body.node_id) or len(body.sealing_key) != KEY_BYTES or not 0 <= body.boot_epoch < 1 << 43:
             return Rejected("malformed", "the introduction has values out of range")

@@ -74,7 +74,7 @@ def _same_as_json(data: bytes) -> bytes:
         text = _encode_json(value)
         to_json(JSON, text)
         return text if decode_value(JSON, text) == value and not text.startswith(BASE64) else b""
-    except (InvalidRequest, TypeError, ValueError, RecursionError):
+    except InvalidRequest, TypeError, ValueError, RecursionError:
         return b""
 
 
@@ -174,7 +174,7 @@ def unpack_reply(subject: str, data: bytes, headers: dict[str, str]) -> Encoded:
 def _error_of(code: str, data: bytes) -> MajulaError:
     try:
         failure = msgspec.json.decode(data, type=_Failure)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         failure = _Failure(message=data[:1_000].decode(errors="replace"))
     if code == RemoteError.code:
         return RemoteError(failure.message, type=failure.type or "Exception")

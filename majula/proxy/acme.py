@@ -295,7 +295,7 @@ def _read_date(text: str) -> float:
     try:
         found = parsedate_to_datetime(text)
         return found.replace(tzinfo=found.tzinfo or UTC).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
 
 

@@ -105,7 +105,7 @@ def read_chain(data: bytes) -> list[x509.Certificate]:
     text = as_ascii(data)
     try:
         return x509.load_pem_x509_certificates(text) if b"-----BEGIN" in text else [x509.load_der_x509_certificate(data)]
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         if b"-----BEGIN CERTIFICATE-----" in text:
             raise ValueError("a certificate in it is damaged or incomplete") from None
         raise ValueError("it is no certificate in PEM or DER") from None
@@ -141,7 +141,7 @@ def _read_key(data: bytes) -> PrivateKeyTypes:
         return load(given, None, unsafe_skip_rsa_key_validation=True)
     except TypeError:
         raise ValueError("its key has a password: store it without one (`openssl pkey`)") from None
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise ValueError("its key file holds no private key in PEM or DER") from None
 
 

@@ -46,7 +46,7 @@ def find_copy(directory: Path, group: str) -> Copy | None:
         with closing(Store(directory)) as store:
             owner = store.file.group
             stored = store.stored
-    except (Damaged, DiskFull):
+    except Damaged, DiskFull:
         return Copy(directory)
     except ConfigError as error:
         return Copy(directory, obstacle=error.message)

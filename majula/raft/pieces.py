@@ -7,7 +7,7 @@ large row, which an earlier version may have written, piece by piece.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 PIECE_BYTES: Final = 1 << 20
 """A piece ends with the item that reaches this size."""
@@ -23,11 +23,10 @@ _INTEGERS: Final = {0xCC: 1, 0xCD: 2, 0xCE: 4, 0xCF: 8}
 _ARRAYS: Final = {0xDC: 2, 0xDD: 4}
 _STRINGS: Final = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}
 
-T = TypeVar("T")
 Read = Callable[[int], bytes]
 
 
-def split(items: tuple[T, ...], sizes: list[int]) -> list[tuple[T, ...]]:
+def split[T](items: tuple[T, ...], sizes: list[int]) -> list[tuple[T, ...]]:
     """The items of these sizes as pieces, in their order. There is at least one piece, which may be empty."""
     if sum(sizes) <= PIECE_BYTES:
         return [items]

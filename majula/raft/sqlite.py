@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
@@ -22,12 +22,11 @@ _STEP_BYTES: Final = 32 << 20
 # No row of SQLite is larger.
 _ROW_BYTES_MAX: Final = 1 << 31
 
-T = TypeVar("T")
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class LogTable(Generic[T]):
+class LogTable[T]:
     """A table that grows at its end and shrinks at its start.
 
     Its columns: number, without gaps; last: the number of the last thing in `data`, which the table's user counts; data; crc.

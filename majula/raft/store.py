@@ -25,7 +25,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -62,8 +62,6 @@ _LOG_BYTES: Final = 4 << 20
 _WHOLE_ROW_BYTES: Final = budget(64 << 20)
 
 _NOT_ACCESSIBLE: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_PERM)
-
-T = TypeVar("T")
 
 
 class Damaged(ConfigError):
@@ -418,7 +416,7 @@ class Store:
     def _has_about(self, name: str) -> bool:
         return self._run("SELECT 1 FROM about WHERE name = ?", (name,)).fetchone() is not None
 
-    def _about(self, name: str, kind: type[T]) -> T:
+    def _about[T](self, name: str, kind: type[T]) -> T:
         row = self._run("SELECT data, crc FROM about WHERE name = ?", (name,)).fetchone()
         if row is None or row[1] != placed_crc(name, 0, row[0]):
             raise ValueError(f"row {name} of `about` is missing or has another checksum")

@@ -5,15 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import chain
-from typing import Generic, TypeVar
 
 from majula.errors import Compacted, MajulaError
 from majula.raft import requests
 from majula.raft.groups import NotLeader
 from majula.raft.operations import ChangesAnswer, ChangesRequest
 from majula.raft.state import State
-
-T = TypeVar("T")
 
 
 @dataclass(eq=False, slots=True)
@@ -86,7 +83,7 @@ class Watches:
         return True
 
 
-class Watchers(Generic[T]):
+class Watchers[T]:
     """Finds who waits for a key without looking at all that wait: by the prefixes of the key that have a waited-for length."""
 
     def __init__(self) -> None:

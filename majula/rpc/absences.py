@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from math import inf
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -21,8 +20,6 @@ DOUBT_S = 0.3
 # Beyond these numbers the oldest entry is forgotten.
 _ENTRIES = 16_384
 _PROVIDERS = 64
-
-V = TypeVar("V")
 
 
 class _Departure(Struct):
@@ -74,7 +71,7 @@ class Absences:
         )
 
 
-def _put(table: OrderedDict[str, V], key: str, value: V, limit: int) -> None:
+def _put[V](table: OrderedDict[str, V], key: str, value: V, limit: int) -> None:
     table[key] = value
     table.move_to_end(key)
     if len(table) > limit:

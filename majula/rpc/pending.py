@@ -13,14 +13,11 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterator
 from heapq import heapify, heappop, heappush
 from math import inf
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
 from majula.errors import LimitReached
-
-O = TypeVar("O", bound=Hashable)  # noqa: E741 - one letter a parameter: O the origin, T the target
-T = TypeVar("T", bound=Hashable)
 
 CALLS_LIMIT = 4_096
 
@@ -29,7 +26,7 @@ NUMBERS = 1 << 32
 this takes half a day, and a call lasts an hour at most, so no open call has the same id."""
 
 
-class PendingCall(Struct, Generic[O, T], eq=False):
+class PendingCall[O: Hashable, T: Hashable](Struct, eq=False):
     """An open call."""
 
     id: int
@@ -47,7 +44,7 @@ class PendingCall(Struct, Generic[O, T], eq=False):
     is_in_heap: bool = False
 
 
-class PendingCalls(Generic[O, T]):
+class PendingCalls[O: Hashable, T: Hashable]:
     """Open calls by id, caller, provider and deadline.
 
     Args:

@@ -80,7 +80,7 @@ class ControlSocket:
                 writer.write(json.dumps(answer, default=str).encode() + b"\n")
                 async with asyncio.timeout(_IDLE_S):
                     await writer.drain()
-        except (OSError, ValueError, TimeoutError):
+        except OSError, ValueError, TimeoutError:
             return  # the peer has gone or is too slow, or its line is too long: only its connection ends
         finally:
             writer.close()
@@ -88,7 +88,7 @@ class ControlSocket:
     async def _answer(self, line: bytes) -> dict[str, object]:
         try:
             request = json.loads(line)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             request = None
         match request:
             case {"command": "status"}:

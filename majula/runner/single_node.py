@@ -203,7 +203,7 @@ class SingleNode(Node):
         try:
             if not self._signals:
                 super()._run_tree()
-        except (NodeExit, TreeEnded):
+        except NodeExit, TreeEnded:
             raise
         except Exception as error:  # of a callback on the loop that names no actor
             raise TreeEnded(describe(error)) from error

@@ -74,7 +74,7 @@ class SocketPassing:
             answer, opened = answer_to(_obstacles.decode(connection.recv(PACKET_BYTES)), self._sockets, self._prepare)
             self.refused += bool(answer.refusal)
             socket.send_fds(connection, [msgspec.msgpack.encode(answer)], [one.fileno() for one in opened])
-        except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             self.refused += 1
         self._end(connection)
 

@@ -122,6 +122,6 @@ def _encoding_of(content_type: str, data: bytes) -> Encoding:
             msgspec.json.decode(data)
         elif encoding == MSGPACK:
             msgspec.msgpack.decode(data, type=msgspec.Raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return RAW
     return encoding

@@ -140,7 +140,7 @@ class LogScanner:
         shown_at = round(stored_at + self._offset_s, 3)
         return LogEntry(record.topic, sequence, cursor, shown_at, None, record.data, record.encoding, record.headers, record.id)
 
-    def _rows(self, scan: Scan, low: int, high: int) -> Generator[Any, None, None]:
+    def _rows(self, scan: Scan, low: int, high: int) -> Generator[Any]:
         """The rows that may match, in the direction of the scan: by the index as far as that reaches, and all beyond it."""
         is_backward = scan.how != "forward"
         is_literal = bool(scan.topic) and not has_wildcard(scan.topic)

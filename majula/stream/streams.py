@@ -213,7 +213,7 @@ class Streams:
                 peer = self._peer(node, now)
                 if not self._greet(peer, epochs, now):
                     return
-        except (ProtocolError, IndexError):
+        except ProtocolError, IndexError:
             self.malformed += 1
             return
         for start, body, stop in spans[1:]:

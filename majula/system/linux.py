@@ -109,7 +109,7 @@ class ProcessHandle:
         try:
             with open(os.open("stat", os.O_RDONLY, dir_fd=self._descriptor), "rb") as file:
                 fields = file.read().rpartition(b") ")[2].split()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return False
         return fields[_STATE] not in (b"Z", b"X") or int(fields[_THREADS]) > 1  # the state is that of the main thread
 

@@ -24,7 +24,7 @@ class Scheduling(NamedTuple):
     waited_s: float
     """Its time in a run queue. The kernel adds a wait only when that has ended."""
 
-    def waiting_share(self, earlier: "Scheduling") -> float:
+    def waiting_share(self, earlier: Scheduling) -> float:
         """The part of the time since `earlier` in which the thread has waited for a processor, from 0 to 1."""
         elapsed_s = self.at - earlier.at
         if elapsed_s <= 0:
@@ -49,7 +49,7 @@ def scheduling_of(pid: int) -> Scheduling | None:
             stat = _read(pid, "stat").rpartition(b") ")[2].split()  # the name may contain spaces
             sleeps = _read(pid, "status").partition(b"\nvoluntary_ctxt_switches:")[2].split()[0]
             ran_s = (int(stat[_USER_TICKS]) + int(stat[_SYSTEM_TICKS])) / os.sysconf("SC_CLK_TCK")
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return None
         return Scheduling(time.monotonic(), stat[_STATE] == b"R", int(sleeps), ran_s, _waited_s(pid))
     else:
@@ -59,7 +59,7 @@ def scheduling_of(pid: int) -> Scheduling | None:
 def _waited_s(pid: int) -> float:
     try:
         return int(_read(pid, "schedstat").split()[1]) / 1e9
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0.0  # a kernel without CONFIG_SCHED_INFO
 
 

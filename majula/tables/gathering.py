@@ -27,7 +27,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Mapping
 from math import inf
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from majula.hangs import MAX_EXCUSED_S
 from majula.messages.base import Address, Message, Role
@@ -35,8 +35,6 @@ from majula.messages.tables import Delta, Snapshot
 from majula.tables.effects import Effect, Send
 from majula.tables.holder import TableHolder
 from majula.tables.publisher import TablePublisher
-
-V = TypeVar("V")
 
 GATHER_S = 5.0 + MAX_EXCUSED_S
 # Pairs of one owner that wait. One more replaces the last, which is then acknowledged with the newer version.
@@ -69,7 +67,7 @@ class MeshMerge(Merge, Protocol):
         check them."""
 
 
-class OwnedValues(dict[str, dict[str, V]]):
+class OwnedValues[V](dict[str, dict[str, V]]):
     """Key -> owner -> value: the local parts of all owners, as a `Merge` keeps them. The newest value of a key comes last."""
 
     def put(self, key: str, owner: str, value: V) -> None:

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Container, Hashable, Iterable, Mapping
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -32,7 +32,6 @@ from majula.tables.mesh import far_role, split_far_role, split_mesh_key
 from majula.topics.matcher import Matcher
 from majula.topics.names import check_subject, from_key, has_wildcard, subject_key
 
-S = TypeVar("S", bound=Hashable)
 """Type of the gateway's sessions. They should be hashable by identity."""
 
 SUBSCRIPTIONS = "subscriptions"
@@ -215,7 +214,7 @@ def _checked(key: str, value: bytes) -> NodeInterest | None:
     return wanted if is_possible else None
 
 
-class Group(Generic[S]):
+class Group[S: Hashable]:
     """A queue group that subscribes to a topic.
 
     Attributes:
@@ -239,7 +238,7 @@ class Group(Generic[S]):
         self.far = far
 
 
-class Audience(Generic[S]):
+class Audience[S: Hashable]:
     """The sessions of this gateway that have the same subscription. It changes in place as they come and go."""
 
     __slots__ = ("sessions",)
@@ -248,7 +247,7 @@ class Audience(Generic[S]):
         self.sessions: dict[S, None] = {}
 
 
-class Subscribers(Generic[S]):
+class Subscribers[S: Hashable]:
     """Who gets a topic. A message from another node goes to sessions and gateways only, because the publisher's node has sent
     it to all other nodes.
 
@@ -295,14 +294,14 @@ class Subscribers(Generic[S]):
         return not (self.audiences or self.gateways or self.groups or self.nodes)
 
 
-def _sessions_of(audiences: Iterable[Audience[S]]) -> tuple[S, ...]:
+def _sessions_of[S: Hashable](audiences: Iterable[Audience[S]]) -> tuple[S, ...]:
     sessions: dict[S, None] = {}
     for audience in audiences:
         sessions |= audience.sessions
     return tuple(sessions)
 
 
-class _Recipient(Generic[S]):
+class _Recipient[S: Hashable]:
     """A value in the matcher: sessions, a gateway, or other nodes; as plain subscribers (`group` is empty) or as members of a
     group. There is one object for each pair, so identity is enough. `nodes`: those with plain subscribers; with a group,
     the one node of the gateway."""
@@ -325,7 +324,9 @@ class _Recipient(Generic[S]):
         self.members = members
 
 
-def _ended_subscriptions(key: str, former: Iterable[_Recipient[S]], present: Iterable[_Recipient[S]]) -> list[FarSubscription]:
+def _ended_subscriptions[S: Hashable](
+    key: str, former: Iterable[_Recipient[S]], present: Iterable[_Recipient[S]]
+) -> list[FarSubscription]:
     """Return the subscriptions of other nodes that only the former recipients of a subject have."""
     nodes_by_group: dict[str, set[str]] = {}
     for recipient in former:
@@ -336,13 +337,13 @@ def _ended_subscriptions(key: str, former: Iterable[_Recipient[S]], present: Ite
     return [FarSubscription(node, key, group) for group, nodes in nodes_by_group.items() for node in nodes]
 
 
-def _local_value(recipients: Mapping[str, _Recipient[S]]) -> bytes:
+def _local_value[S: Hashable](recipients: Mapping[str, _Recipient[S]]) -> bytes:
     """Return the entry in this gateway's local part for the recipients of one subject, which are given by queue group."""
     groups = {group: len(one.audience.sessions) for group, one in recipients.items() if group and one.audience is not None}
     return _encode(GatewayInterest(plain="" in recipients, groups=groups))
 
 
-class Interests(Generic[S]):
+class Interests[S: Hashable]:
     """This gateway's own subscriptions, and those of the other gateways and nodes.
 
     Args:

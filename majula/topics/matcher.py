@@ -8,18 +8,15 @@ all results: patterns change when programs start, while topics are published all
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
-from typing import Generic, TypeVar
 
 from majula.topics.names import SYSTEM_LEVEL, has_wildcard
-
-T = TypeVar("T", bound=Hashable)
 
 # 16,384 results: a topic of 40 bytes and a tuple of one value take about 200 bytes, so the cache stays near 3 MB. Clients can
 # make up topics, so this is also the limit of what a flood of new topics can cost.
 CACHE_LIMIT = 16_384
 
 
-class _Level(Generic[T]):
+class _Level[T: Hashable]:
     """One level of the trie. `here`: values of patterns that end at this level. `rest`: values of patterns whose next level is
     `>`."""
 
@@ -35,7 +32,7 @@ class _Level(Generic[T]):
         return not (self.children or self.any or self.here or self.rest)
 
 
-class Matcher(Generic[T]):
+class Matcher[T: Hashable]:
     """A set of (subject, value) pairs. Values are hashable.
 
     Subjects must be valid (`names.check_subject`). Memory is that of the pairs and of the cache; the caller limits the

@@ -17,14 +17,10 @@ Even then, it gets messages until its socket's buffers are full. No message move
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
-from typing import Generic, TypeVar
 
 from majula.messages.base import Role
 from majula.tables.mesh import split_far_role
 from majula.topics.interest import Group
-
-S = TypeVar("S", bound=Hashable)
-V = TypeVar("V")
 
 # Groups whose turn is remembered. Beyond that the oldest is dropped and begins with its first member again, which does no harm.
 TURNS_LIMIT = 4_096
@@ -38,7 +34,7 @@ COMPARED = 8
 _HARDLY_FARTHER, _HARDLY_FARTHER_MS = 1.25, 1.0
 
 
-class QueueGroups(Generic[S]):
+class QueueGroups[S: Hashable]:
     """Whose turn it is, for the queue groups of one gateway.
 
     Args:
@@ -136,7 +132,7 @@ class QueueGroups(Generic[S]):
         return members[best]
 
     @staticmethod
-    def _turns_of(turns: dict[str, V], name: str, first: V) -> V:
+    def _turns_of[V](turns: dict[str, V], name: str, first: V) -> V:
         found = turns.get(name)
         if found is None:
             if len(turns) >= TURNS_LIMIT:

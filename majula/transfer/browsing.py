@@ -95,7 +95,7 @@ def _shares(settings: TransferSettings, node: str, resolve: Callable[[Place], Pl
         try:
             place = resolve(settings.place(os.fsdecode(path), node=node, is_target=False))
             status = os.stat(place.root)
-        except (InvalidRequest, OSError):
+        except InvalidRequest, OSError:
             continue
         may_write = any(share.write and _lies_in(path, share) for share in shares)
         yield path, FileLine(_text(path), "share", 0, stat.S_IMODE(status.st_mode), _modified(status), write=may_write)

@@ -229,7 +229,7 @@ def _names_below(folder: str, path: str) -> Names | None:
 def _inode(path: str | bytes) -> tuple[int, int] | None:
     try:
         found = os.stat(path)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return None
     return found.st_dev, found.st_ino
 

@@ -69,7 +69,7 @@ def recover(folder: int, name: bytes, origin: bytes, entry: Entry) -> int:
         try:
             data = stack.enter_context(closing(open_plain(folder, data_name, os.O_RDWR)))
             journal = stack.enter_context(closing(open_plain(folder, journal_name, os.O_RDWR)))
-        except (FileNotFoundError, PermissionError):  # the latter: it already had the mode of a read-only target
+        except FileNotFoundError, PermissionError:  # the latter: it already had the mode of a read-only target
             remove(folder, data_name, journal_name)
             return 0
         blocks, journal_end, unsynced = _read_journal(journal, _head(origin, entry))

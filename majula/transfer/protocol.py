@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import functools
 import operator
-from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
+from typing import Annotated, Any, Final, Literal, Protocol
 
 import msgspec
 from msgspec import Struct
@@ -60,8 +60,6 @@ EXCLUDED: Final = "a pattern of `exclude` matches the source itself"
 _MESSAGE_BYTES: Final = 4 << 20
 
 _Size = Annotated[int, msgspec.Meta(ge=0, le=1 << 60)]
-
-M = TypeVar("M", bound=Struct)
 
 
 class SourceChanged(Conflict):
@@ -349,7 +347,7 @@ def put(pipe: Pipe, message: Struct) -> None:
     pipe.write(len(data).to_bytes(4, "little") + data)
 
 
-def expect(pipe: Pipe, kind: type[M]) -> M:
+def expect[M: Struct](pipe: Pipe, kind: type[M]) -> M:
     """The next message. Raises ProtocolError if it is malformed, or of another kind."""
     message: M = expect_any(pipe, kind)
     return message

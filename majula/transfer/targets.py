@@ -169,7 +169,7 @@ class Targets:
     def _noted_target(self, owner: str) -> Target | None:
         try:
             return msgspec.msgpack.decode(read_file(self._notes / owner), type=Target)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return None
 
     def discard_abandoned(self, age_s: float, *, passed_s: float) -> None:
@@ -202,7 +202,7 @@ class Targets:
     def _stored_idle(self) -> dict[str, _Idle]:
         try:
             return msgspec.msgpack.decode(read_file(self._idle_file), type=dict[str, _Idle])
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
 
 

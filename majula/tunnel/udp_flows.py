@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
 from math import inf
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 
@@ -41,10 +40,7 @@ class Flow(Struct, eq=False):
         return INTERACTIVE if self.second_bytes <= INTERACTIVE_BYTES else BULK
 
 
-F = TypeVar("F", bound=Flow)
-
-
-class Flows(Generic[F]):
+class Flows[F: Flow]:
     """All flows at one node in one direction."""
 
     def __init__(self) -> None:

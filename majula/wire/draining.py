@@ -34,5 +34,5 @@ def read_draining(chunk: bytes, at: int, end: int) -> Draining | None:
         return None
     try:
         return _decode(chunk[at + PREFIX_BYTES : end])
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None

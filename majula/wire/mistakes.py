@@ -12,7 +12,7 @@ from difflib import get_close_matches
 from functools import cache, lru_cache
 from itertools import islice
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
 from msgspec.structs import FieldInfo
@@ -24,10 +24,8 @@ _ITEMS = 64
 _NAME_LENGTH = 64
 _MAX_ERROR_LENGTH = 160
 
-_Struct = TypeVar("_Struct", bound=msgspec.Struct)
 
-
-def convert(value: object, struct: type[_Struct], *, strict: bool = True, forbid_unknown: bool = False) -> _Struct:
+def convert[S: msgspec.Struct](value: object, struct: type[S], *, strict: bool = True, forbid_unknown: bool = False) -> S:
     """Like `msgspec.convert`, but its ValidationError has the text of `explain`.
 
     Args:
@@ -55,7 +53,7 @@ def explain_error(error: Exception, body: bytes, struct: type[msgspec.Struct], *
     text = text[:_MAX_ERROR_LENGTH]
     try:
         value = msgspec.json.decode(body) if is_json else msgspec.msgpack.decode(body)
-    except (ValueError, TypeError, RecursionError, msgspec.DecodeError):  # The typed decoder had not read that far.
+    except ValueError, TypeError, RecursionError, msgspec.DecodeError:  # The typed decoder had not read that far.
         return text
     return f"{text}; {explain(value, struct, strict=False)}"
 

@@ -172,7 +172,7 @@ def _dump_in_items(items: Any) -> Any:
             marshal.dumps(items, 2)  # it takes only built-in types, and checks rows several times faster than the loop below
             return items
     dumped = [_dump_models(item) for item in items]
-    return items if all(map(operator.is_, items, dumped)) else dumped
+    return items if all(map(operator.is_, items, dumped, strict=False)) else dumped
 
 
 def _are_flat_maps(items: Any) -> bool:

@@ -191,7 +191,7 @@ def to_exact_json(encoding: Encoding, data: bytes, *, avoid_base64: bool = False
             _check_json(text)
             if _decode_json(text) == value and not text.startswith((WRAPPED_MSGPACK, BASE64)):
                 return text
-    except (InvalidRequest, msgspec.DecodeError, UnicodeDecodeError, TypeError, ValueError, RecursionError):
+    except InvalidRequest, msgspec.DecodeError, UnicodeDecodeError, TypeError, ValueError, RecursionError:
         if encoding != MSGPACK:
             return bytes(to_json(RAW, data))
     return b'{"msgpack":"%b"}' % b64encode(data)
@@ -216,7 +216,7 @@ def _decode_wrapping(text: bytes) -> tuple[Encoding, bytes]:
     try:
         ((key, value),) = _decode_json(text).items()
         return _WRAPPED[key], b64decode(value, validate=True)
-    except (msgspec.DecodeError, KeyError, TypeError, ValueError, RecursionError):
+    except msgspec.DecodeError, KeyError, TypeError, ValueError, RecursionError:
         return JSON, text  # a value of the application that only looks similar
 
 

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from pathlib import Path
-from typing import TypeVar
 
 from majula.messages.base import Address, Message, Role, decode, encode
 from majula.messages.supervision import ChildSpec, Roles
 from tests.actors.probe import Confirmation, Heard, Holds, Listen, Pass, Put, Show
 from tests.actors.supervision.rig import SupervisorRig
 from tests.patience import PATIENCE_S
-
-M = TypeVar("M", bound=Message)
 
 
 class ProbeRig(SupervisorRig):
@@ -70,7 +67,7 @@ class ProbeRig(SupervisorRig):
         """The probe sends this to a role."""
         self.act(probe, Pass(self.roles[role].address, encode(message)))
 
-    async def hears(self, probe: Role, kind: type[M], where: Callable[[M], bool] = lambda _: True) -> M:
+    async def hears[M: Message](self, probe: Role, kind: type[M], where: Callable[[M], bool] = lambda _: True) -> M:
         """The next message of this kind that the probe gets."""
         found: list[M] = []
 

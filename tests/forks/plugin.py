@@ -130,7 +130,7 @@ class Fork:
 
 async def _pipe():
     """A reader, and the file that writes to it."""
-    reading, writing = map(open, os.pipe(), ("rb", "wb"))
+    reading, writing = map(open, os.pipe(), ("rb", "wb"), strict=True)
     reader = asyncio.StreamReader(limit=1 << 20)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), reading)
     return reader, writing

@@ -107,7 +107,7 @@ def packed(plain: Any) -> bytes:
     """As MessagePack; texts and numbers that it cannot carry are left out."""
     try:
         return msgspec.msgpack.encode(plain)
-    except (OverflowError, ValueError, TypeError, RecursionError):
+    except OverflowError, ValueError, TypeError, RecursionError:
         return b"\x90"
 
 
@@ -115,5 +115,5 @@ def as_json(plain: Any) -> bytes:
     """As JSON."""
     try:
         return msgspec.json.encode(plain)
-    except (OverflowError, ValueError, TypeError, RecursionError):
+    except OverflowError, ValueError, TypeError, RecursionError:
         return b"{}"

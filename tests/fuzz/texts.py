@@ -115,7 +115,7 @@ def feed_stored(data: bytes) -> None:
     """Files that this node wrote, after an editor or a bad disk."""
     try:
         registry = decode_registry(data)
-    except (ValueError, msgspec.DecodeError, RecursionError):
+    except ValueError, msgspec.DecodeError, RecursionError:
         pass
     else:
         encode_registry(registry)

@@ -95,11 +95,8 @@ def generate(module: str) -> str:
 
 
 def _definitions(tree: ast.Module, module: str, body: str) -> list[str]:
-    """Imports of the source's other classes and of its type variables, as far as the methods name them."""
+    """Imports of the source's other classes, as far as the methods name them."""
     names = [node.name for node in tree.body if isinstance(node, ast.ClassDef)][:-1]
-    for node in tree.body:
-        if isinstance(node, ast.Assign) and ast.unparse(node.value).startswith("TypeVar("):
-            names.append(ast.unparse(node.targets[0]))
     used = {node.id for node in ast.walk(ast.parse(body)) if isinstance(node, ast.Name)}
     return [f"from majula.api.sdk.{module} import {name}" for name in names if name in used]
 
@@ -148,7 +145,8 @@ def _method(node: _Method) -> list[str]:
         value = f"{returns}({value}, self._thread)"
     if returns == "Subscription":
         value = f"self._subscribed({value})"
-    head = f"    def {node.name}({ast.unparse(node.args)}) -> {returns}:"
+    variables = f"[{', '.join(map(ast.unparse, node.type_params))}]" if node.type_params else ""
+    head = f"    def {node.name}{variables}({ast.unparse(node.args)}) -> {returns}:"
     if "    @overload" in decorators:
         return [*decorators, f"{head} ..."]
     return [*decorators, head, _docstring(node), f"        {'' if returns == 'None' else 'return '}{value}"]

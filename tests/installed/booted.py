@@ -11,7 +11,6 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -40,8 +39,6 @@ _FILES = {
     "etc/systemd/logind.conf": "[Login]\nKillUserProcesses=yes\nUserStopDelaySec=0\n",
 }
 _MASKED = ("getty.target", "ldconfig.service", "polkit.service", "systemd-firstboot.service", "systemd-sysusers.service")
-
-T = TypeVar("T")
 
 
 class Machine:

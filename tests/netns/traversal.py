@@ -52,7 +52,7 @@ class Traversal:
                 try:
                     await self.clients[self._dialer].ping(self._dialed, wait_s=0.2)
                     return time.monotonic()
-                except (NoSuchNode, DeadlineExceeded):  # the route follows the link
+                except NoSuchNode, DeadlineExceeded:  # the route follows the link
                     await asyncio.sleep(POLL_S)
 
     async def _direct_at(self):

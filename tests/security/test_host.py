@@ -69,7 +69,7 @@ async def until_it_closes(path: str | tuple[str, int], attack: bytes) -> None:
         writer.write_eof()
         async with asyncio.timeout(0.3):
             await reader.read()
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         pass
     finally:
         writer.close()

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from majula.messages.base import Message
 from majula.tables import Acknowledged, Changed, Effect, TableExchange, Unacknowledged
@@ -19,8 +19,6 @@ REGISTRY_S = 0.02
 """Longest time until an actor hears of a change of the registry."""
 QUIET_S = 40.0
 """Longer than any retry: a probe or a question is repeated after 8 s at most."""
-
-W = TypeVar("W", bound="World")
 
 
 @dataclass
@@ -46,7 +44,7 @@ class Plan:
     changes: float = 0.02
 
 
-class Actor(Generic[W]):
+class Actor[W: "World"]:
     """One life of one role."""
 
     def __init__(self, world: W, role: str, incarnation: int) -> None:

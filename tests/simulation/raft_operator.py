@@ -70,7 +70,7 @@ class Operator:
             return
         try:
             index = leader.core.change_members(name, leader.now(), is_voter=is_voter)
-        except (NotLeader, Conflict, Unavailable):
+        except NotLeader, Conflict, Unavailable:
             return
         if not index:
             return

@@ -37,7 +37,7 @@ class SeedProgram(Part):
         while not self.is_over:
             try:
                 client = await SeedClient.connect(self._port, self._client_id)
-            except (OSError, EOFError, TimeoutError, AssertionError):  # cut off on the way, or refused for this moment
+            except OSError, EOFError, TimeoutError, AssertionError:  # cut off on the way, or refused for this moment
                 await asyncio.sleep(_AGAIN_S)
                 continue
             self._connections += 1

@@ -211,7 +211,7 @@ class Run:
         while True:
             try:
                 return await self._node.pid(role)
-            except (ValueError, MajulaError):  # between two lives
+            except ValueError, MajulaError:  # between two lives
                 await asyncio.sleep(POLL_S)
 
     async def _all_went_on(self, after: str) -> None:

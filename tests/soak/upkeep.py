@@ -7,7 +7,6 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from itertools import count
-from typing import TypeVar
 
 import aiohttp
 
@@ -18,7 +17,6 @@ from tests.patience import PATIENCE_S
 
 from .verdict import Part, Verdict
 
-T = TypeVar("T")
 _AGAIN_S = 0.1
 _PACE_S = 0.5
 _LATE_S = 8.0
@@ -35,7 +33,7 @@ class Asking(Part):
         self.client = client
         self.again: Counter[str] = Counter()
 
-    async def answer(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def answer[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         """The answer, after as many attempts as it takes while roles are away."""
         async with asyncio.timeout(PATIENCE_S):
             while True:

@@ -111,7 +111,7 @@ def inside(what: str) -> Any:
         try:
             found = import_module(module)
             return getattr(found, name) if name else found
-        except (ModuleNotFoundError, AttributeError):
+        except ModuleNotFoundError, AttributeError:
             continue
     raise LookupError(f"{what}: not in {' or '.join(INSIDE[what])}; add its new place to INSIDE of {__file__}")
 

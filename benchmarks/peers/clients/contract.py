@@ -33,7 +33,7 @@ class Client(abc.ABC):
     def payloads(self, payload: Payload, count: int) -> Iterator[Payload]:
         """Those of the next messages. Objects get a serial number, so that no cache knows them from an earlier message."""
         copies = itertools.repeat(payload, count)
-        return map(numbered, copies, self._serial_numbers) if self.has_objects else copies
+        return map(numbered, copies, self._serial_numbers, strict=False) if self.has_objects else copies
 
     def messages(self, payload: Payload, count: int) -> Iterator[tuple[str, Payload]]:
         """The next `payloads`, with the case's topics in turn."""

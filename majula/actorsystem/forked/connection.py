@@ -141,7 +141,7 @@ class Connection:
         while chunk := outbox.next_chunk():
             try:
                 count = sock.send(chunk)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 count = 0
             except OSError:
                 self.blocked = True

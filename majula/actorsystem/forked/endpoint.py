@@ -307,7 +307,7 @@ class Endpoint(LocalEndpoint):
         for _ in range(_ACCEPTS_A_TURN):
             try:
                 sock, _ = self._listener.accept()
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError as error:  # no descriptors left: the listener stays readable, so try again later
                 self._complain("cannot accept: %s", error)
@@ -333,7 +333,7 @@ class Endpoint(LocalEndpoint):
         reader = connection.reader
         try:
             count = connection.sock.recv_into(reader.buffer())
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return False
         except OSError:
             count = 0

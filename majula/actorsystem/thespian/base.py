@@ -165,7 +165,7 @@ def _next_epoch(run_dir: str) -> int:
     path = Path(run_dir) / "epoch"
     try:
         stored = int(path.read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         stored = 0
     epoch = _epochs[run_dir] = max(stored, _epochs.get(run_dir, 0)) + 1
     with suppress(OSError):  # a full disk; the processes of this node are gone before the next one starts

@@ -235,7 +235,7 @@ def _unpack(tar: tarfile.TarFile, folder: Path) -> Manifest:
                 raise BadArchive(f"it has the entry {name!r}, and {NAME} has no file of such a name")
             try:
                 digests[name] = _store(_content(tar, entry), folder, name)
-            except (FileExistsError, NotADirectoryError):
+            except FileExistsError, NotADirectoryError:
                 raise BadArchive(f"it has the entry {name!r} twice") from None
         else:
             raise BadArchive(f"it has the entry {name!r}, which `majula backup` does not write")

@@ -391,7 +391,7 @@ def _read_checksum(path: Path, *, is_compressed: bool) -> int | None:
         with gzip.open(path) if is_compressed else path.open("rb") as file:
             while piece := file.read(_IN_MEMORY_BYTES):
                 checksum = zlib.crc32(piece, checksum)
-    except (EOFError, gzip.BadGzipFile, zlib.error):
+    except EOFError, gzip.BadGzipFile, zlib.error:
         return None
     return checksum
 

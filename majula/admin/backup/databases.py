@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
-from typing import IO, Final, TypeVar
+from typing import IO, Final
 
 from majula import roles
 from majula.admin.machine import background
@@ -37,8 +37,6 @@ from majula.store.lineage import as_backup
 from majula.store.operations import accept_command
 from majula.system import files
 from majula.wire.backup import START, pack_name, pack_part
-
-T = TypeVar("T")
 
 STORES: Final = "stores"
 """The folder of the stores in the data directory."""
@@ -107,7 +105,7 @@ class Databases:
     def _is_running(self) -> bool:
         return background.pid_of(self._data_dir) is not None
 
-    def _ask(self, use: Callable[[Client], Awaitable[T]]) -> T:
+    def _ask[T](self, use: Callable[[Client], Awaitable[T]]) -> T:
         async def run(socket: str) -> T:
             async with background.connect(socket) as client:
                 return await use(client)

@@ -53,7 +53,7 @@ def run(arguments: list[str]) -> int:
         name, text = arguments
         command = {"up": up, "join": join, "restart": restart, "down": down}[name]
         options = msgspec.convert(json.loads(text), Options)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise NodeExit(USAGE, "use `majula up`, `join`, `restart` or `down`") from None
     if options.compact and not CAN_FORK_ROLES:
         raise NodeExit(WRONG_SYSTEM, f"{needs_linux('--compact')}: leave it out, and the node runs in one process")

@@ -91,7 +91,7 @@ class RevisionStore:
         for number in reversed(self.numbers()):
             try:
                 found = load_file(self._path(number), decode_revision)
-            except (OSError, ConfigError):
+            except OSError, ConfigError:
                 continue
             if found is not None:
                 yield found

@@ -10,13 +10,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from math import inf
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from majula.errors import ProtocolError
 from majula.gateway.settings import GatewaySettings
 from majula.wire.frames import count_run, find_frames
 
-S = TypeVar("S")
 """The type of the senders."""
 
 BURST_BYTES: Final = 1 << 20
@@ -51,7 +50,7 @@ class _Piece(NamedTuple):
     messages: int
 
 
-class Pacer(Generic[S]):
+class Pacer[S]:
     """Token buckets for the bodies of FORWARDs that are in order, and wait for their delivery. All senders share them.
 
     Attributes:

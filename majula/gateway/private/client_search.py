@@ -207,7 +207,7 @@ class ClientSearch:
             return  # an error: the node may not be asked by this one, or is of a version that cannot answer
         try:
             is_here = _decode(body).is_here
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return
         if is_here and not self._policy.rights(node).grants.denial("send", client):
             search.nodes.append(node)

@@ -455,7 +455,7 @@ class Sending:
             if not isinstance(header, Reply):
                 raise InvalidRequest("this is not an answer to a broadcast")
             counts = _answer_of_json(body) if header.encoding == JSON else _answer_of_msgpack(body)
-        except (MajulaError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except MajulaError, msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             self._unreached(broadcast, node)
         else:
             broadcast.waits_for.pop(node, None)

@@ -84,5 +84,5 @@ def has_more(stream: str, encoding: Encoding, body: bytes) -> bool:
     decode = _BATCH_DECODERS.get(encoding)
     try:
         return decode is not None and decode(body) == _Batch(stream, more=True)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return False  # the result of an ordinary function

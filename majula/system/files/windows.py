@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping
 from ctypes import byref, c_void_p
 from ctypes.wintypes import BOOL, DWORD, HANDLE, LPCWSTR
 from pathlib import Path
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from majula.system.files import windows_acl
 from majula.system.files.results import Disk, Exposure
@@ -63,8 +63,6 @@ _move_file = declared(kernel32.MoveFileExW, BOOL, LPCWSTR, LPCWSTR, DWORD)
 lock_file = declared(kernel32.LockFileEx, BOOL, HANDLE, DWORD, DWORD, DWORD, DWORD, c_void_p)
 _read_file = declared(kernel32.ReadFile, BOOL, HANDLE, c_void_p, DWORD, c_void_p, c_void_p)
 _write_file = declared(kernel32.WriteFile, BOOL, HANDLE, c_void_p, DWORD, c_void_p, c_void_p)
-
-T = TypeVar("T")
 
 
 class Overlapped(ctypes.Structure):
@@ -271,7 +269,7 @@ def remove(path: Path) -> None:
     patiently(lambda: path.unlink(missing_ok=True), _SHARING_VIOLATION)
 
 
-def patiently(call: Callable[[], T], *passing: int) -> T:
+def patiently[T](call: Callable[[], T], *passing: int) -> T:
     """Repeat a call while it fails with one of the codes that mean: another process has the file open."""
     for pause_s in _PAUSES_S:
         try:

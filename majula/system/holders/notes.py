@@ -53,7 +53,7 @@ def holder_of(lock: Path) -> int | None:
         pid = _note_of(descriptor)[0]
         # Read again: a new holder may have written its note and vouched for it in between.
         return _note_of(descriptor)[0] if is_vouched_for(lock, descriptor, pid) else None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     finally:
         os.close(descriptor)
@@ -68,7 +68,7 @@ def locks_of(pid: int, lock: Path) -> list[Path]:
     try:
         with open(files.open_to_read(lock), "rb") as file:
             noted, folders = _note_of(file.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     locks = [folder / lock.name for folder in folders] if noted == pid else []
     deleted = [one.with_name(f"{one.name} (deleted)") for one in locks if not os.path.exists(one)]

@@ -130,7 +130,7 @@ def resident_bytes(pid: int = 0) -> int:
     try:
         with open(f"/proc/{pid or 'self'}/statm", "rb") as file:
             return int(file.read().split()[1]) * mmap.PAGESIZE
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0
 
 
@@ -139,7 +139,7 @@ def anonymous_bytes(pid: int = 0) -> int:
     try:
         with open(f"/proc/{pid or 'self'}/statm", "rb", buffering=0) as file:
             _, resident, of_files, *_ = file.read(256).split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return (int(resident) - int(of_files)) * mmap.PAGESIZE
 

@@ -126,7 +126,7 @@ def _data_directories(config: Path) -> list[str]:
     try:
         # Not by the node's reader, which needs the secrets that only the service has.
         stored = msgspec.convert(yaml.safe_load(config.read_bytes()) or {}, _Stored)
-    except (OSError, ValueError, yaml.YAMLError):
+    except OSError, ValueError, yaml.YAMLError:
         print(f"warning: {config} is unreadable or invalid; add its data_dir and dbpaths to RequiresMountsFor", file=sys.stderr)
         return []
     return [stored.data_dir or "majula-data", *(group.dbpath for group in stored.raft or () if group.dbpath)]

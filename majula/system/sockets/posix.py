@@ -65,9 +65,8 @@ async def serve_local(
     loop: asyncio.AbstractEventLoop, make: Callable[[], asyncio.BaseProtocol], bound: socket.socket, backlog: int
 ) -> asyncio.Server:
     """Accept connections on a socket of `bind_local`, or on its `dup()`. make: returns the protocol for one."""
-    # Since Python 3.13 a server deletes the file when it closes, but the next process serves the same socket.
-    options: dict[str, Any] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
-    return await loop.create_unix_server(make, sock=bound, backlog=backlog, **options)
+    # By default a server deletes the file when it closes, but the next process serves the same socket.
+    return await loop.create_unix_server(make, sock=bound, backlog=backlog, cleanup_socket=False)
 
 
 def connect_local(path: str | Path, timeout_s: float) -> socket.socket:

@@ -6,7 +6,6 @@ import signal
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 import pytest
 import pytest_asyncio
@@ -16,8 +15,6 @@ from majula.actorsystem.thespian.base import System
 from majula.messages.base import Address, Message
 from majula.messages.supervision import Start, Started
 from tests.actors.actorsystem.players import Do, Exited, Kill, Made, Make, Nursery, Say
-
-M = TypeVar("M", bound=Message)
 
 
 class Rig:
@@ -30,7 +27,7 @@ class Rig:
         self._seen: deque[tuple[Message, Address]] = deque()
         self._made: list[Made] = []
 
-    async def expect(self, kind: type[M], sender: Address = "") -> M:
+    async def expect[M: Message](self, kind: type[M], sender: Address = "") -> M:
         """The next unsolicited message of this kind (of this sender); others are kept for a later call."""
         for kept in list(self._seen):
             if isinstance(kept[0], kind) and sender in ("", kept[1]):
@@ -61,7 +58,7 @@ class Rig:
         self._made.clear()
         self._seen.clear()
 
-    async def ask(self, target: Address, message: Message, kind: type[M]) -> M:
+    async def ask[M: Message](self, target: Address, message: Message, kind: type[M]) -> M:
         """One question, one answer of this kind."""
         answer = await self.outside.ask(target, message, 30.0)
         assert isinstance(answer, kind), answer

@@ -59,5 +59,5 @@ async def feed(client: majula.Client) -> None:
             async with asyncio.timeout(GUARD_S):
                 await client.subscribe(f"hungry.{number}.{'x' * 200}")
                 await client.publish(f"hungry.{number % 50}", os.urandom(200_000), retain=True, ack=True)
-        except (MajulaError, TimeoutError):
+        except MajulaError, TimeoutError:
             await asyncio.sleep(POLL_S)  # who answers has just died

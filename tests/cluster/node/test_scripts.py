@@ -56,7 +56,7 @@ def test_old_python_is_told_which_one_is_needed(clone):
     for name in SCRIPTS:
         ast.parse((clone / name).read_text(), feature_version=(3, 6))
     sentence, _ = refusal("-c", "import sys, run_node; sys.version_info = (3, 9, 2); run_node.main()", cwd=clone)
-    assert "needs Python 3.11 or newer, and this is 3.9" in sentence
+    assert "needs Python 3.15 or newer, and this is 3.9" in sentence
 
 
 def test_script_asks_for_what_the_project_declares():

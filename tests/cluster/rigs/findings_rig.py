@@ -20,7 +20,7 @@ import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import aiohttp
 import msgspec
@@ -43,7 +43,6 @@ SOCKET, ADDRESS, METRICS, STARTED, ENDED = "control socket", "status.show", "/me
 RESTARTED = {ENDED: "a node that has restarted does not know its former findings"}
 
 _SAMPLE = re.compile(r'^majula_finding\{role="(.*)",code="(.*)",level="(.*)"\} 1$', re.MULTILINE)
-T = TypeVar("T")
 
 
 class Expected(NamedTuple):
@@ -245,6 +244,6 @@ async def problem_when(node, condition):
     return status["problem"]
 
 
-async def until_reported(ask: Callable[[], Awaitable[T]], is_wanted: Callable[[T], bool]) -> T:
+async def until_reported[T](ask: Callable[[], Awaitable[T]], is_wanted: Callable[[T], bool]) -> T:
     """Ask until the answer is wanted. Roles report their figures once a second."""
     return await until(ask, is_wanted, ignoring=Unavailable, timeout_s=GUARD_S)

@@ -55,5 +55,5 @@ def is_time(value: object) -> bool:
     """Something that the node would wait for."""
     try:
         return 0 < float(value) <= 60  # type: ignore[arg-type] # what is no number is no time
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False

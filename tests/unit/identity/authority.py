@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
-from typing import TypeVar
 
 from majula.identity.addresses import AddressBook
 from majula.identity.certificate import NodeCertificate
@@ -18,7 +17,6 @@ from majula.identity.trust import Identity
 from tests.unit.identity.people import ANN, AUTHORITY, BOB, DAY_S, NOW, ROOT, by_token
 
 NONCE = b"n" * 32
-Answer = TypeVar("Answer")
 A, B, C = "a.example:1000", "b.example:1000", "c.example:2000"
 
 
@@ -44,7 +42,7 @@ class AuthorityNode:
         self.known = KnownKeys("root")
         self.stored = b""
 
-    def store(self, done: Decision[Answer]) -> Answer:
+    def store[Answer](self, done: Decision[Answer]) -> Answer:
         if done.register is not None:
             self.stored = encode_register(done.register)
         self.decisions.stored(done)

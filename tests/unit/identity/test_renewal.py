@@ -6,7 +6,6 @@ import json
 import secrets
 import shutil
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 from msgspec.structs import replace
@@ -24,7 +23,6 @@ from majula.identity.settings import IdentitySettings
 
 from .people import ANN, DAY_S, EVE, NOW
 
-A = TypeVar("A")
 LATER = NOW + 50 * DAY_S
 
 
@@ -41,7 +39,7 @@ class Cluster:
         identity = load_identity(IdentitySettings(node_id="vps", data_dir=str(self.data_dir)), secrets.token_bytes)
         self.decisions = IdentityDecisions("vps", identity, load_authority(self.data_dir), secrets.token_bytes)
 
-    def store(self, decision: Decision[A]) -> A:
+    def store[A](self, decision: Decision[A]) -> A:
         if decision.register is not None:
             store_register(self.data_dir, decision.register)
         self.decisions.stored(decision)

@@ -11,7 +11,7 @@ from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 from uuid import UUID
 
 import msgspec
@@ -28,8 +28,6 @@ from majula.api.sdk.payloads import PayloadType, decode_payload, encoder
 from majula.errors import InvalidRequest
 from majula.wire.headers import JSON
 from majula.wire.values import encode_value, to_json
-
-T = TypeVar("T")
 
 
 class Color(enum.Enum):
@@ -119,12 +117,12 @@ class Tree(BaseModel):
     children: list[Tree] = []
 
 
-class Page(BaseModel, Generic[T]):
+class Page[T](BaseModel):
     items: list[T]
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     item: T
 
 

@@ -71,7 +71,7 @@ class Whole(BaseModel):
 
 class Wrapped(BaseModel):
     day: date = DAY
-    children: list["Wrapped"] = []
+    children: list[Wrapped] = []
 
     @pydantic.model_serializer(mode="wrap", when_used="json")
     def envelop(self, handler):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import pytest
@@ -43,8 +43,6 @@ from majula.api.sdk.trust import Secret
 from majula.errors import ConnectionLost, DeadlineExceeded, PermissionDenied, ProtocolError, Unauthorized
 from majula.wire import headers
 from majula.wire.headers import Ack, Header, Hello, Register, Subscribe, Welcome
-
-E = TypeVar("E")
 
 WELCOME = Welcome(1, "n1", "c1", "s3cret", "gateway:1", {})
 
@@ -90,7 +88,7 @@ class Harness:
         return found
 
 
-def of(kind: type[E], effects: list[Effect]) -> list[E]:
+def of[E](kind: type[E], effects: list[Effect]) -> list[E]:
     return [effect for effect in effects if isinstance(effect, kind)]
 
 

@@ -325,7 +325,7 @@ def test_any_key_that_a_model_writes_may_be_named_like_the_parameter():
         assert answer(archive_of(kind), kind(owner="ann")) == kind(owner="ann")
 
 
-@pytest.mark.parametrize("annotation", [Iterator[Order], AsyncIterator[Order], Generator[Order, None, None]])
+@pytest.mark.parametrize("annotation", [Iterator[Order], AsyncIterator[Order], Generator[Order]])
 def test_a_generator_lists_its_item(annotation):
     def function(): ...
 

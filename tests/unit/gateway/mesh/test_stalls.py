@@ -318,7 +318,7 @@ def test_traffic_to_others_takes_no_numbers_of_a_node_and_its_numbers_never_repe
         paths.near.send(Call(call, "whoami", provider="init", node=node))
         return paths.forwards()[0][1].sequence
 
-    _, before, _, after = map(number, range(1, 5), "bbcb")
+    _, before, _, after = map(number, range(1, 5), "bbcb", strict=True)
     assert after == before + 1
     paths.cut("a", "b")
     paths.connect("a", "b")
