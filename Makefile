@@ -1,5 +1,5 @@
 # Each target is one line that can be pasted.
-.PHONY: setup quick check test test-slow test-alone test-all test-systemd test-macos wine test-wine node eslint javascript javascript-types test-long test-oldest test-newest lint format workflows types layers sim fault fault-layouts bench docs site demo
+.PHONY: setup quick check test test-slow test-alone test-all test-systemd test-macos wine test-wine node eslint javascript javascript-types test-long test-oldest lint format workflows types layers sim fault fault-layouts bench docs site demo
 # `.ci/run` gives `make quick` another environment.
 VENV = .venv
 LAST_RELEASE = $(shell $(VENV)/bin/python -c 'from tests.releases import RELEASES; print(list(RELEASES)[-1])')
@@ -25,9 +25,7 @@ eslint: api/javascript/node_modules ; export PATH="$$PWD/build/node/bin:$$PATH" 
 javascript: eslint ; export PATH="$$PWD/build/node/bin:$$PATH" && cd api/javascript && npm run types && npm test
 javascript-types: ; PATH="$$PWD/build/node/bin:$$PATH" .venv/bin/python -m tests.javascript.operation_types
 test-long: ; .venv/bin/python -m pytest tests benchmarks/tests -m long --hypothesis-profile=long
-# With the lowest versions that pyproject.toml allows, and with a newer Python. `uv` finds both.
-test-oldest: ; PYTHON=3.11 RESOLUTION=lowest-direct tests/versions.sh
-test-newest: ; PYTHON=3.15 RESOLUTION=highest tests/versions.sh
+test-oldest: ; tests/versions.sh
 lint: ; $(VENV)/bin/ruff check . && $(VENV)/bin/ruff format --check .
 format: ; .venv/bin/ruff check --fix-only . && .venv/bin/ruff format .
 workflows: ; actionlint

@@ -11,8 +11,8 @@ from majula.system.files import SPARE_AUTHORITIES
 def verifying_context(ca_file: str | None = None, ca_folder: str | None = None) -> ssl.SSLContext:
     """A context that verifies the chain and the name of a server. It blocks while it reads the authorities.
 
-    Since 3.13, Python also demands the extensions of RFC 5280, which an authority of plain `openssl req -x509` lacks. Earlier
-    versions, nginx, curl and browsers accept such an authority, and so does this context.
+    Python's default also demands the extensions of RFC 5280, which an authority of plain `openssl req -x509` lacks.
+    nginx, curl and browsers accept such an authority, and so does this context.
 
     Args:
         ca_file, ca_folder: the authorities, in PEM or as `openssl rehash` lays them out; both empty: the system's.

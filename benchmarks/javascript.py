@@ -1,6 +1,6 @@
 """Majula's JavaScript client beside nats.js: `python -m benchmarks javascript`, after `make node`.
 
-Both run in Node.js 22 or newer, on its own WebSocket. The method is that of `peers`, and each side of a case is a process of
+Both run in Node.js 26 or newer, on its own WebSocket. The method is that of `peers`, and each side of a case is a process of
 `javascript_player.mjs`. Objects are MessagePack for Majula and JSON for nats.js; the subscriber decodes them.
 """
 

@@ -23,7 +23,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from itertools import count
-from pathlib import Path, PurePath
+from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 from zlib import crc32
 
@@ -122,7 +122,7 @@ def open_read_only(path: Path) -> sqlite3.Connection:
     return sqlite3.connect(f"{uri_of(path.absolute())}?mode=ro&immutable=1", uri=True)
 
 
-def uri_of(path: PurePath) -> str:
+def uri_of(path: Path) -> str:
     """The URI of an absolute path. SQLite accepts no host, so the server of a Windows share becomes a part of the path."""
     uri = path.as_uri()
     return uri if uri.startswith("file:///") else uri.replace("file://", "file:////", 1)

@@ -1,5 +1,5 @@
 # From the root of the repository: docker build -f packaging/Dockerfile -t majula .
-FROM python:3.13-slim-bookworm AS build
+FROM python:3.15-slim-bookworm AS build
 WORKDIR /source
 COPY pyproject.toml MANIFEST.in README.md LICENSE ./
 COPY packaging/build_backend.py packaging/
@@ -8,12 +8,12 @@ COPY actors actors
 COPY api api
 RUN python -m venv /opt/majula && /opt/majula/bin/pip install --no-cache-dir '.[acme,nats]'
 
-FROM python:3.13-slim-bookworm
+FROM python:3.15-slim-bookworm
 # The base image has no bytecode of the standard library, so each command would compile what it imports.
 RUN apt-get update \
     && apt-get install -y --no-install-recommends nginx-light tini \
     && rm -rf /var/lib/apt/lists/* \
-    && python -m compileall -q -x '/(site-packages|tests?|idlelib)/' /usr/local/lib/python3.13 \
+    && python -m compileall -q -x '/(site-packages|tests?|idlelib)/' /usr/local/lib/python3.15 \
     && useradd --uid 10001 --user-group --home-dir /var/lib/majula --shell /usr/sbin/nologin majula \
     && install -d -o majula -g majula -m 0700 /var/lib/majula \
     && install -d /etc/majula

@@ -48,9 +48,7 @@ def build_editable(
     if Path("majula/api").is_dir():  # else git has written that link as a text file, and type checkers would find half a package
         with suppress(OSError):  # this user or this disk cannot make links
             (folder / "majula").symlink_to(Path("../../majula"), target_is_directory=True)
-    # Python 3.11 reads the file in the encoding of the locale, and does not start if that fails.
-    adds_folder = str(folder) if str(folder).isascii() else f"import sys; sys.path.append({str(folder)!a})"
-    lines = f"{adds_folder}\n{_SETS_FINDER.format(folder=str(folder), clone=str(Path.cwd()))}\n"
+    lines = f"{folder}\n{_SETS_FINDER.format(folder=str(folder), clone=str(Path.cwd()))}\n"
     _add_file(Path(wheel_directory, name), _PTH, lines.encode())
     return name
 

@@ -51,7 +51,6 @@ def unpack(revision: str, directory: Path) -> None:
     """Write the files of a revision into a directory, links included. `find_commit` describes the revision and the errors."""
     packed = _git("archive", "--format=tar", find_commit(revision))
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4; Debian 12 has 3.11.2
         archive.extractall(directory)
 
 

@@ -14,4 +14,5 @@ SHOP_ENTRY = {"name": "shop", "algorithm": "HS256", "key": SHOP.key, "scopes": S
 def signed(sub="ann", *, key=SECRET, algorithm="HS256", headers=None, **claims):
     """A token that lasts ten minutes from `WALL`. A claim that is None is left out."""
     claims = {"iss": "shop", "aud": "majula", "sub": sub, "exp": WALL + 600} | claims
-    return jwt.encode({name: value for name, value in claims.items() if value is not None}, key, algorithm, headers)
+    given = {name: value for name, value in claims.items() if value is not None}
+    return jwt.encode(given, None if algorithm == "none" else jwt.Key.load(key, algorithm), algorithm, headers)

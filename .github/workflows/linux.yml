@@ -13,10 +13,6 @@ concurrency:
 
 jobs:
   check:
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
@@ -26,7 +22,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
           cache: pip
       - run: make setup
       - run: make demo

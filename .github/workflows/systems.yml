@@ -13,7 +13,6 @@ jobs:
       fail-fast: false
       matrix:
         os: [windows-latest, macos-latest]
-        python: ["3.11", "3.14"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     steps:
@@ -24,7 +23,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
       - name: The demo on macOS
         if: runner.os == 'macOS'
         run: python3 -m venv .venv && .venv/bin/pip install -q -e . && .venv/bin/majula demo

@@ -183,10 +183,7 @@ class MessageParser(Parser):
 
 @contextmanager
 def _keeping_cancellation() -> Iterator[None]:
-    """Keep a cancellation within the block from getting lost.
-
-    nats-py may lose a cancellation: it catches it, or `asyncio.wait_for` of Python 3.11 prefers an answer of the same turn.
-    """
+    """Keep a cancellation within the block from getting lost, since nats-py may catch it."""
     task = asyncio.current_task()
     assert task is not None
     before = task.cancelling()

@@ -36,7 +36,7 @@ _LONGEST_SLEEP_S = 10.0  # a longer pause ends the process: it must outlast a re
 
 
 class _VerifyingAdapter(HTTPAdapter):
-    """Gives each pool of connections a `verifying_context`. urllib3 would make its own, which is strict from Python 3.13 on."""
+    """Gives each pool of connections a `verifying_context`. urllib3 would make its own, which is strict."""
 
     def cert_verify(self, conn: Any, url: str, verify: Any, cert: Any) -> None:
         super().cert_verify(conn, url, verify, cert)  # chooses the authorities: `ca_file`, REQUESTS_CA_BUNDLE or certifi's

@@ -289,7 +289,7 @@ def checking_context(ca_file: str | None) -> ssl.SSLContext:
 
 
 def _like_nginx(context: ssl.SSLContext) -> ssl.SSLContext:
-    """Make a context accept the same as nginx. Python has fewer ciphers, and from 3.13 on takes partial chains."""
+    """Make a context accept the same as nginx. Python has fewer ciphers, and takes partial chains."""
     context.check_hostname = False  # see `has_name`
     context.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
     context.set_ciphers("DEFAULT")

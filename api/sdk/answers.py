@@ -240,7 +240,7 @@ class Answers:
         self.resume()
         while self._lines:
             try:
-                await asyncio.wait_for(self.wait_for_move(), stall_s)  # `timeout` fails in a cancelled task on Python 3.11.2
+                await asyncio.wait_for(self.wait_for_move(), stall_s)
             except TimeoutError:
                 return
 

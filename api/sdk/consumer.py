@@ -549,23 +549,11 @@ class Consumer:
 
     async def _until(self, condition: Callable[[], bool], *, timeout_s: float | None = None) -> bool:
         """Wait for something that the end of a job or of the fetching makes true. False: it is not true in time."""
-        loop = asyncio.get_running_loop()
-        is_late = False
-
-        def expire() -> None:
-            nonlocal is_late
-            is_late = True
-            self._changed.set()
-
-        # In the cleanup of a cancelled task, `asyncio.timeout` of Python 3.11.2 raises CancelledError.
-        timer = None if timeout_s is None else loop.call_later(timeout_s, expire)
-        try:
-            while not (condition() or is_late):
-                self._changed.clear()
-                await self._changed.wait()
-        finally:
-            if timer is not None:
-                timer.cancel()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not condition():
+                    self._changed.clear()
+                    await self._changed.wait()
         return condition()
 
 

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import gc
 import os
 import re
 import traceback
 from concurrent.futures import BrokenExecutor, Executor
-from contextlib import suppress
 from pathlib import Path
 
 from majula.api.sdk.callbacks import error_text
@@ -63,11 +61,7 @@ def free_locals(error: BaseException) -> None:
         if id(error) in seen:
             continue
         seen.add(id(error))
-        for frame, _ in traceback.walk_tb(error.__traceback__):
-            # Only the frame of a call that has ended is tracked. `traceback.clear_frames` would also close a waiting coroutine.
-            if gc.is_tracked(frame):
-                with suppress(RuntimeError):  # from Python 3.13 on, `clear` itself refuses all others
-                    frame.clear()
+        traceback.clear_frames(error.__traceback__)
         pending += [other for other in (error.__cause__, error.__context__) if other is not None]
         if isinstance(error, BaseExceptionGroup):
             pending += error.exceptions

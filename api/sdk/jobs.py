@@ -169,7 +169,7 @@ def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Call
             message = msgspec.structs.replace(message, payload=wanted.convert(message.payload))
         result = handler(message)
         while result is not None:
-            pending = _wrapped(result) if isinstance(result, concurrent.futures.Future) else result
+            pending = asyncio.wrap_future(result) if isinstance(result, concurrent.futures.Future) else result
             if not inspect.isawaitable(pending):
                 check_result(pending)
                 return
@@ -183,25 +183,6 @@ def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Call
                 return
 
     return run
-
-
-def _wrapped(work: concurrent.futures.Future[object]) -> asyncio.Future[object]:
-    """An asyncio future for `work`.
-
-    Before Python 3.12, the future of `wrap_future` never ends if the work raises StopIteration.
-    """
-    wrapped = asyncio.wrap_future(work)
-
-    def fail() -> None:
-        if not wrapped.done():
-            wrapped.set_exception(RuntimeError("the work has ended with StopIteration"))
-
-    def check(_: object) -> None:
-        if not work.cancelled() and isinstance(work.exception(), StopIteration):
-            wrapped.get_loop().call_soon_threadsafe(fail)
-
-    work.add_done_callback(check)
-    return wrapped
 
 
 def check_result(result: Any) -> None:

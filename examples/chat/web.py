@@ -58,7 +58,7 @@ def session(user: User) -> dict[str, str]:
 @app.post("/token", response_class=PlainTextResponse)
 def token(user: User) -> str:
     claims = {"iss": "chat", "aud": "majula", "sub": user, "exp": int(time.time()) + TOKEN_LIFETIME_S}
-    return jwt.encode(claims, TOKEN_SECRET, algorithm="HS256")
+    return jwt.encode(claims, jwt.Key.load(TOKEN_SECRET, "HS256"))
 
 
 app.mount("/", StaticFiles(directory="pages", html=True))

@@ -43,12 +43,14 @@ def signing_keys(algorithm: Algorithm, text: str) -> list[str]:
     return list(dict.fromkeys(key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode() for key in keys))
 
 
-def load_key(algorithm: Algorithm, text: str) -> bytes | PublicKey:
+def load_key(algorithm: Algorithm, text: str) -> jwt.Key:
     """One of `signing_keys`, as PyJWT takes it. Raises ValueError with the text of the problem."""
-    return _secret(text) if algorithm == "HS256" else _public_key(algorithm, text)
+    if algorithm == "HS256":
+        return _secret(text)
+    return jwt.Key.load(_public_key(algorithm, text), algorithm)
 
 
-def _secret(text: str) -> bytes:
+def _secret(text: str) -> jwt.Key:
     """Everybody knows a published key, so none of its forms may become a secret."""
     data = text.encode("utf-8", "surrogateescape")
     if len(data) < _SECRET_BYTES:
@@ -56,10 +58,9 @@ def _secret(text: str) -> bytes:
     if (_is_json(text) and '"kty"' in text) or _parse_public_key(data) is not None:
         raise ValueError(_NOT_A_SECRET)
     try:
-        jwt.get_algorithm_by_name("HS256").prepare_key(data)
+        return jwt.Key.load(data, "HS256")
     except jwt.InvalidKeyError:
         raise ValueError(_NOT_A_SECRET) from None
-    return data
 
 
 def _public_key(algorithm: Algorithm, text: str) -> PublicKey:

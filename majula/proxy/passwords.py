@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import unicodedata
-import warnings
 from typing import Final
 
 from majula.errors import InvalidRequest
@@ -31,8 +30,6 @@ def _encoded(text: str) -> bytes:
 
 def hash_password(text: str, random: bytes) -> str:
     """Hash a password for nginx. random: at least 6 bytes, for the salt. Raises InvalidRequest."""
-    # passlib 1.7.4 imports `crypt` where Python still has it; this hash does not use it.
-    warnings.filterwarnings("ignore", "'crypt' is deprecated", DeprecationWarning, "passlib")
     from passlib.handlers.md5_crypt import apr_md5_crypt  # noqa: PLC0415  # few nodes need it
     from passlib.utils.binary import h64  # noqa: PLC0415
 

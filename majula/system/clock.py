@@ -2,8 +2,7 @@
 
 The other clocks differ by system. On Linux, `time.monotonic` and the event loop's clock stand still during a suspend. On Windows
 both jump. On macOS the first stands still and the second jumps. They also have different origins outside Linux, so never compare
-a time of one clock with a time of another. `time.monotonic` has steps of 15.6 ms on Windows before Python 3.13: measure round
-trips with `time.perf_counter`.
+a time of one clock with a time of another.
 """
 
 from __future__ import annotations

@@ -16,11 +16,11 @@ from majula.system.terminal import command_line
 Extra = Literal["acme", "celery", "channels", "nats", "otel"]
 
 REQUIREMENTS: Final[dict[Extra, list[str]]] = {
-    "acme": ["acme>=5,<6", "josepy>=2,<3", "requests>=2.31,<3", "urllib3>=2.0.2,<3"],
-    "celery": ["celery>=5.5,<6", "kombu>=5.5.2,<6"],
-    "channels": ["channels>=4.2.2,<5"],
+    "acme": ["acme>=5", "josepy>=2", "requests>=2.31,<3", "urllib3>=2.0.2,<3"],
+    "celery": ["celery>=5.7,<6", "kombu>=5.7,<6"],
+    "channels": ["channels>=4.2.2"],
     "nats": ["nats-py[nkeys]>=2.17,<2.18"],
-    "otel": ["opentelemetry-api>=1.30,<2"],
+    "otel": ["opentelemetry-api>=1.30"],
 }
 """The packages of each extra, as in `pyproject.toml`; a test compares.
 

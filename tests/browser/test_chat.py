@@ -220,7 +220,9 @@ async def test_only_a_login_gives_tokens_and_a_logout_ends_all_tabs(chat, browse
         assert cookie["httpOnly"]
         assert await admission(token) == "allowed"
         assert await admission(cookie["value"]) == "unauthorized"
-        of_bob = jwt.encode(jwt.decode(token, options={"verify_signature": False}) | {"sub": BOB}, secrets.token_hex(32))
+        of_bob = jwt.encode(
+            jwt.decode(token, options={"verify_signature": False}) | {"sub": BOB}, jwt.Key.load(secrets.token_hex(32), "HS256")
+        )
         assert await admission(f"{of_bob.rpartition('.')[0]}.{token.rpartition('.')[2]}") == "unauthorized"
 
         await second_tab.goto(f"{site}/direct.html")

@@ -84,7 +84,9 @@ class Rooms:
 async def rooms(browser):
     async def page(request):
         user = request.match_info["user"]
-        token = jwt.encode({"iss": "chat", "aud": "majula", "sub": user, "exp": int(time.time()) + 3600}, SECRET)
+        token = jwt.encode(
+            {"iss": "chat", "aud": "majula", "sub": user, "exp": int(time.time()) + 3600}, jwt.Key.load(SECRET, "HS256")
+        )
         values = {"gateway": f"http://127.0.0.1:{relay.port}", "token": token, "user": user}
         return web.Response(text=PAGE % values, content_type="text/html")
 

@@ -72,7 +72,7 @@ async def test_the_guide_to_web_applications_with_users_is_true(home, environmen
         change = f"--set token_issuers.0.algorithm=EdDSA --set token_issuers.0.key=file:{here}/shop.pem"
         await asyncio.to_thread(home.run, f"majula config apply {change}")
         claims = jwt.decode(token_of_ann(), options={"verify_signature": False})
-        token = jwt.encode(claims, (here / "shop.key").read_text(), algorithm="EdDSA")
+        token = jwt.encode(claims, jwt.Key.load((here / "shop.key").read_text(), "EdDSA"))
         async with majula.connect(f"ws://127.0.0.1:{home.port}", token=token) as client:
             await client.call("cart.add", {"item": "nut"})
 
@@ -105,7 +105,7 @@ async def test_the_entry_for_an_identity_provider_admits_its_users_through_renew
 
     def tab(key, **options):
         claims = {"iss": entry["issuer"], "aud": ["majula", "account"], "sub": "1", "exp": time.time() + 300, "scope": "openid"}
-        return majula.connect(f"ws://127.0.0.1:{home.port}", token=jwt.encode(claims, key, "RS256"), **options)
+        return majula.connect(f"ws://127.0.0.1:{home.port}", token=jwt.encode(claims, jwt.Key.load(key, "RS256")), **options)
 
     saved.write_text(set_of(old))
     await asyncio.to_thread(home.run, f"majula config apply --set token_issuers='{json.dumps([entry])}'")

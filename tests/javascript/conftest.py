@@ -21,7 +21,7 @@ import majula
 from majula.errors import NotFound, NotNow, ProviderLost
 from majula.testing import Node, free_ports
 from tests.browser.conftest import browser, caching_browser  # noqa: F401  # fixtures
-from tests.javascript.runtimes import HERE, Scripts, new_node_js, old_node_js, open_tab, start_node_js
+from tests.javascript.runtimes import HERE, PACKAGE, Scripts, open_tab, start_node_js
 from tests.patience import PATIENCE_S, POLL_S
 
 shared = pytest_asyncio.fixture(scope="package", loop_scope="package")
@@ -108,13 +108,15 @@ async def in_chromium(browser, origin, nodes):  # noqa: F811
 
 @shared
 async def in_node():
-    async with start_node_js(new_node_js()) as started:
+    async with start_node_js() as started:
         yield started
 
 
 @shared
-async def in_old_node():
-    async with start_node_js(old_node_js()) as started:
+async def in_node_with_ws():
+    if not (PACKAGE / "node_modules/ws").is_dir():
+        pytest.skip("needs the package ws: run `npm ci` in api/javascript")
+    async with start_node_js("ws") as started:
         yield started
 
 

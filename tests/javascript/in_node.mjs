@@ -6,7 +6,7 @@ import * as majula from "../../api/javascript/src/index.js";
 import { Driver } from "./driver.mjs";
 
 const requireInPackage = createRequire(new URL("../../api/javascript/", import.meta.url));
-const driver = new Driver(majula, globalThis.WebSocket ? {} : { WebSocket: requireInPackage("ws") });
+const driver = new Driver(majula, process.argv.includes("ws") ? { WebSocket: requireInPackage("ws") } : {});
 process.on("unhandledRejection", driver.reporter("unhandled rejection"));
 process.on("uncaughtException", driver.reporter("uncaught error"));
 

@@ -70,11 +70,11 @@ COUNT_TIMERS = """
 
 
 def runs_in(*runtimes: str) -> pytest.MarkDecorator:
-    """Choose the runtimes of a test, among `chromium`, `node` and `old_node`. The default is the first two."""
+    """Choose the runtimes of a test, among `chromium`, `node` and `node_with_ws`. The default is the first two."""
     return pytest.mark.parametrize("runtime", runtimes, indirect=True)
 
 
-everywhere = runs_in("chromium", "node", "old_node")
+everywhere = runs_in("chromium", "node", "node_with_ws")
 
 
 class ScriptError(Exception):
@@ -192,10 +192,10 @@ class NodeJs(Runtime):
 
 
 @asynccontextmanager
-async def start_node_js(program: str) -> AsyncIterator[NodeJs]:
+async def start_node_js(*arguments: str) -> AsyncIterator[NodeJs]:
     """A process that has imported the client from its sources. Scripts may write to `console.error`, not to `console.log`."""
     process = await asyncio.create_subprocess_exec(
-        program, HERE / "in_node.mjs", stdin=subprocess.PIPE, stdout=subprocess.PIPE, limit=_LINE_BYTES
+        node_js(), HERE / "in_node.mjs", *arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, limit=_LINE_BYTES
     )
     runtime = NodeJs(process)
     reading = asyncio.create_task(runtime.read_answers())
@@ -213,21 +213,13 @@ def _major_version(program: str) -> int:
     return int(subprocess.check_output([program, "--version"], text=True).removeprefix("v").partition(".")[0])
 
 
-def _find_node_js(versions: range) -> str | None:
-    programs = (shutil.which("node", path=folder) for folder in (ROOT / "build/node/bin", *os.get_exec_path()))
-    return next((program for program in programs if program and _major_version(program) in versions), None)
-
-
-def new_node_js() -> str:
-    """The path of a Node.js that has a WebSocket. Skips the test if there is none."""
-    return _find_node_js(range(22, 1_000)) or pytest.skip("needs Node.js 22 or newer, in build/node or on PATH")
-
-
-def old_node_js() -> str:
-    """The path of a Node.js that needs the package `ws`. Skips the test if either is missing."""
-    if not (PACKAGE / "node_modules/ws").is_dir():
-        pytest.skip("needs the package ws: run `npm ci` in api/javascript")
-    return _find_node_js(range(18, 22)) or pytest.skip("needs Node.js 18 or 20 on PATH")
+def node_js() -> str:
+    """The path of a Node.js that the client supports. Skips the test if there is none."""
+    for folder in (ROOT / "build/node/bin", *os.get_exec_path()):
+        program = shutil.which("node", path=folder)
+        if program and _major_version(program) >= 26:
+            return program
+    pytest.skip("needs Node.js 26 or newer, in build/node or on PATH")
 
 
 async def payloads(subscription: Subscription, number: int) -> list[Any]:

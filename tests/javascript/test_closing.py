@@ -9,7 +9,7 @@ import pytest
 from majula import errors
 from majula.testing import free_ports
 from tests.cluster.rigs.relay import Relay
-from tests.javascript.runtimes import PACKAGE, everywhere, new_node_js, payloads
+from tests.javascript.runtimes import PACKAGE, everywhere, node_js, payloads
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -166,7 +166,7 @@ async def test_a_process_of_node_js_ends_by_itself(nodes, program):
     """A timer or socket that is left would keep it running; so would a further attempt to connect."""
     async with Relay(nodes.near.ports[0]) as relay:
         given = {"address": f"ws://127.0.0.1:{relay.port}", "nobody": f"ws://127.0.0.1:{free_ports(1)[0]}", "token": nodes.token}
-        command = [new_node_js(), "--input-type=module", "--eval", _AROUND.format(program=PROGRAMS[program])]
+        command = [node_js(), "--input-type=module", "--eval", _AROUND.format(program=PROGRAMS[program])]
         process = await asyncio.create_subprocess_exec(*command, cwd=PACKAGE, env=os.environ | given, stdout=subprocess.PIPE)
         try:
             async with asyncio.timeout(30):  # a timer of `HOLD_MS`, `ACK_MS` or `DRAIN_MS` that is left ends after that

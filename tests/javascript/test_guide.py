@@ -15,7 +15,7 @@ from majula.testing import Node, free_ports
 from tests.documents.blocks import replaced
 from tests.documents.terminal import Terminal
 from tests.documents.walking import document, environment_of, put_commands
-from tests.javascript.runtimes import PACKAGE, ROOT, new_node_js, old_node_js
+from tests.javascript.runtimes import PACKAGE, ROOT, node_js
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
@@ -27,7 +27,7 @@ RUN_LAMP = f"$ MAJULA_TOKEN{RUN_LAMP}"
 
 @pytest_asyncio.fixture(scope="module", loop_scope="package")
 async def guide(tmp_path_factory):
-    program = Path(new_node_js())
+    program = Path(node_js())
     root = tmp_path_factory.mktemp("js")
     folder = root / "program"
     (folder / "site").mkdir(parents=True)
@@ -76,7 +76,7 @@ async def test_the_worker_runs_as_shown_and_finishes_its_job_after_sigterm(guide
     await mail.append("welcome", {"address": "bob"})
     environment = guide.environment | {"MAJULA_TOKEN": (guide.folder / "worker.token").read_text()}
     worker = await asyncio.create_subprocess_exec(
-        new_node_js(), "worker.mjs", cwd=guide.folder, env=environment, stdout=asyncio.subprocess.PIPE
+        node_js(), "worker.mjs", cwd=guide.folder, env=environment, stdout=asyncio.subprocess.PIPE
     )
     try:
         async with asyncio.timeout(PATIENCE_S):
@@ -107,13 +107,13 @@ async def test_the_follower_shows_a_stored_message_and_ends_with_its_signal(guid
     await play(guide, "$ node follow.mjs\nhello\n")
 
 
-async def test_an_older_node_js_is_told_to_pass_in_the_package_ws_and_runs_with_it(guide):
-    old = old_node_js()
-    await play(guide, f"$ {old} lamp.mjs 2>&1 | grep -c '^InvalidRequest: .*npm install ws'\n1\n")
+async def test_a_node_js_without_websocket_is_told_to_pass_in_the_package_ws_and_runs_with_it(guide):
+    bare = "node --import 'data:text/javascript,delete globalThis.WebSocket'"
+    await play(guide, f"$ {bare} lamp.mjs 2>&1 | grep -c '^InvalidRequest: .*npm install ws'\n1\n")
     (guide.folder / "node_modules/ws").symlink_to(PACKAGE / "node_modules/ws")
     program = f'import WebSocket from "ws";\n{replaced(LAMP, guide.replace)}'.replace("{ token:", "{ WebSocket, token:")
-    (guide.folder / "old.mjs").write_text(program)
-    await play(guide, RUN_LAMP.replace("node lamp.mjs", f"{old} old.mjs"))
+    (guide.folder / "with_ws.mjs").write_text(program)
+    await play(guide, RUN_LAMP.replace("node lamp.mjs", f"{bare} with_ws.mjs"))
 
 
 async def test_the_page_of_another_origin_shows_a_publication(guide, browser):

@@ -15,7 +15,7 @@ import pytest
 from majula import errors
 from majula.api.http.javascript_client import join_modules
 from tests.javascript import operation_types
-from tests.javascript.runtimes import PACKAGE, new_node_js, runs_in
+from tests.javascript.runtimes import PACKAGE, node_js, runs_in
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
@@ -42,7 +42,7 @@ AFTER = "console.log(price.cents);\n"
 
 def run(program: str, *arguments: object, cwd: Path) -> str:
     """npm finds Node.js by the PATH, and writes only beside the folder in which it runs."""
-    variables = {"PATH": f"{Path(new_node_js()).parent}{os.pathsep}{os.environ['PATH']}", "npm_config_cache": f"{cwd}.cache"}
+    variables = {"PATH": f"{Path(node_js()).parent}{os.pathsep}{os.environ['PATH']}", "npm_config_cache": f"{cwd}.cache"}
     done = subprocess.run([program, *map(str, arguments)], cwd=cwd, env=os.environ | variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -96,7 +96,7 @@ async def test_program_compiles_strictly_and_runs(project, tsc, nodes, py):
     await py.register("generate", generate)
     await tsc("main.ts", BEFORE + PROGRAM.replace("18080", str(nodes.near.ports[0])) + AFTER, "--module", "nodenext")
     process = await asyncio.create_subprocess_exec(
-        new_node_js(), "main.js", cwd=project, env=os.environ | {"TOKEN": nodes.token}, stdout=subprocess.PIPE
+        node_js(), "main.js", cwd=project, env=os.environ | {"TOKEN": nodes.token}, stdout=subprocess.PIPE
     )
     try:
         async with asyncio.timeout(PATIENCE_S):
@@ -138,7 +138,7 @@ async def test_errors_have_the_classes_codes_and_bases_of_python(js):
 
 
 async def test_types_of_operations_are_current(tools):
-    rendered = await asyncio.to_thread(operation_types.render, new_node_js())
+    rendered = await asyncio.to_thread(operation_types.render, node_js())
     assert operation_types.TYPES.read_text(encoding="utf-8") == rendered, "run: make javascript-types"
     assert operation_types.FIELDS.read_text(encoding="utf-8") == operation_types.render_fields(), "run: make javascript-types"
 

@@ -36,7 +36,9 @@ RENEWING = """
 
 
 def signed(**claims):
-    return jwt.encode({"iss": "shop", "aud": "majula", "sub": "ann", "exp": time.time() + 600} | claims, ISSUER_SECRET)
+    return jwt.encode(
+        {"iss": "shop", "aud": "majula", "sub": "ann", "exp": time.time() + 600} | claims, jwt.Key.load(ISSUER_SECRET, "HS256")
+    )
 
 
 @pytest.fixture(params=["stored", "signed"])

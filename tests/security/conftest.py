@@ -8,8 +8,9 @@ import pytest
 
 from tests.blocking import no_blocking_calls
 from tests.local_gateway import Served, serve_http
+from tests.loops import pytest_asyncio_loop_factories
 
-__all__ = ["no_blocking_calls"]
+__all__ = ["no_blocking_calls", "pytest_asyncio_loop_factories"]
 
 
 @pytest.fixture(autouse=True)

@@ -17,9 +17,11 @@ from majula.wire.headers import PROTOCOL_VERSION, Hello, Ping
 from tests.local_gateway import RawWebSocket, Served, request, status_of
 from tests.security.floods import chunked, key_updates, many, until_closed
 from tests.security.guarded import JSON, Guarded, bearer, serve_guarded
-from tests.security.tls_rig import Operator, authority, event_loop_policy, operator
+from tests.security.tls_rig import Operator, authority, operator
 
-__all__ = ["authority", "event_loop_policy", "operator"]  # fixtures
+__all__ = ["authority", "operator"]  # fixtures
+
+pytestmark = pytest.mark.both_loops
 
 PUBLICATION = b'{"topic": "a", "args": {"text": "%b"}}' % (b"x" * 900_000)
 

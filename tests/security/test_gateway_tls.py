@@ -22,10 +22,12 @@ from majula.wire.headers import Ack, Publish, Subscribe
 from tests.local_gateway import body_of, client_frame, request, status_of
 from tests.patience import PATIENCE_S, POLL_S
 from tests.security.guarded import Guarded, bearer, serve_guarded
-from tests.security.tls_rig import Operator, authority, event_loop_policy, operator
+from tests.security.tls_rig import Operator, authority, operator
 from tests.volumes import write_secret
 
-__all__ = ["authority", "event_loop_policy", "operator"]  # fixtures
+__all__ = ["authority", "operator"]  # fixtures
+
+pytestmark = pytest.mark.both_loops
 
 CLOSED = (asyncio.IncompleteReadError, ConnectionError)
 """Depends on what the kernel still had of the client."""

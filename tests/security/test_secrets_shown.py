@@ -43,7 +43,9 @@ def issuer(key: str) -> dict[str, object]:
 
 
 def signed(source: str, life_s: float = 600) -> str:
-    return jwt.encode({"iss": "shop", "aud": "majula", "sub": "ann", "exp": time.time() + life_s}, ISSUER_KEYS[source])
+    return jwt.encode(
+        {"iss": "shop", "aud": "majula", "sub": "ann", "exp": time.time() + life_s}, jwt.Key.load(ISSUER_KEYS[source], "HS256")
+    )
 
 
 @pytest.fixture

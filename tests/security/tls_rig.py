@@ -1,22 +1,12 @@
-"""An authority, an operator's certificate files, and both event loops, each of which has its own TLS layer."""
+"""An authority, and an operator's certificate files."""
 
 from __future__ import annotations
 
-import asyncio
 import ssl
 from pathlib import Path
-from typing import cast
 
 import pytest
 import trustme
-
-
-@pytest.fixture(params=["asyncio", "uvloop"])
-def event_loop_policy(request: pytest.FixtureRequest) -> asyncio.AbstractEventLoopPolicy:
-    """Both loops have a TLS layer of their own; a node runs on either."""
-    if request.param == "asyncio":
-        return asyncio.DefaultEventLoopPolicy()
-    return cast(asyncio.AbstractEventLoopPolicy, pytest.importorskip("uvloop").EventLoopPolicy())
 
 
 class Operator:

@@ -40,6 +40,13 @@ def check_out(clone: Path) -> None:
     subprocess.run([*git, *as_on_windows, "checkout-index", "--all"], cwd=clone, check=True)
 
 
+def allow_python_of_wine(clone: Path) -> None:
+    """It is older than the one that Majula requires; `.ci/wine` says why."""
+    for name, required, present in (("pyproject.toml", b'">=3.15"', b'">=3.14"'), ("run_node.py", b"(3, 15)", b"(3, 14)")):
+        file = clone / name
+        file.write_bytes(file.read_bytes().replace(required, present))
+
+
 def install(machine: Machine) -> None:
     """Make the machine's clone, and install it with the test tools.
 
@@ -50,6 +57,7 @@ def install(machine: Machine) -> None:
     _, (make_environment, (pip, *arguments), _) = readme_lines(is_windows=machine.system == "windows")
     if machine.system == "windows":
         machine.run(*make_environment, "--without-pip", "--system-site-packages")
+        allow_python_of_wine(clone)
         (clone / ".venv/Lib/site-packages/sitecustomize.py").write_text(ORDINARY_USER)
     else:
         machine.run(*make_environment, "--without-pip")

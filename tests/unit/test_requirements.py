@@ -76,6 +76,14 @@ def test_aiohttp_is_capped_at_the_minor_version_that_is_tested() -> None:
     assert f"{major}.{minor + 1}.0" not in allowed()["aiohttp"]
 
 
+def test_only_a_library_whose_private_interfaces_we_use_is_capped() -> None:
+    page = (REPOSITORY / "docs/internals/private-interfaces.md").read_text(encoding="utf-8")
+    extra = [line for name in extras.REQUIREMENTS for line in PROJECT["optional-dependencies"][name]]
+    # The cap for Intel Macs has another reason.
+    bounds = [line.partition(";")[0] for line in PROJECT["dependencies"] + extra if not line.startswith("cryptography")]
+    assert [bound for bound in bounds if "<" in bound and f"`{bound}`" not in page] == []
+
+
 def test_advice_names_the_requirements_of_each_extra() -> None:
     assert {extra: PROJECT["optional-dependencies"][extra] for extra in extras.REQUIREMENTS} == extras.REQUIREMENTS
 

@@ -170,9 +170,8 @@ function batchOf(result, id) {
   throw new RemoteError("a batch of the stream is malformed", { type: "ValidationError" });
 }
 
-/** A random number below 2^52. Node.js 18 has no global `crypto`. */
+/** A random number below 2^52. */
 export function randomNumber() {
-  if (!globalThis.crypto) return Math.floor(Math.random() * 2 ** 52);
   const [high, low] = crypto.getRandomValues(new Uint32Array(2));
   return (high >>> 12) * 2 ** 32 + low;
 }

@@ -70,7 +70,7 @@ function parseJson(text) {
 }
 
 /**
- * Node.js 20 and older do not pass the source, and round the number.
+ * An old browser does not pass the source, and rounds the number.
  *
  * @param {string} _key
  * @param {unknown} value

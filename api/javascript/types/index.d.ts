@@ -67,7 +67,7 @@ export interface ConnectOptions {
   concurrency?: number | undefined;
   /** Allows a token to go to another machine without TLS. */
   plaintext?: boolean | undefined;
-  /** For Node.js 18 and 20, which have none: `import WebSocket from "ws"`. */
+  /** Another class than the global one, such as `import WebSocket from "ws"`. */
   WebSocket?: (new (address: string, protocols: string[]) => object) | undefined;
 }
 

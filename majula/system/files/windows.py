@@ -126,10 +126,7 @@ def read_bytes(path: Path) -> bytes:
 def open_handle(
     path: Path | str, access: int, *, shared: int = _SHARE_ALL, creation: int = _OPEN_EXISTING, flags: int = 0
 ) -> int:
-    """Open a file by `CreateFileW`; a new file is private.
-
-    `_winapi.CreateFile` of an early Python 3.11 finds only paths in ASCII.
-    """
+    """Open a file by `CreateFileW`; a new file is private."""
     handle: int = _create_file(_name(path), access, shared, byref(private_attributes(is_folder=False)), creation, flags, None)
     if handle == HANDLE(-1).value:
         raise last_error(path)

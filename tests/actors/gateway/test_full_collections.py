@@ -42,7 +42,7 @@ def test_two_gateways_of_one_process_leave_the_usual_thresholds(collector):
 
 
 def test_a_collector_that_ignores_the_third_threshold_stays_as_it_is(collector):
-    collector.has_third_threshold = False  # as in Python 3.14
+    collector.has_third_threshold = False
     collector.set_threshold(2_000, 10, 0)
     collections = FullCollections()
     for sessions in (100, 200, 200):

@@ -31,7 +31,7 @@ SCOPES = ("subscribe:news.>", "publish:news.>", "call:shop.*", "register:page.*"
 
 def sign(**claims):
     usual = {"iss": "shop", "aud": "majula", "sub": "ann", "exp": time.time() + 600, "jti": secrets.token_hex(8)}
-    return jwt.encode(usual | claims, KEY)
+    return jwt.encode(usual | claims, jwt.Key.load(KEY, "HS256"))
 
 
 class Site:

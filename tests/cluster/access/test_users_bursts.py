@@ -13,7 +13,7 @@ from majula.api.sdk import streams
 from majula.errors import LimitReached
 from majula.testing import Node
 from majula.wire.calls import STREAM
-from tests.javascript.runtimes import new_node_js
+from tests.javascript.runtimes import node_js
 from tests.patience import PATIENCE_S
 from tests.releases import release_tree
 from tests.signing import SECRET, signed
@@ -68,7 +68,7 @@ async def test_burst_of_a_released_client_succeeds_within_the_bound(node, langua
         return 1
 
     tree = release_tree(RELEASE)
-    command = [sys.executable, "-c", PYTHON] if language == "python" else [new_node_js(), "--input-type=module", "-e", JAVASCRIPT]
+    command = [sys.executable, "-c", PYTHON] if language == "python" else [node_js(), "--input-type=module", "-e", JAVASCRIPT]
     variables = os.environ | {"PYTHONPATH": str(tree), "TOKEN": signed(exp=time.time() + 600)}
     async with majula.connect(node.address()) as worker, asyncio.timeout(PATIENCE_S):
         await worker.register("cart.price", price, sync=True)

@@ -23,7 +23,7 @@ APP = secrets.token_hex(32)
 
 def admitted(home):
     """Whether the gateway admits a user of the issuer, the declared token, and a stranger."""
-    user = jwt.encode({"iss": "shop", "aud": "majula", "sub": "ann", "exp": time.time() + 300}, KEY, "RS256")
+    user = jwt.encode({"iss": "shop", "aud": "majula", "sub": "ann", "exp": time.time() + 300}, jwt.Key.load(KEY, "RS256"))
 
     def is_admitted(token):
         headers = {"Authorization": f"Bearer {token}"} if token else {}

@@ -6,9 +6,8 @@ import socket
 import pytest
 
 from majula.inbound.meter import STRANGERS_TURN_S, TRUSTED_READ_BYTES, TRUSTED_TURN_S, Meter, Turns
-from tests.security.tls_rig import event_loop_policy
 
-__all__ = ["event_loop_policy"]  # a fixture
+pytestmark = pytest.mark.both_loops
 
 
 class Bench:

@@ -11,9 +11,10 @@ import pytest
 
 from majula.api.sdk import Client, State, connect
 from tests.blocking import no_blocking_calls
+from tests.loops import pytest_asyncio_loop_factories
 from tests.unit.sdk.gateway import FakeGateway
 
-__all__ = ["no_blocking_calls"]
+__all__ = ["no_blocking_calls", "pytest_asyncio_loop_factories"]
 
 
 @pytest.fixture(autouse=True)

@@ -33,10 +33,8 @@ async def main():
                 await client.publish("t", bytes(100_000))
             except majula.MajulaError as error:
                 print(error, flush=True)
-            if sys.version_info >= (3, 14):  # its asyncio hangs if a child returns to the parent's loop, with or without a client
-                await client.close()
-                os._exit(0)
-            sys.exit()  # through `async with` and the end of the event loop
+            await client.close()
+            os._exit(0)  # asyncio hangs if a child returns to the parent's loop, with or without a client
         await asyncio.to_thread(os.waitpid, child, 0)
         await client.publish("t", "parent")
         print((await messages.receive()).payload, states)

@@ -7,20 +7,13 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-import uvloop
 
 from majula.api.sdk import Message, connect
 from majula.wire import headers
 from tests.unit.sdk.conftest import Clients
 from tests.unit.sdk.gateway import FakeGateway
 
-# The way that replaces this fixture needs a newer pytest-asyncio than we ask for.
-pytestmark = pytest.mark.filterwarnings("ignore:Overriding the")
-
-
-@pytest.fixture(params=[asyncio.DefaultEventLoopPolicy, uvloop.EventLoopPolicy], ids=["asyncio", "uvloop"])
-def event_loop_policy(request: pytest.FixtureRequest) -> object:
-    return request.param()
+pytestmark = pytest.mark.both_loops
 
 
 async def test_messages_of_all_sizes_arrive_in_order(clients: Clients) -> None:

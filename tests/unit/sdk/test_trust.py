@@ -15,7 +15,6 @@ from majula.api.sdk import Trust, connect
 from majula.api.sdk.trust import check_peer, read_token
 from majula.errors import InvalidRequest, Unauthorized
 from majula.wire.headers import Hello
-from tests.systems.portable import uvloop
 from tests.unit.sdk.gateway import FakeGateway
 
 TOKEN = "mjl_" + "s" * 43
@@ -36,13 +35,7 @@ class Encrypted:
         self.gateway = FakeGateway(folder / "unused.sock")
 
 
-# The way that replaces this fixture needs a newer pytest-asyncio than we ask for.
-pytestmark = pytest.mark.filterwarnings("ignore:Overriding the")
-
-
-@pytest.fixture(params=[asyncio.DefaultEventLoopPolicy, uvloop.EventLoopPolicy], ids=["asyncio", "uvloop"])
-def event_loop_policy(request: pytest.FixtureRequest) -> object:
-    return request.param()
+pytestmark = pytest.mark.both_loops
 
 
 @pytest.fixture

@@ -6,7 +6,8 @@ import os
 import shutil
 import sqlite3
 from contextlib import closing
-from pathlib import Path, PureWindowsPath
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -173,4 +174,5 @@ def test_store_whose_log_is_cut_while_it_runs_does_not_go_on_without_those_commi
 
 
 def test_copy_on_a_windows_share_has_a_uri_without_a_host():
-    assert uri_of(PureWindowsPath(r"\\nas\backups\jobs 1")) == "file:////nas/backups/jobs%201"
+    share = Mock(Path, as_uri=lambda: "file://nas/backups/jobs%201")  # as Windows has it
+    assert uri_of(share) == "file:////nas/backups/jobs%201"

@@ -184,16 +184,12 @@ def go_on():
 threading.Thread(target=go_on).start()
 """
 
-needs_late_threads = pytest.mark.xfail((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread starts after the main one")
 
-
-@needs_late_threads
 async def test_functions_and_callbacks_outlast_the_main_thread(gateway: FakeGateway) -> None:
     await run(IMPORT + "early = majula.sync.connect(address)" + AFTER_MAIN, gateway.address)
     await gateway.until(lambda: "last" in topics(gateway))
 
 
-@needs_late_threads
 async def test_a_thread_imports_and_connects_after_the_main_thread_has_ended() -> None:
     async with serve_http() as served:
         await run("early = None" + AFTER_MAIN, f"ws://localhost:{served.port}")
