@@ -3,6 +3,7 @@
 import fcntl
 import io
 import os
+import shutil
 import subprocess
 import tarfile
 from pathlib import Path
@@ -44,6 +45,8 @@ def release_tree(version: str) -> Path:
                 unpack(version, tree)
             except MissingHistory as error:
                 pytest.skip(str(error))
+            if version in ("preview", "0.1.0"):
+                shutil.copy(REPOSITORY / "tests/lacking_calls.py", tree / "sitecustomize.py")
     return tree
 
 

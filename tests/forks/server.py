@@ -26,6 +26,7 @@ from unittest.mock import Mock
 
 import setproctitle
 
+from majula.system.linux import pidfd_open
 from tests.forks import MAJULA, stand_in, write_program
 from tests.netns.space import enter
 
@@ -67,7 +68,7 @@ def main() -> None:
                         os.close(descriptor)
                     _keep(connection)
                     os._exit(0)
-            keepers[os.pidfd_open(pid)] = pid
+            keepers[pidfd_open(pid)] = pid
     for pid in keepers.values():
         os.waitpid(pid, 0)
 
@@ -141,7 +142,7 @@ def _keep(connection: socket.socket) -> None:
         os.close(descriptor)
     with suppress(BrokenPipeError):
         connection.send(b"%d" % pid)
-    select.select([os.pidfd_open(pid), connection, sys.stdin], [], [])
+    select.select([pidfd_open(pid), connection, sys.stdin], [], [])
     os.kill(pid, signal.SIGKILL)  # without effect if it has ended
     code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     with suppress(ConnectionError):
