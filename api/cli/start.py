@@ -49,6 +49,11 @@ def main() -> None:
     words = sys.argv[1:]
     is_foreground = words[:1] in (["up"], ["join"]) and "--foreground" in words
     begin(runs_node=is_foreground or words[:2] in (["node", "run"], ["signaling", "run"]))
+    # The first process of a container inherits every orphan, and each would stay as a zombie.
+    if os.getpid() == 1 and _runs_user_commands(words):
+        from majula.system.process import fork_below_init  # noqa: PLC0415  # see above
+
+        fork_below_init()
     with paused_collector():
         from majula.api.cli.exits import Stopped  # noqa: PLC0415  # see above
         from majula.api.cli.main import main as run_command  # noqa: PLC0415  # see above
@@ -63,6 +68,11 @@ def main() -> None:
             raise
         finally:
             _end_on_interrupts()
+
+
+def _runs_user_commands(words: list[str]) -> bool:
+    """Whether these arguments name a command that runs those of the user for a long time."""
+    return words[:1] == ["reply"] or words[:2] in (["store", "consume"], ["elect", "join"], ["raft", "lock"])
 
 
 def begin(*, runs_node: bool = False) -> None:

@@ -26,6 +26,7 @@ REAL_STARTS = (
     "tests/unit/",
     "benchmarks/tests/unit/",
     # how processes start, are updated and end
+    "tests/cluster/clients/test_commands_as_first_process.py",
     "tests/cluster/clients/test_cut_off_commands.py",
     "tests/cluster/store/test_command_workers.py",
     "tests/cluster/machine/test_machine.py",

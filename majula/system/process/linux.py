@@ -208,6 +208,32 @@ def reap_others(kept: int) -> None:
             os.waitpid(ended.si_pid, 0)
 
 
+def fork_below_init() -> None:
+    """Return in a child of this process, which stays behind as the init of its container. Call it before any thread starts.
+
+    The init reaps orphans, passes the stop signals on, and exits with the child's code as a shell reports it. It is a process of
+    its own, so it cannot take an exit code for which the program waits.
+    """
+    awaited = {signal.SIGCHLD, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it was ignored, the kernel would discard the child's exit code.
+    former_mask = signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
+    child = os.fork()
+    if child == 0:
+        os.setsid()  # Else Ctrl-C would arrive twice, and a second signal cuts jobs off.
+        signal.pthread_sigmask(signal.SIG_SETMASK, former_mask)
+        return
+    while True:
+        number = signal.sigwait(awaited)
+        if number != signal.SIGCHLD:
+            os.kill(child, number)
+            continue
+        reap_others(kept=child)
+        ended, status = os.waitpid(child, os.WNOHANG)
+        if ended:
+            code = os.waitstatus_to_exitcode(status)
+            os._exit(code if code >= 0 else 128 - code)
+
+
 def become(command: Sequence[str], given: bytes, kept: Collection[int]) -> None:
     """Replace this process by a smaller program. It keeps the pid and the descriptors `kept`, and reads `given` as its input."""
     with open(linux.memfd_create("input"), "wb") as file:

@@ -106,5 +106,9 @@ def reap_others(kept: int) -> None:
     """Do nothing: only Linux makes a node the first process."""
 
 
+def fork_below_init() -> None:
+    """Do nothing: only Linux makes a command the first process."""
+
+
 def become(command: Sequence[str], given: bytes, kept: Collection[int]) -> None:
     """Return, so that the caller does the work itself: Windows has no exec, and macOS no file in memory."""
