@@ -5,6 +5,7 @@ and the JSON `packages`. `console_address` makes the address of the web console.
 
 `streams` reads a streamed result, for the Python client and for HTTP. `tls` makes every context that verifies a server.
 `folders` and `local_sockets` find the nodes of this machine, and `node_status` reads their status.
+`unseen_nodes` says why a node that runs was not found.
 
 This folder is the package `majula.api`. A second import name would make second classes of every message.
 """

@@ -24,6 +24,7 @@ from majula.api.local_sockets import (
     without_servers,
 )
 from majula.api.node_status import ListenerLine, NodeStatus, read_status
+from majula.api.unseen_nodes import check_unseen, why_hidden
 from majula.errors import Conflict, MajulaError, NoSuchNode, Unavailable, from_code
 from majula.system.files import quoted, user_id
 from majula.system.process import KILL_COMMAND
@@ -88,7 +89,7 @@ def find_control_socket(
         path = run_dir / CONTROL
         if not is_listening(path):
             _check_locks(lambda folder: folder == run_dir.resolve())
-            raise NoSuchNode(f"no node runs in {run_dir}")
+            raise NoSuchNode(why_hidden([run_dir], user_id()) or f"no node runs in {run_dir}")
         return path
     if address.startswith(_UNIX):
         path = _path_of(address).parent / CONTROL
@@ -121,6 +122,7 @@ def _only_socket(running: list[Path], searched: list[Path], *, prefers_up: bool)
     if not run_dirs:
         real_roots = [root.resolve() for root in searched]
         _check_locks(lambda folder: folder.parent in real_roots, or_managed=True)
+        check_unseen(searched, os.environ, user_id())
         places = " and ".join(map(str, searched))
         raise NoSuchNode(f"no node of this user runs (searched {places}); name a node with --run-dir")
     run_dirs = preferred(run_dirs) if prefers_up else without_servers(run_dirs)
@@ -148,7 +150,9 @@ def _check_locks(is_meant: Callable[[Path], bool], *, or_managed: bool = False) 
         is_managed_node = folders.data_dir().resolve() in held
         is_wanted = any(map(is_meant, held)) or (or_managed and is_managed_node)
         is_node = len(held) > 1  # a command may lock the data directory, but never a run directory too
-        if is_wanted and is_node and not any(is_listening(folder / CONTROL) for folder in held):
+        # A sandbox may hide the sockets of a healthy node, and a restart would not help.
+        is_visible = all(os.path.exists(lock) for lock in locks if lock.name == LOCK)
+        if is_wanted and is_node and is_visible and not any(is_listening(folder / CONTROL) for folder in held):
             raise _without_socket(pid, locks, is_managed_node=is_managed_node)
 
 

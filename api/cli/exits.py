@@ -170,6 +170,8 @@ def _hint(error: MajulaError) -> str:
             return _choice_hint()
         case NoProvider():
             return "`majula services` lists the functions that can be called."
+        case NoSuchNode(detail={"is_running": True}):
+            return ""  # the message says how to reach the node
         case NoSuchNode() if node := _node_of(error):
             return f"`majula nodes` lists the known nodes. `majula why {node}` says what is missing."
         case NoSuchNode() | ConnectionLost():

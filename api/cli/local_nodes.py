@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 
 import click
 
 from majula.api.cli.control import local_statuses
+from majula.api.local_sockets import run_roots
 from majula.api.node_status import NodeStatus
+from majula.api.unseen_nodes import check_unseen
 from majula.errors import Conflict, NoSuchNode, Unavailable
+from majula.system.files import user_id
 from majula.system.terminal import command_line
 
 
@@ -30,6 +34,8 @@ def find_named(name: str) -> NodeStatus:
     if len(running) > 1:
         how_many = f"{len(named)} of them are" if named else "none that answers is"
         raise Conflict(f"several nodes run on this machine, and {how_many} named {name!r}", several_nodes=True)
+    if not running:
+        check_unseen(run_roots(os.environ, user_id()), os.environ, user_id())
     other = f", only {running[0].node_id}" if running else ""
     raise NoSuchNode(f"no node {name!r} of yours answers on this machine{other}")
 

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from majula.api.local_sockets import find_sockets, holder_of, preferred, run_dir_of_up, run_roots
+from majula.api.unseen_nodes import check_unseen
 from majula.errors import Conflict, InvalidRequest, NoSuchNode
 from majula.system.files import quoted, user_id
 from majula.system.sockets import is_listening
@@ -91,7 +92,7 @@ def find_address(environment: Mapping[str, str], *, uid: int, temporary: Path = 
         uid: the user. Directories of other users are ignored.
         temporary: directory for nodes without `XDG_RUNTIME_DIR`.
     Raises:
-        NoSuchNode: no node runs.
+        NoSuchNode: no node runs, or this process cannot see it.
         Conflict: several nodes run; the message lists them.
     """
     if environment.get(ENVIRONMENT):
@@ -109,6 +110,7 @@ def find_address(environment: Mapping[str, str], *, uid: int, temporary: Path = 
         return Address("unix", f"unix:{first}", path=str(first))
     searched = " and ".join(str(root) for root in roots)
     if not nodes:
+        check_unseen(roots, environment, uid)
         raise NoSuchNode(f"no node of this user runs here (searched {searched}); start one, or give an address or {ENVIRONMENT}")
     found = ", ".join(quoted(f"unix:{min(sockets, key=_age)}") for sockets in nodes.values())
     message = f"{len(nodes)} nodes of this user run here; choose one by its address or {ENVIRONMENT}: {found}"

@@ -6,13 +6,16 @@ import asyncio
 import os
 import socket
 from contextlib import suppress
+from pathlib import Path
 from typing import cast
 
 from majula.api.sdk import forks
 from majula.api.sdk.address import Address
 from majula.api.sdk.transport import READ_LIMIT_BYTES, WRITE_HIGH_BYTES, Receiver
 from majula.api.sdk.trust import Trust, check_certificate, check_peer, tls_context
+from majula.api.unseen_nodes import why_hidden
 from majula.errors import MajulaError
+from majula.system.files import user_id
 from majula.system.sockets import open_local, writer_of
 from majula.wire.frames import FrameReader
 
@@ -120,7 +123,12 @@ async def open_native(address: Address, receiver: Receiver, trust: Trust) -> Nat
     connection = NativeConnection(receiver)
     host = address.ip or address.host
     if address.kind == "unix":
-        transport, uid = await open_local(loop, connection, address.path)
+        try:
+            transport, uid = await open_local(loop, connection, address.path)
+        except OSError as error:
+            if reason := why_hidden([Path(address.path)], user_id()):
+                raise OSError(reason) from error
+            raise
     elif address.is_encrypted:
         context = await asyncio.to_thread(tls_context, trust)  # the system's authorities are a file of 200 KB
         name = trust.server_name or address.host

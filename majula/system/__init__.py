@@ -7,7 +7,7 @@ or `windows`. `posix` has what the first two share.
 - `memory`: how much memory this process may use, and the budgets of buffers that follow from it.
   `node_memory`: how much the processes of a node use together.
 - `files`: private files, atomic writes, locks, the user, and the usual folders.
-- `run_dirs`: whether a run directory is private.
+- `run_dirs`: where nodes listen, and whether a run directory is private.
 - `folders`: access to the files below a folder, which no name can leave.
 - `sockets`: local sockets that know their peer's user, and options of TCP and UDP.
 - `holders`: which process holds a lock file.

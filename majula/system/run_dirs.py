@@ -1,13 +1,35 @@
-"""Whether other users could reach the sockets in a run directory, or put their own in its place."""
+"""Where nodes listen, and whether other users could reach the sockets in a run directory, or put their own in its place."""
 
 from __future__ import annotations
 
 import os
+import re
 import stat
 import sys
 from pathlib import Path
 
-from majula.system import files
+from majula.system import HAS_SYSTEMD, files
+
+
+def login_run_root(uid: int) -> Path:
+    """Return the root of the nodes that have started with the XDG_RUNTIME_DIR of a login under systemd."""
+    return Path(f"/run/user/{uid}/majula")
+
+
+def listening_run_dirs() -> set[Path]:
+    """Return the directories in which nodes of any user have a socket for clients, also those that a sandbox hides.
+
+    Only Linux lists them, and only for this network namespace. Elsewhere the set is empty.
+    """
+    if not HAS_SYSTEMD:
+        return set()
+    try:
+        table = Path("/proc/self/net/unix").read_bytes()  # systemd's ProcSubset=pid hides /proc/net, but not this
+    except OSError:
+        return set()
+    # The path is the last of eight columns. Unnamed sockets have none.
+    paths = re.findall(rb"(?m)^(?:\S+ +){7}(/.*)/native-\d+\.sock$", table)
+    return {Path(os.fsdecode(path)) for path in paths}
 
 
 def why_unsafe(path: Path) -> str:

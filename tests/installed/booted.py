@@ -24,6 +24,8 @@ _PATH = f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin"
 _BORROWED = sorted(
     {"/usr", sys.base_prefix, sys.prefix, str(Path(majula.__file__).parents[1]), *filter(os.path.isdir, sys.path[1:])}
 )
+OWN_PROGRAMS = " ".join(folder for folder in _BORROWED if folder != "/usr")
+"""The folders of Python and of the checkout. A unit's sandbox must not hide them, although they may lie in /tmp or /home."""
 _PAM = "account required pam_permit.so\nauth required pam_permit.so\nsession optional pam_systemd.so\n"
 _FILES = {
     "etc/passwd": (

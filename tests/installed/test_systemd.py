@@ -7,6 +7,8 @@ The tests are the steps of one story, since each boot takes seconds.
 from __future__ import annotations
 
 import json
+import re
+import shlex
 import shutil
 import sys
 from collections.abc import Iterator
@@ -17,7 +19,7 @@ import pytest
 from tests import openssh
 from tests.documents.blocks import replaced
 from tests.documents.walking import section
-from tests.installed.booted import UID, USER, Machine, booted
+from tests.installed.booted import OWN_PROGRAMS, UID, USER, Machine, booted
 from tests.patience import block_until
 
 pytestmark = pytest.mark.skipif(not shutil.which("sshd"), reason="needs OpenSSH")
@@ -35,6 +37,9 @@ BLOCKING_FUNCTION = """\
 
         await client.register("block", block, sync=True)
 """
+SYNC_CLIENT = shlex.join([sys.executable, "-c", "import majula.sync; print('reached', majula.sync.connect().node_id)"])
+CELERY = "import celery, majula.celery; celery.Celery(broker='majula://').send_task('mail')"
+CHANNELS = "import asyncio, majula.channels; asyncio.run(majula.channels.ChannelLayer().group_send('g', {'type': 't'}))"
 
 
 def add_unit(machine: Machine, name: str, settings: str) -> None:
@@ -121,6 +126,50 @@ def test_unit_of_the_guide_restarts_a_program_whose_loop_is_blocked(machine: Mac
     assert show("Result") == "success"
 
 
+def as_service(machine: Machine, command: str, *settings: str, code: int = 0) -> str:
+    """Return what a command prints as a service of the system, with these lines in its unit."""
+    properties = [f"--property={setting}" for setting in (f"BindReadOnlyPaths={OWN_PROGRAMS}", *settings)]
+    return machine.run(f"systemd-run --quiet --wait --pipe --collect {shlex.join(properties)} {command}", code=code)
+
+
+def test_service_with_a_private_tmp_is_told_a_setting_with_which_it_reaches_the_node(machine: Machine) -> None:
+    sandbox = (f"User={USER}", "PrivateTmp=true")
+    (socket,) = machine.run(f"ls /tmp/majula-{UID}/*/native-*.sock").split()
+    commands = [
+        (SYNC_CLIENT, 1),
+        (shlex.join([sys.executable, "-c", CELERY]), 1),
+        (shlex.join([sys.executable, "-c", CHANNELS]), 1),
+        (f"{MAJULA} status", 3),
+        (f"{MAJULA} status --run-dir {Path(socket).parent}", 3),
+        (f"{MAJULA} status --address unix:{socket}", 3),
+        (f"{MAJULA} pub --node home topic 1", 3),
+    ]
+    machine.run("majula store create celery")
+    for command, code in commands:
+        said = as_service(machine, command, *sandbox, code=code)
+        assert "PrivateTmp=true" in said
+        assert "majula restart" not in said
+        setting = re.findall(r"add `(.*?)` to the unit", said)[-1]
+        as_service(machine, command, *sandbox, setting)
+    machine.run("majula store remove celery --delete --force")
+    assert "majula up" not in as_service(machine, f"{MAJULA} status", *sandbox, code=3)
+
+    strict = ("Group=messagebus", "ProtectHome=tmpfs", "ProtectSystem=strict", "ProcSubset=pid", "Environment=TMPDIR=/var/tmp")
+    assert setting in as_service(machine, SYNC_CLIENT, *sandbox, *strict, code=1)
+    assert "reached home" in as_service(machine, SYNC_CLIENT, *sandbox, *strict, setting)
+
+
+def test_service_of_root_finds_the_node_of_the_systems_unit_in_spite_of_a_private_tmp(machine: Machine) -> None:
+    assert "reached vps" in as_service(machine, SYNC_CLIENT, "PrivateTmp=true")
+
+
+def test_service_of_a_dynamic_user_is_told_to_give_an_address_and_a_token(machine: Machine) -> None:
+    assert "MAJULA_ADDRESS and MAJULA_TOKEN" in as_service(machine, SYNC_CLIENT, "DynamicUser=true", code=1)
+    token = json.loads(machine.run(f"{AT_HOME} token create --scope 'publish:>' --json", user=USER))["secret"]
+    variables = f"Environment=MAJULA_ADDRESS=ws://127.0.0.1:18081 MAJULA_TOKEN={token}"
+    assert "reached home" in as_service(machine, SYNC_CLIENT, "DynamicUser=true", variables)
+
+
 def test_node_is_not_moved_into_a_unit_that_would_end_with_the_login(machine: Machine) -> None:
     pid = status(machine)["pid"]
     assert f"sudo loginctl enable-linger {UID}" in machine.run(f"{SSH} {AT_HOME} up --service")
@@ -134,6 +183,24 @@ def test_up_service_over_majula_ssh_moves_the_node_into_the_unit_of_the_users_ma
     assert "restarting" in said and "warning" not in said
     await_unit(machine, former_pid=pid)
     assert (machine.root / USER_UNIT).exists()
+
+
+def test_lines_of_the_guide_let_a_service_with_a_private_tmp_start_before_the_node_at_a_boot(machine: Machine) -> None:
+    settings, folder = section("docs/guides/web-services.md", "Run under systemd")
+    said = as_service(machine, SYNC_CLIENT, f"User={USER}", "PrivateTmp=true", code=1)
+    assert f"`{folder.text.splitlines()[-1]}`" in said
+    machine.run("mkdir -p /etc/tmpfiles.d && cat > /etc/tmpfiles.d/majula.conf", given=folder.text)
+    lines = replaced(settings.text, {"User=ada": f"User={USER}"})
+    add_unit(machine, "web", f"Type=exec\nBindReadOnlyPaths={OWN_PROGRAMS}\nExecStart=sleep infinity\n{lines}")
+    machine.halt()
+    machine.boot()
+    await_login(machine)
+    pid = machine.run("systemctl show web -P MainPID").strip()
+    within_service = f"nsenter --target {pid} --mount --setuid {UID} --setgid {UID} {SYNC_CLIENT}"
+    assert "reached home" in machine.run(within_service)
+    machine.run(f"{AT_HOME} down && {AT_HOME} up", user=USER)
+    assert "reached home" in machine.run(within_service)
+    machine.run("systemctl disable --now web && rm /etc/tmpfiles.d/majula.conf")
 
 
 def test_node_starts_outside_its_unit_if_the_unit_fails(machine: Machine) -> None:
@@ -188,6 +255,24 @@ def test_down_disable_removes_the_units_also_over_majula_ssh(machine: Machine) -
     for user, systemctl in ((USER, SYSTEMCTL), ("root", "systemctl")):
         assert machine.run(f"{systemctl} show majula -P LoadState", user=user).strip() == "not-found"
     assert not [path for folder in ("etc", "home") for path in (machine.root / folder).rglob("majula.service")]
+
+
+def test_service_is_told_how_to_reach_a_node_that_was_started_in_a_login(machine: Machine) -> None:
+    block_until(lambda: machine.succeeds(f"{AT_HOME} down", user=USER))
+    machine.run(f"cd && {MAJULA} init --node-id own && echo 'processes: single' >> majula.yaml", user=USER)
+    start = f"systemd-run --user --unit own --service-type notify {MAJULA} node run /home/{USER}/majula.yaml"
+    machine.run(f"XDG_RUNTIME_DIR=/run/user/{UID} {start}", user=USER)
+    try:
+        said = as_service(machine, SYNC_CLIENT, f"User={USER}", code=1)
+        (variable,) = re.findall(r"set (XDG_RUNTIME_DIR=[^,]*)", said)
+        unit = (f"User={USER}", f"Environment={variable}")
+        assert "reached own" in as_service(machine, SYNC_CLIENT, *unit)
+
+        said = as_service(machine, SYNC_CLIENT, *unit, "ProtectHome=tmpfs", code=1)
+        (setting,) = re.findall(r"set (ProtectHome=[^.]*)", said)
+        assert "reached own" in as_service(machine, SYNC_CLIENT, *unit, setting)
+    finally:
+        machine.run(f"{SYSTEMCTL} stop own", user=USER)
 
 
 def test_node_starts_if_its_folder_in_tmp_belongs_to_another_user(machine: Machine) -> None:
