@@ -71,8 +71,11 @@ def main() -> None:
 
 
 def _runs_user_commands(words: list[str]) -> bool:
-    """Whether these arguments name a command that runs those of the user for a long time."""
-    return words[:1] == ["reply"] or words[:2] in (["store", "consume"], ["elect", "join"], ["raft", "lock"])
+    """Whether these arguments name a command that runs one of the user again and again.
+
+    For `elect join` that is the check. Its main command, like that of `raft lock`, has a parent that reaps.
+    """
+    return words[:1] == ["reply"] or words[:2] in (["store", "consume"], ["elect", "join"])
 
 
 def begin(*, runs_node: bool = False) -> None:
