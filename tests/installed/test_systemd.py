@@ -268,6 +268,8 @@ def test_service_is_told_how_to_reach_a_node_that_was_started_in_a_login(machine
         unit = (f"User={USER}", f"Environment={variable}")
         assert "reached own" in as_service(machine, SYNC_CLIENT, *unit)
 
+        # ProtectHome=true has this effect. It would also hide a Python that lies in a home directory.
+        assert "ProtectHome" in as_service(machine, SYNC_CLIENT, *unit, "InaccessiblePaths=/run/user", code=1)
         said = as_service(machine, SYNC_CLIENT, *unit, "ProtectHome=tmpfs", code=1)
         (setting,) = re.findall(r"set (ProtectHome=[^.]*)", said)
         assert "reached own" in as_service(machine, SYNC_CLIENT, *unit, setting)
