@@ -222,12 +222,11 @@ def test_a_cancelled_consumer_takes_no_further_task(app, client):
         assert [job.attempt for job in client.store("shop-celery").fetch("celery", wait_s=60)] == [1]
 
 
-def test_a_store_that_has_answered_once_is_not_created_again(app, client, monkeypatch):
+def test_a_store_that_has_answered_once_is_not_created_again(app, client):
     send(app, 1, queue="removed")
     client.remove_store("shop-removed", delete=True, force=True)
-    monkeypatch.setattr(broker, "PATIENCE_S", 0.5)
     with pytest.raises(OperationalError, match="majula store create shop-removed"):
-        send(app, 2, queue="removed", retry=False)
+        send(app, 2, queue="removed", retry=False, timeout=2)
 
 
 def test_a_connection_that_is_dropped_while_it_reads_replies_closes_its_sockets(app):
