@@ -4,7 +4,7 @@ Guide: docs/guides/celery-and-channels.md. A queue of tasks is a store. Broadcas
 
 - `url`: what a broker URL says. `broker`: the connection of a process, its queues, and where they are created.
 - `intake`: how a worker fetches tasks and settles them. `mailboxes`: the queues that exist only in one process.
-- `transport`: the classes that kombu calls.
+- `timeouts`: how long a send waits. `transport`: the classes that kombu calls.
 """
 
 from majula.system.extras import advice_to_install

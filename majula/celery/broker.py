@@ -13,10 +13,12 @@ from functools import lru_cache, partial
 from typing import Any
 
 from celery._state import get_current_worker_task
+from kombu.exceptions import OperationalError
 from kombu.utils import json
 
 import majula
 from majula import errors
+from majula.celery.timeouts import ATTEMPT_S, DEFAULT, WITHIN_TASK, Timeouts
 from majula.celery.url import BrokerUrl
 from majula.errors import ConnectionLost, InvalidRequest, NoProvider
 
@@ -24,7 +26,8 @@ Envelope = dict[str, Any]
 """A message as kombu has it: `body`, `headers`, `properties`, `content-type` and `content-encoding`."""
 
 OUTAGES = (ConnectionLost, NoProvider, errors.NoSuchNode, errors.NotNow, errors.ProviderLost)
-PATIENCE_S = 15.0
+_CONNECT_S = 5.0
+_PAUSE_S = 0.5  # between two attempts; nothing announces the end of an outage
 _PROBE_S = 1.0
 _ACK_S = 300  # a worker that is cut off for less keeps its tasks
 _LONGEST_DELAY_S = 366 * 86_400.0  # the worker waits for the rest
@@ -67,14 +70,17 @@ class Broker:
 
     def __init__(self, url: BrokerUrl) -> None:
         self.url = url
-        self.client = majula.sync.connect(
+        self._new_client = partial(
+            majula.sync.connect,
             url.address or None,
             token=url.token or None,
             trust=majula.Trust(ca_file=url.ca_file, pin=url.pin),
             agent=f"majula-celery/{majula.__version__}",
-            wait=False,  # kombu tries again
-            per_process=True,  # it connects at its first use, and only once if threads race
+            wait=False,  # kombu or `send` tries again
         )
+        # It connects at its first use, and only once if threads race. From then on it restores its connection by itself.
+        self.client = self._new_client(per_process=True, timeout_s=_CONNECT_S)
+        self._was_connected = False
         self.mailboxes: dict[str, Any] = {}
         self._seen: set[str] = set()  # the stores that have answered
         self._may_create = True
@@ -85,26 +91,86 @@ class Broker:
         key = (os.getpid(), url)
         return _brokers.get(key) or _brokers.setdefault(key, Broker(url))
 
-    def connect(self) -> None:
-        """Return once the client has had a connection; it restores that by itself. One that has ended for good is replaced."""
-        if _patiently(lambda: self.client.state).name == "closed":
-            self.client.close()
-            _brokers.pop((os.getpid(), self.url), None)
-            Broker.of(self.url).connect()
+    @property
+    def is_closed(self) -> bool:
+        """Whether the client has ended for good, as after its token was revoked."""
+        return self._was_connected and self.client.state.name == "closed"
+
+    def discard(self) -> None:
+        """Close the client, and let `of` make another broker."""
+        self.client.close()
+        _brokers.pop((os.getpid(), self.url), None)
+
+    def check(self, timeout_s: float) -> None:
+        """Return if the node answers now. Otherwise, raise one of `OUTAGES`."""
+        self._require_connection(timeout_s)
+        self._ping(timeout_s)
+
+    def wait_for_node(self, timeouts: Timeouts) -> None:
+        """Return when the node answers. It raises the errors of `send`."""
+        if timeouts == DEFAULT and not self._was_connected:
+            self._ping(ATTEMPT_S)  # the URL may be wrong, so only kombu's short retries apply
+        else:
+            self.send(self._ping, timeouts)
+
+    def send(self, attempt: Callable[[float], object], timeouts: Timeouts) -> None:
+        """Call `attempt` with its timeout until it succeeds.
+
+        Raises:
+            OperationalError: the time is over. kombu does not repeat a send after this error, so it adds no wait of its own.
+        """
+        began_at = time.monotonic()
+        timeout_s = min(timeouts.total_s, ATTEMPT_S)
+        while True:
+            try:
+                if timeouts.retry_s < timeouts.total_s:  # an attempt would wait for a stopped node longer than the retries may
+                    self._require_connection(timeout_s)
+                attempt(timeout_s)
+                return
+            except OUTAGES as error:
+                if self.is_closed:
+                    raise  # kombu's retry opens a connection, which replaces this broker
+                if isinstance(error, errors.DiskFull) and timeouts != WITHIN_TASK:  # it does not pass within seconds
+                    raise OperationalError(str(error)) from error
+                next_s = time.monotonic() - began_at + _PAUSE_S
+                timeout_s = min(timeouts.total_s - next_s, ATTEMPT_S)
+                # The error of a very short attempt would hide the cause.
+                if next_s > timeouts.retry_s or timeout_s < _PAUSE_S:
+                    raise OperationalError(str(error)) from error
+                if timeouts == WITHIN_TASK:
+                    warn_each_minute(f"send.waiting task={get_current_worker_task().name}: {error}")
+            time.sleep(_PAUSE_S)
+
+    def _ping(self, timeout_s: float) -> None:
+        if not self._was_connected and timeout_s < _CONNECT_S:  # the client's first connection would wait longer
+            self._new_client(timeout_s=timeout_s).close()
+        self.client.flush(timeout_s=timeout_s)
+        self._was_connected = True
+
+    def _require_connection(self, timeout_s: float) -> None:
+        """Raise at once if the node is stopped. If it is back, give the client the time to notice that."""
+        if not self._was_connected or self.client.state.name not in ("disconnected", "connecting"):
+            return
+        deadline = time.monotonic() + timeout_s
+        self._new_client(timeout_s=timeout_s).close()  # the client itself pauses for seconds between its attempts
+        while self.client.state.name != "connected":
+            if time.monotonic() > deadline:
+                raise ConnectionLost("the node is back, but this process has not reconnected yet; try again")
+            time.sleep(0.02)
 
     def store(self, queue: str) -> majula.sync.Store:
         """A new handle for the store of a queue."""
         return self.client.store(self.url.name_of(queue))
 
-    def append(self, queue: str, envelope: Envelope) -> None:
-        """Return when a message is on the disk of the queue's store."""
+    def append(self, queue: str, envelope: Envelope, timeouts: Timeouts) -> None:
+        """Return when a message is on the disk of the queue's store. It raises the errors of `send`."""
         store, headers = self.store(queue), envelope["headers"]
         topic = ".".join(re.findall(r"[\w-]+", str(headers.get("task", ""))[:200], re.ASCII)) or "message"
         append = partial(store.append, topic, pack(envelope), id=envelope["properties"]["majula_id"])
         delay_s = _delay_s(headers.get("eta"))
 
         def use(request: Callable[..., int]) -> None:
-            _patiently(partial(self.use, store, request, PATIENCE_S), is_hopeless=lambda: self.client.state.name == "closed")
+            self.send(partial(self.use, store, request), timeouts)
 
         try:
             use(partial(append, delay_s=delay_s))
@@ -114,7 +180,7 @@ class Broker:
             use(append)
             warn_once(f"delay.unsupported store={store.name}: delayed tasks wait in workers, and 1,000 stop the queue ({error})")
 
-    def use[T](self, store: majula.sync.Store, request: Callable[..., T], timeout_s: float = PATIENCE_S) -> T:
+    def use[T](self, store: majula.sync.Store, request: Callable[..., T], timeout_s: float = ATTEMPT_S) -> T:
         """Make a request of a store, and create the store first if that is this node's job.
 
         Raises:
@@ -124,8 +190,9 @@ class Broker:
         try:
             if store.name in self._seen:  # it may only be away, and a second store of its name would stop both
                 return request(timeout_s=timeout_s)
+            self._ping(timeout_s)  # creating a store has longer timeouts, which a frozen node would use up
             try:
-                answer = request(timeout_s=_PROBE_S)
+                answer = request(timeout_s=min(_PROBE_S, timeout_s / 2))
             except OUTAGES:
                 home = self._create_if_home(store.name)
                 answer = request(timeout_s=timeout_s)
@@ -165,19 +232,6 @@ class Broker:
         # A node whose links are all down is not alone.
         dials = any(link.state != "listening" for link in self.client.links())
         return "" if dials or identity.known or len(self.client.nodes()) > 1 else identity.node_id
-
-
-def _patiently[T](request: Callable[[], T], *, is_hopeless: Callable[[], bool] = lambda: False) -> T:
-    """Make a request. Within a task, repeat it through any outage, or Celery would drop its retry or the rest of its chain."""
-    while True:
-        try:
-            return request()
-        except OUTAGES as error:
-            task = get_current_worker_task()
-            if task is None or task.request.is_eager or is_hopeless():
-                raise
-            warn_each_minute(f"send.waiting task={task.name}: {error}")
-        time.sleep(0.5)  # nothing announces the end of an outage
 
 
 def _delay_s(eta: object) -> float:

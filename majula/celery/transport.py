@@ -19,11 +19,11 @@ from celery._state import _get_active_apps
 from kombu.transport import base, virtual
 
 import majula
-from majula.celery import url
+from majula.celery import timeouts, url
 from majula.celery.broker import OUTAGES, Broker, Envelope, pack, warn_once
 from majula.celery.intake import DONE, Intake, Verdict
 from majula.celery.mailboxes import Mailbox, exchange_topic, queue_topic
-from majula.errors import InvalidRequest
+from majula.errors import InvalidRequest, MajulaError
 
 _PRIVATE_QUEUE = re.compile(r"(\.pidbox|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$")  # of one worker, monitor or caller
 # kombu reads these itself, and copies the policy of each publication there.
@@ -47,6 +47,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def __init__(self, connection: Transport, **options: Any) -> None:
         super().__init__(connection, **options)
         self._transport = connection
+        self._kombu_connection = connection.client  # a closed transport forgets it, but a producer may keep its channel
         self._pid = os.getpid()
         self._intake = Intake(connection.broker)
         self._unacknowledged: dict[str, Callable[[], None]] = {}  # how to requeue each message of a mailbox
@@ -64,6 +65,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         arguments = options.get("arguments") or {}
         is_temporary = options.get("auto_delete") or "x-expires" in arguments
         if options.get("exclusive") or (is_temporary and _PRIVATE_QUEUE.search(queue)):
+            if queue not in self._transport.broker.mailboxes:
+                self._wait_for_node()
             Mailbox.open(self._transport.broker, queue)
         else:
             self._transport.stored_queues.add(queue)
@@ -117,7 +120,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def basic_publish(self, message: Envelope, exchange: str, routing_key: str, **options: Any) -> None:
         broker, properties = self._transport.broker, message["properties"]
-        properties.setdefault("majula_id", uuid.uuid4().hex)  # kombu's retry keeps it, so the store sees the repetition
+        properties["majula_id"] = _id_of(properties)
         properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
         if properties.get("priority"):
             warn_once("priority.unsupported: Majula ignores the priorities of tasks; route urgent ones to a queue of their own")
@@ -126,7 +129,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         elif self._is_mailbox(routing_key):
             broker.client.publish(queue_topic(broker.url, routing_key), pack(message), ack=True)
         else:
-            broker.append(routing_key, message)
+            self._append(routing_key, message)
 
     def _publish_to_exchange(self, message: Envelope, exchange: str, routing_key: str) -> None:
         broker = self._transport.broker
@@ -136,13 +139,24 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         kind = self.typeof(exchange).type
         queues = self._lookup(exchange, routing_key)
         for queue in queues:
-            broker.append(queue, message)
+            self._append(queue, message)
+        if kind == "fanout":
+            self._wait_for_node()
         if kind == "fanout" or not is_task:
             # Events go to a topic exchange from the worker's own loop, which must not wait for a node that restarts.
             topic = exchange_topic(broker.url, exchange, routing_key.lstrip("*#"))
             broker.client.publish(topic, pack(message), ack=kind != "topic")
         elif not queues:
             raise InvalidRequest(f"no queue of `task_queues` is bound to the exchange {exchange!r} with the key {routing_key!r}")
+
+    def _append(self, queue: str, message: Envelope) -> None:
+        send_timeouts = timeouts.of_send(self._kombu_connection) or timeouts.DEFAULT
+        self._transport.broker.append(queue, message, send_timeouts)
+
+    def _wait_for_node(self) -> None:
+        """Apply the timeouts of a send before it subscribes or publishes, which would wait 30 s for a frozen node."""
+        if send_timeouts := timeouts.of_send(self._kombu_connection):
+            self._transport.broker.wait_for_node(send_timeouts)
 
     def _is_mailbox(self, queue: str) -> bool:
         """Whether a queue is a mailbox, here or in another process. That of a reply is known only by its name."""
@@ -237,7 +251,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         for name in client.transport_options:
             if name in url.OPTIONS:
                 raise InvalidRequest(f"`{name}` belongs in the broker URL, as majula://?{name}=VALUE")
-            if not _RETRY_OPTIONS.fullmatch(name):
+            if not _RETRY_OPTIONS.fullmatch(name) and name not in timeouts.TIMEOUT_OPTIONS:
                 warn_once(f"option.unsupported name={name}: Majula ignores this entry of broker_transport_options")
         self.stored_queues: set[str] = set()
         self.consumers: dict[tuple[int, str], _Consumer] = {}
@@ -256,12 +270,32 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         return majula.__version__
 
     def establish_connection(self) -> Any:
-        self.broker.connect()
+        if self.broker.is_closed:
+            self.broker.discard()
+        if send_timeouts := timeouts.of_send(self.client):
+            self.broker.wait_for_node(send_timeouts)
+        else:
+            self.broker.check(timeouts.of_check(self.client))
+        # After a failed check, kombu establishes the same transport again, and an event loop may be watching its socket.
+        if not self._sockets:
+            self._open_sockets()
+        return super().establish_connection()
+
+    def verify_connection(self, connection: object) -> bool:
+        """Return whether the node answers now."""
+        if timeouts.is_implicit_check():  # a worker keeps its connection through an outage, and with it its tasks
+            return True
+        try:
+            self.broker.check(timeouts.of_check(self.client))
+        except MajulaError:
+            return False
+        return True
+
+    def _open_sockets(self) -> None:
         self._sockets = socket.socketpair()
         self._sockets[1].setblocking(False)
         for end in self._sockets:
             weakref.finalize(self, end.close).atexit = False
-        return super().establish_connection()
 
     def close_connection(self, connection: object) -> None:
         super().close_connection(connection)
@@ -318,6 +352,15 @@ class Transport(virtual.Transport):  # type: ignore[misc]
                 consumer.deliver(envelope)
                 return True
         return False
+
+
+def _id_of(properties: dict[str, Any]) -> str:
+    """Return the same id for each attempt at a send, so that the store recognizes a repetition."""
+    kept = properties  # kombu's retry publishes them again
+    call = timeouts.variables_of("Celery.send_task")
+    if call and call["task_id"] == properties.get("correlation_id"):
+        kept = call["message"].properties  # Celery's retry of a callback publishes a new copy of these
+    return str(kept.setdefault("majula_id", uuid.uuid4().hex))
 
 
 def _pop(messages: deque[Any]) -> Any:

@@ -99,5 +99,5 @@ class Application(ExitStack):
 def _close(app):
     """Also end the client, which would otherwise look for its node until the last test."""
     pools.reset()
-    app.connection().transport.broker.client.close()
+    app.connection().transport.broker.discard()
     app.close()

@@ -1,0 +1,115 @@
+"""How long a send or a check may wait for the node, by the settings of Celery.
+
+kombu tells a transport neither why it opens a connection, nor whether it will repeat a send. Both decide how long to wait, so this
+module reads the arguments of the public methods that are calling it.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from math import inf
+from typing import Any, NamedTuple
+
+from celery._state import get_current_worker_task
+from celery.app.defaults import DEFAULTS
+
+from majula.store.functions import DUPLICATES_S
+
+ATTEMPT_S = 15.0
+_DEFAULT_RETRY_S = 30.0  # a node restarts in less
+_DEFAULT_TIMEOUT_S: float = DEFAULTS["broker_connection_timeout"]
+_DEFAULT_POLICY: dict[str, Any] = DEFAULTS["task_publish_retry_policy"]
+TIMEOUT_OPTIONS = ("socket_timeout", "socket_connect_timeout", "connect_retries_timeout")
+
+
+class Timeouts(NamedTuple):
+    """The seconds for which a failed send is repeated, and those that it may take in all."""
+
+    retry_s: float
+    total_s: float
+
+
+DEFAULT = Timeouts(_DEFAULT_RETRY_S, _DEFAULT_RETRY_S)
+WITHIN_TASK = Timeouts(inf, inf)  # else Celery would drop the task's retry, or the rest of its chain
+
+
+def of_send(connection: Any) -> Timeouts | None:
+    """Return the timeouts of the send that this thread is making on a connection of kombu, or None if it makes none."""
+    if variables_of("Control.broadcast"):  # its own `timeout` is the wait for replies
+        if variables_of("Mingle.sync"):  # a worker that starts would end at the error of a send
+            return None
+        return _combine(0.0, _stated_timeouts(connection, {}))
+    task = get_current_worker_task()
+    if task is not None and not task.request.is_eager:
+        return WITHIN_TASK
+    if variables := variables_of("Celery.send_task"):
+        options = variables["options"]
+        retry_s = _retry_s_of_task(variables["self"].conf, options)
+    elif options := variables_of("Producer.publish"):
+        retry_s = _retry_s(options["retry_policy"]) if options["retry"] else 0.0
+    else:
+        return None
+    return _combine(retry_s, _stated_timeouts(connection, options))
+
+
+def of_check(connection: Any) -> float:
+    """Return the seconds in which the node must answer a check of the connection."""
+    options = variables_of("Connection.ensure_connection").get("kwargs", {})
+    return _combine(0.0, _stated_timeouts(connection, options)).total_s
+
+
+def is_implicit_check() -> bool:
+    """Return whether kombu checks a connection only because it is about to use it."""
+    return bool(variables_of("Connection.connection") or variables_of("Connection.default_channel"))
+
+
+def _combine(retry_s: float, stated: list[float]) -> Timeouts:
+    # An attempt needs some time even without retries. A long timeout does not prolong the default wait.
+    answer_s = min(min(stated, default=_DEFAULT_TIMEOUT_S), ATTEMPT_S)
+    total_s = min([max(retry_s, answer_s), *stated])
+    return Timeouts(min(retry_s, total_s), total_s)
+
+
+def _stated_timeouts(connection: Any, options: Mapping[str, Any]) -> list[float]:
+    timeouts = [connection.transport_options.get(name) for name in TIMEOUT_OPTIONS]
+    timeouts += [options.get("timeout"), options.get("confirm_timeout")]
+    if connection.connect_timeout != _DEFAULT_TIMEOUT_S:
+        timeouts.append(connection.connect_timeout)
+    return [float(timeout) for timeout in timeouts if timeout]
+
+
+def _retry_s_of_task(conf: Any, options: Mapping[str, Any]) -> float:
+    retry = options.get("retry")
+    if retry is None:
+        retry = conf.task_publish_retry
+    if not retry:
+        return 0.0
+    policy = {}
+    if conf.task_publish_retry_policy != _DEFAULT_POLICY:
+        policy.update(conf.task_publish_retry_policy)
+    policy.update(conf.broker_transport_options)  # not those of the connection, into which kombu copies each policy
+    policy.update(options.get("retry_policy") or {})
+    return _retry_s(policy)
+
+
+def _retry_s(stated: Mapping[str, Any]) -> float:
+    """Return the sum of the pauses of a retry policy. After `DUPLICATES_S`, the store would not recognize a repeated task."""
+    if stated.keys().isdisjoint(_DEFAULT_POLICY):
+        return _DEFAULT_RETRY_S
+    policy = {**_DEFAULT_POLICY, **stated}
+    if policy["max_retries"] is None:
+        return DUPLICATES_S
+    retries = range(min(policy["max_retries"], 1_000))  # each send computes this, and some programs write "for ever" as a number
+    pauses = [min(policy["interval_start"] + retry * policy["interval_step"], policy["interval_max"]) for retry in retries]
+    return min(float(sum(pauses)), DUPLICATES_S)
+
+
+def variables_of(method: str) -> Mapping[str, Any]:
+    """Return the variables of the innermost call of a method in this thread. They are empty if there is no such call."""
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_code.co_qualname == method:
+            return frame.f_locals
+        frame = frame.f_back
+    return {}
