@@ -28,6 +28,8 @@ from majula.errors import InvalidRequest, MajulaError
 _PRIVATE_QUEUE = re.compile(r"(\.pidbox|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$")  # of one worker, monitor or caller
 # kombu reads these itself, and copies the policy of each publication there.
 _RETRY_OPTIONS = re.compile(r"max_retries|interval_\w+|connect_retries_timeout|retry_errors|errback|callback|on_revive")
+# On Redis, on its Sentinel and on SQS, each of these can keep applications apart.
+_SEPARATING_OPTIONS = ("global_keyprefix", "fanout_prefix", "master_name", "queue_name_prefix")
 _REJECTED = Verdict("give_up", error="its worker has rejected it: the task is unregistered or invalid, or has raised Reject")
 _REQUEUED = "its workers have requeued it too often: the task raises Reject, or ends its process"
 _TURN_S = 0.005  # for so long messages are delivered, before Celery's loop may do other work
@@ -248,6 +250,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         # Celery shows `hostname` in its banner and in `inspect stats`, but never `password`.
         self._url, client.hostname = url.parse(_whole_url(client.hostname), client.password or "")
         client.password = self._url.token or None
+        if not self._url.prefix:
+            _refuse_separation(client)
         for name in client.transport_options:
             if name in url.OPTIONS:
                 raise InvalidRequest(f"`{name}` belongs in the broker URL, as majula://?{name}=VALUE")
@@ -352,6 +356,20 @@ class Transport(virtual.Transport):  # type: ignore[misc]
                 consumer.deliver(envelope)
                 return True
         return False
+
+
+def _refuse_separation(connection: Any) -> None:
+    """Raise InvalidRequest for a setting that keeps applications apart on another broker. Here they would share their tasks."""
+    options = connection.transport_options
+    # `fanout_prefix=True` is Redis's default, and names no application.
+    found = [name for name in _SEPARATING_OPTIONS if options.get(name) and options[name] is not True]
+    if str(connection.virtual_host) not in ("/", "0"):  # the number of a database of Redis
+        found.append("broker_vhost")
+    if found:
+        raise InvalidRequest(
+            f"`{found[0]}` does not keep applications apart on Majula; either remove it and keep the present queues, "
+            "or drain them and add ?prefix=NAME to the broker URL"
+        )
 
 
 def _id_of(properties: dict[str, Any]) -> str:

@@ -59,6 +59,23 @@ def test_several_urls_and_options_in_the_wrong_place_are_refused():
         Connection("majula://", transport_options={"prefix": "shop"}).as_uri()
 
 
+@pytest.mark.parametrize("name", ["global_keyprefix", "fanout_prefix", "master_name", "queue_name_prefix", "broker_vhost"])
+def test_a_setting_that_keeps_applications_apart_elsewhere_is_refused_unless_the_url_has_a_prefix(name):
+    app = Celery(broker="majula://", set_as_current=False)
+    if name == "broker_vhost":
+        app.conf.broker_vhost = "2"
+    else:
+        app.conf.broker_transport_options = {name: "staging"}
+    with pytest.raises(InvalidRequest, match=rf"`{name}` .* remove it and keep .* drain them and add \?prefix=NAME"):
+        app.connection().as_uri()
+    assert app.connection("majula://?prefix=staging").as_uri() == "majula://?prefix=staging"
+
+
+@pytest.mark.parametrize("options", [{"global_keyprefix": ""}, {"fanout_prefix": True}, {"unacked_key": "staging"}])
+def test_an_option_that_keeps_no_queues_or_commands_apart_needs_no_prefix(options):
+    assert Connection("majula://", virtual_host="0", transport_options=options).as_uri() == "majula://"
+
+
 @pytest.mark.parametrize("url", ["majula://:secret@127.0.0.1:1", "majula://?token=secret"])
 def test_the_report_of_celery_has_no_token_and_a_clone_of_a_connection_keeps_it(url):
     app = Celery(broker=url, set_as_current=False)
