@@ -149,14 +149,17 @@ class Broker:
 
     def _require_connection(self, timeout_s: float) -> None:
         """Raise at once if the node is stopped. If it is back, give the client the time to notice that."""
-        if not self._was_connected or self.client.state.name not in ("disconnected", "connecting"):
+        if not self._was_connected or not self._is_reconnecting():
             return
         deadline = time.monotonic() + timeout_s
         self._new_client(timeout_s=timeout_s).close()  # the client itself pauses for seconds between its attempts
-        while self.client.state.name != "connected":
+        while self._is_reconnecting():
             if time.monotonic() > deadline:
                 raise ConnectionLost("the node is back, but this process has not reconnected yet; try again")
             time.sleep(0.02)
+
+    def _is_reconnecting(self) -> bool:
+        return self.client.state.name in ("disconnected", "connecting")
 
     def store(self, queue: str) -> majula.sync.Store:
         """A new handle for the store of a queue."""

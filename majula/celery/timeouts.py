@@ -1,7 +1,7 @@
 """How long a send or a check may wait for the node, by the settings of Celery.
 
-kombu tells a transport neither why it opens a connection, nor whether it will repeat a send. Both decide how long to wait, so this
-module reads the arguments of the public methods that are calling it.
+kombu tells a transport neither why it opens a connection, nor whether it will repeat a send. Both decide how long to wait, so
+this module reads the arguments of the public methods that are calling it.
 """
 
 from __future__ import annotations
@@ -14,10 +14,9 @@ from typing import Any, NamedTuple
 from celery._state import get_current_worker_task
 from celery.app.defaults import DEFAULTS
 
-from majula.store.functions import DUPLICATES_S
-
 ATTEMPT_S = 15.0
 _DEFAULT_RETRY_S = 30.0  # a node restarts in less
+_MAX_RETRY_S = 120.0  # later, a store would not recognize a repeated task by its id
 _DEFAULT_TIMEOUT_S: float = DEFAULTS["broker_connection_timeout"]
 _DEFAULT_POLICY: dict[str, Any] = DEFAULTS["task_publish_retry_policy"]
 TIMEOUT_OPTIONS = ("socket_timeout", "socket_connect_timeout", "connect_retries_timeout")
@@ -94,15 +93,15 @@ def _retry_s_of_task(conf: Any, options: Mapping[str, Any]) -> float:
 
 
 def _retry_s(stated: Mapping[str, Any]) -> float:
-    """Return the sum of the pauses of a retry policy. After `DUPLICATES_S`, the store would not recognize a repeated task."""
+    """Return the sum of the pauses of a retry policy."""
     if stated.keys().isdisjoint(_DEFAULT_POLICY):
         return _DEFAULT_RETRY_S
     policy = {**_DEFAULT_POLICY, **stated}
     if policy["max_retries"] is None:
-        return DUPLICATES_S
+        return _MAX_RETRY_S
     retries = range(min(policy["max_retries"], 1_000))  # each send computes this, and some programs write "for ever" as a number
     pauses = [min(policy["interval_start"] + retry * policy["interval_step"], policy["interval_max"]) for retry in retries]
-    return min(float(sum(pauses)), DUPLICATES_S)
+    return min(float(sum(pauses)), _MAX_RETRY_S)
 
 
 def variables_of(method: str) -> Mapping[str, Any]:

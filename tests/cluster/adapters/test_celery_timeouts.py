@@ -148,7 +148,7 @@ async def stored(node):
     ],
 )
 def test_every_step_of_a_send_has_the_timeouts_of_its_settings(
-    application, node, used, caplog, settings, options, retry_s, total_s
+    application, node, used, caplog, *, settings, options, retry_s, total_s
 ):
     application.settings = settings
     application.sender(node).send_task("add", **options)
