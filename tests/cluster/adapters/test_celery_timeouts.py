@@ -9,6 +9,7 @@ from math import inf
 from types import SimpleNamespace
 
 import pytest
+from celery.utils.collections import LimitedSet
 from celery.worker.consumer import Mingle
 from kombu import Consumer, Producer, Queue
 from kombu.exceptions import OperationalError
@@ -182,7 +183,7 @@ def test_a_command_is_not_repeated_but_the_greeting_of_a_starting_worker_waits(a
     app = application.sender(node)
     with app.connection() as connection:
         consumer = SimpleNamespace(app=app, connection=connection, hostname="one@test")
-        consumer.controller = SimpleNamespace(state=SimpleNamespace(revoked=[]))
+        consumer.controller = SimpleNamespace(state=SimpleNamespace(revoked=LimitedSet()))
         Mingle(consumer).sync(consumer)
     assert used == []
     app.control.ping(timeout=0.01)
