@@ -17,6 +17,7 @@ from celery.app.defaults import DEFAULTS
 ATTEMPT_S = 15.0
 _DEFAULT_RETRY_S = 30.0  # a node restarts in less
 _MAX_RETRY_S = 120.0  # later, a store would not recognize a repeated task by its id
+_MIN_QUESTION_S = 1.0  # a busy node must not count as away because its workers get little time to reply
 _DEFAULT_TIMEOUT_S: float = DEFAULTS["broker_connection_timeout"]
 _DEFAULT_POLICY: dict[str, Any] = DEFAULTS["task_publish_retry_policy"]
 TIMEOUT_OPTIONS = ("socket_timeout", "socket_connect_timeout", "connect_retries_timeout")
@@ -35,14 +36,16 @@ WITHIN_TASK = Timeouts(inf, inf)  # else Celery would drop the task's retry, or 
 
 def of_send(connection: Any) -> Timeouts | None:
     """Return the timeouts of the send that this thread is making on a connection of kombu, or None if it makes none."""
-    if variables_of("Control.broadcast"):  # its own `timeout` is the wait for replies
-        if variables_of("Mingle.sync"):  # a worker that starts would end at the error of a send
-            return None
-        return _combine(0.0, _stated_timeouts(connection, {}))
+    command = variables_of("Control.broadcast")
+    if command and command["reply"]:
+        return _of_question(connection, command["timeout"])
     task = get_current_worker_task()
     if task is not None and not task.request.is_eager:
         return WITHIN_TASK
-    if variables := variables_of("Celery.send_task"):
+    if command:
+        options: Mapping[str, Any] = {}
+        retry_s = _retry_s(command["self"].app.conf.broker_transport_options)
+    elif variables := variables_of("Celery.send_task"):
         options = variables["options"]
         retry_s = _retry_s_of_task(variables["self"].conf, options)
     elif options := variables_of("Producer.publish"):
@@ -61,6 +64,15 @@ def of_check(connection: Any) -> float:
 def is_implicit_check() -> bool:
     """Return whether kombu checks a connection only because it is about to use it."""
     return bool(variables_of("Connection.connection") or variables_of("Connection.default_channel"))
+
+
+def _of_question(connection: Any, timeout_s: float | None) -> Timeouts | None:
+    """Return the timeouts of a command that waits for replies, such as `ping`. It is not repeated."""
+    # A worker that starts would end at the error of a send.
+    if variables_of("Mingle.sync"):
+        return None
+    own = {} if timeout_s is None else {"timeout": max(timeout_s, _MIN_QUESTION_S)}
+    return _combine(0.0, _stated_timeouts(connection, own))
 
 
 def _combine(retry_s: float, stated: list[float]) -> Timeouts:

@@ -179,7 +179,7 @@ def test_a_send_within_a_task_waits_whatever_is_set(application, node, used, mon
     assert set(used) == {(inf, inf)}
 
 
-def test_a_command_is_not_repeated_but_the_greeting_of_a_starting_worker_waits(application, node, used):
+def test_a_question_has_its_own_timeout_but_the_greeting_of_a_starting_worker_waits(application, node, used):
     app = application.sender(node)
     with app.connection() as connection:
         consumer = SimpleNamespace(app=app, connection=connection, hostname="one@test")
@@ -187,7 +187,17 @@ def test_a_command_is_not_repeated_but_the_greeting_of_a_starting_worker_waits(a
         Mingle(consumer).sync(consumer)
     assert used == []
     app.control.ping(timeout=0.01)
-    assert set(used) == {(0, 4)}
+    assert set(used) == {(0, 1)}
+    used.clear()
+    app.control.inspect(timeout=1.1).stats()
+    assert set(used) == {(0, 1.1)}
+
+
+@pytest.mark.parametrize(("options", "expected"), [({}, (30, 30)), ({"max_retries": 0}, (0, 4))])
+def test_a_command_without_replies_waits_like_a_task(application, node, used, options, expected):
+    application.settings = {"broker_transport_options": options}
+    application.sender(node).control.revoke("7")
+    assert set(used) == {expected}
 
 
 async def test_a_stopped_node_fails_checks_commands_and_sends_without_retries_before_any_wait(
@@ -299,8 +309,6 @@ async def test_an_open_connection_to_a_frozen_node_heeds_the_timeouts_too(applic
 @pytest.mark.parametrize("repeater", ["majula", "celery"])
 async def test_a_task_whose_confirmation_is_lost_is_repeated_under_its_id(application, own_node, monkeypatch, repeater):
     app = application.sender(own_node)
-    if repeater == "celery" and not hasattr(app.amqp, "_retry_publish"):
-        pytest.skip("this Celery does not repeat callbacks itself")
     append = majula.sync.Store.append
     ids = []
 
