@@ -5,7 +5,8 @@ VENV = .venv
 LAST_RELEASE = $(shell $(VENV)/bin/python -c 'from tests.releases import RELEASES; print(list(RELEASES)[-1])')
 QUICK_FILES = tests/unit/test_project.py tests/unit/cli/test_commands.py \
 	$(addprefix tests/documents/,test_pages.py test_generated_files.py test_every_block.py test_promises.py test_private_interfaces.py)
-QUICK_SURFACE = 'tests/surface/test_releases.py::test_nothing_of_a_release_is_missing_or_incompatible[$(LAST_RELEASE)]' \
+QUICK_SURFACE = tests/surface/test_started_code.py \
+	'tests/surface/test_releases.py::test_nothing_of_a_release_is_missing_or_incompatible[$(LAST_RELEASE)]' \
 	'tests/surface/test_request_fields.py::test_each_released_field_is_known_and_has_its_default[$(LAST_RELEASE)]'
 setup: ; python3 -m venv .venv && .venv/bin/pip install -q -e '.[dev,bench]'
 demo: ; .venv/bin/majula demo

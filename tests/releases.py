@@ -21,6 +21,9 @@ RELEASES = {
 }
 """The commit of each version, oldest first."""
 
+SURVIVING_UPDATES = list(RELEASES)[list(RELEASES).index("0.4.0") :]
+"""The releases whose running programs must go on when today's files replace theirs."""
+
 
 class UnknownRevision(Exception):
     """Git does not find a commit."""

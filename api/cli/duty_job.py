@@ -109,6 +109,9 @@ class Job:
         pid, *events = told.split(" ")
         if pid == "failed":
             return os.strerror(int(events[0])) + script_hint(int(events[0]))
+        if not pid and code == -programs.KILL:  # The parent may have been killed between the command's start and its first word.
+            self.outcome = "may have run"
+            return ""
         if not pid:
             return "its parent process has ended"
         if code < 0:

@@ -1,6 +1,9 @@
 """The inside of a worker's child process: it loads the handler, runs jobs, and reports their exceptions.
 
 Arguments and results are bytes and plain values. The pool would break if it could not unpickle one.
+
+After an update, a worker that still runs an earlier release starts this code. So `begin`, `load` and `run` must accept the
+arguments of each release, and `Failure` must keep its fields.
 """
 
 from __future__ import annotations
@@ -134,7 +137,7 @@ class _State:
 _state = _State()
 
 
-def begin(lifeline: Any, stack_pipe: Any, worker: int) -> None:
+def begin(lifeline: Any, stack_pipe: Any, worker: int | None = None) -> None:
     """Leave the signals to the worker, and end with it.
 
     Args:
@@ -143,8 +146,11 @@ def begin(lifeline: Any, stack_pipe: Any, worker: int) -> None:
         worker: its pid.
     """
     _state.lifeline = lifeline
-    _state.stack_pipe = stack_pipe
-    catch_interrupt(_interrupt_job, stack_pipe.fileno())
+    if worker is None:  # A worker of 0.4.0 interrupts no job, and passes its pid as the second argument.
+        worker = stack_pipe
+    else:
+        _state.stack_pipe = stack_pipe
+        catch_interrupt(_interrupt_job, stack_pipe.fileno())
     # systemd signals each process of a service. With SIG_IGN, the programs that a handler starts would ignore the signals too.
     for number in SHUTDOWN_SIGNALS:
         signal.signal(number, _note_signal)

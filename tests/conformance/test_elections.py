@@ -193,6 +193,15 @@ async def test_command_ends_with_a_duty_that_is_lost_while_it_starts(tmp_path, m
         os.kill(pids[0], signal.SIGKILL)
 
 
+async def test_command_may_have_run_if_its_parent_is_killed_before_it_has_told_of_the_start(tmp_path, monkeypatch):
+    (python := tmp_path / "python").write_text("#!/bin/sh\nkill -9 $$\n")
+    python.chmod(0o755)
+    monkeypatch.setattr(sys, "executable", str(python))
+    job = Job(["true"], 600)
+    assert await job.run(Duty("token", 0)) == 128 + signal.SIGKILL
+    assert (job.outcome, job.has_ended) == ("may have run", False)
+
+
 async def test_command_that_cannot_be_started_is_named(join, tmp_path):
     (tmp_path / "job").touch(mode=0o700)
     _, errors = await (await join("broken", "--", str(tmp_path / "job"))).communicate()

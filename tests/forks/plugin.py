@@ -38,6 +38,7 @@ REAL_STARTS = (
     "tests/cluster/node/test_single.py",
     "tests/cluster/testing/test_testing_node.py",
     "tests/cluster/machine/test_update.py",
+    "tests/cluster/machine/test_update_under_programs.py",
     # what /proc shows of a process: its arguments, environment and memory
     "tests/cluster/config/test_config_reload.py",
     "tests/cluster/identity/test_key_isolation.py",

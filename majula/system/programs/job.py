@@ -4,9 +4,11 @@ It adopts the command's orphans, so it also finds descendants that have left the
 the command ends, when `join` sends a line, and at once when the socket closes because `join` was killed. They get SIGTERM, and
 after a second SIGKILL. Each line from `join` replaces that time: it is the number of seconds that are left.
 
-It sends `join` the pid of the command, or `failed` and an error number. Then ` ended` follows if the command has ended by itself.
-The last word is ` killed` if SIGTERM was not enough, or else the command's exit code. This process exits with that code as a
-shell does; after it has cut the command off, with that of SIGTERM.
+It sends `join` the pid of the command, or `failed`, an error number and its meaning. Then ` ended` follows if the command has
+ended by itself. If `join` has named a time, the last word is ` killed` if SIGTERM was not enough, or else the command's exit
+code. This process exits with that code as a shell does; after it has cut the command off, with that of SIGTERM.
+
+After an update, a waiting `join` of an earlier release starts this file. So its path, arguments and words must stay.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ def main(join: socket.socket, command: list[str]) -> int:
     try:
         job = subprocess.Popen(command, start_new_session=True)  # noqa: S603 - the user's own command
     except OSError as error:
-        join.sendall(b"failed %d" % (error.errno or 0))
+        join.sendall(f"failed {error.errno or 0} ({error.strerror})".encode())  # A `join` of 0.4.0 prints this as it is.
         return 1
     has_ended = False
     try:
@@ -53,8 +55,7 @@ def main(join: socket.socket, command: list[str]) -> int:
             join.sendall(b"%d" % job.pid)
             if has_ended := _wait(job, join, signals):
                 join.sendall(b" ended")
-            is_in_time = _terminate(job, join)
-            join.sendall(b" %d" % _shell_code(job.returncode) if is_in_time else b" killed")
+            _terminate(job, join)
     finally:
         _kill(job)
     return _shell_code(job.returncode if has_ended else -signal.SIGTERM)
@@ -77,20 +78,33 @@ def _wait(job: subprocess.Popen[bytes], join: socket.socket, signals: int) -> bo
     return True
 
 
-def _terminate(job: subprocess.Popen[bytes], join: socket.socket) -> bool:
-    """Ask all descendants to end, and return whether they have in time. Raises ConnectionError if `join` is gone."""
+def _terminate(job: subprocess.Popen[bytes], join: socket.socket) -> None:
+    """Ask all descendants to end, and tell `join` whether they have in time. Raises ConnectionError if `join` is gone."""
     _signal_all(job, signal.SIGTERM)
     _signal_all(job, signal.SIGCONT)  # a stopped process would never see it
     deadline = time.monotonic() + _GRACE_S
-    while _reap(job):
-        if time.monotonic() >= deadline:
-            return False
-        if select.select([join], [], [], _POLL_S)[0]:
-            lines = join.recv(4_096).split()
-            if not lines:
-                raise ConnectionResetError
-            deadline = time.monotonic() + float(lines[-1])
-    return True
+    has_named_time = False
+    while True:
+        is_running = _reap(job)
+        for left_s in _read_times(join):
+            deadline = time.monotonic() + left_s
+            has_named_time = True
+        if not is_running or time.monotonic() >= deadline:
+            break
+        select.select([join], [], [], _POLL_S)
+    # A `join` of 0.4.0 names no time. After a last word, it would say that the command has not run.
+    if has_named_time:
+        join.sendall(b" killed" if is_running else b" %d" % _shell_code(job.returncode))
+
+
+def _read_times(join: socket.socket) -> list[float]:
+    """Return the seconds in the lines that have arrived; 0.4.0 sends an empty one. Raises ConnectionError if `join` is gone."""
+    if not select.select([join], [], [], 0)[0]:
+        return []
+    received = join.recv(4_096)
+    if not received:
+        raise ConnectionResetError
+    return [float(line) for line in received.split()]
 
 
 def _kill(job: subprocess.Popen[bytes]) -> None:
