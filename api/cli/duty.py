@@ -42,6 +42,7 @@ def stand_by(
     command: tuple[str, ...],
     *,
     stop_timeout_s: float,
+    kill_mode: str,
     restart: bool = False,
     check: CheckSettings | None = None,
     **settings: Any,
@@ -51,7 +52,7 @@ def stand_by(
         raise InvalidRequest(f"a command needs Linux or macOS, and this is {system.NAME}: let the program hold the duty itself")
     if command:
         find_command(command[0])
-    job = Job(command, stop_timeout_s) if command else None
+    job = Job(command, stop_timeout_s, is_mixed=kill_mode == "mixed") if command else None
     candidacy = _Candidacy(options, group, job, check, restart=restart, settings=settings)
 
     code = None

@@ -34,10 +34,15 @@ _SAME_SIGNAL_S = 0.05  # `timeout` and a closing terminal signal a process twice
 
 
 class Job:
-    """A command that runs once in each duty."""
+    """A command that runs once in each duty.
 
-    def __init__(self, command: Sequence[str], stop_timeout_s: float) -> None:
+    Args:
+        is_mixed: whether only the command gets SIGTERM. Its descendants are then killed when it has ended.
+    """
+
+    def __init__(self, command: Sequence[str], stop_timeout_s: float, *, is_mixed: bool = False) -> None:
         self._command = command
+        self._is_mixed = is_mixed
         self._stop_timeout_s = stop_timeout_s
         self._signalled_at = inf
         self._parent: socket.socket | None = None  # while the command runs
@@ -65,7 +70,7 @@ class Job:
         self._kill_at = inf
         self.has_ended = False
         # Shielded, because asyncio kills a process whose start is cancelled, and that one could not end its command then.
-        running = asyncio.create_task(_run_parent(theirs, self._command, duty.token))
+        running = asyncio.create_task(_run_parent(theirs, self._command, duty.token, is_mixed=self._is_mixed))
         try:
             code = await asyncio.shield(running)
         except asyncio.CancelledError:
@@ -130,9 +135,10 @@ class Job:
         return ""
 
 
-async def _run_parent(theirs: socket.socket, command: Sequence[str], token: str) -> int:
+async def _run_parent(theirs: socket.socket, command: Sequence[str], token: str, *, is_mixed: bool) -> int:
+    options = ["--mixed"] if is_mixed else []
     with theirs:
-        words = (sys.executable, "-P", str(_PARENT), str(theirs.fileno()), *command)
+        words = (sys.executable, "-P", str(_PARENT), *options, str(theirs.fileno()), *command)
         parent = await asyncio.create_subprocess_exec(
             *words, env=os.environ | {TOKEN_VARIABLE: token}, start_new_session=True, pass_fds=[theirs.fileno()]
         )

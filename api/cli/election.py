@@ -110,6 +110,14 @@ STOP_TIMEOUT = click.option(
     show_default=True,
     help="After a signal, how long the command may take to end. A second signal ends the wait.",
 )
+KILL_MODE = click.option(
+    "--kill-mode",
+    type=click.Choice(["control-group", "mixed"]),
+    default="control-group",
+    show_default=True,
+    help="As in systemd. With control-group, the command and its descendants get SIGTERM. With mixed, only the command gets it,"
+    " and its descendants are killed when it has ended.",
+)
 
 _CHECK_OPTIONS = ("check_interval", "check_timeout", "check_failures", "start_timeout")
 
@@ -129,6 +137,7 @@ _CHECK_OPTIONS = ("check_interval", "check_timeout", "check_failures", "start_ti
 @click.option("--backed-by", default="", metavar="RAFT_GROUP", help="Let this Raft group decide, so that duties never overlap.")
 @WAIT
 @STOP_TIMEOUT
+@KILL_MODE
 @click.option("--restart", is_flag=True, help="Stand by again after a loss, failed checks or any exit, with growing pauses.")
 @click.option(
     "--check", metavar="COMMAND", multiple=True, help="Run this shell command while on duty, and hand over if it keeps failing."

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, NoReturn
 
 import click
 
-from majula.api.cli.election import STOP_TIMEOUT, WAIT, JobCommand
+from majula.api.cli.election import KILL_MODE, STOP_TIMEOUT, WAIT, JobCommand
 from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.node import run_runner
 from majula.api.cli.numbers import Integer
@@ -208,6 +208,7 @@ def _write(options: NodeOptions, write: Callable[[Any], Awaitable[groups.WriteAn
 )
 @WAIT
 @STOP_TIMEOUT
+@KILL_MODE
 @node_options
 def lock(options: NodeOptions, group: str, name: str, command: tuple[str, ...], **settings: Any) -> None:
     """Wait for the lock NAME, and hold it while COMMAND runs.

@@ -88,13 +88,13 @@ def test_guard_kills_the_commands_that_a_released_worker_has_begun_and_not_ended
     assert (begun.returncode, ended.returncode) == (-signal.SIGKILL, -signal.SIGTERM)
 
 
-def run_parent(*command, stop=None):
+def run_parent(*command, stop=None, options=()):
     """Play a `join`, and return what `job.py` has told it, with PID for the pid, and what the command has printed.
 
     stop: a line for the parent, or a signal, after the command's first line.
     """
     ours, theirs = socket.socketpair()
-    words = [sys.executable, "-P", REPOSITORY / "majula/system/programs/job.py", str(theirs.fileno()), *command]
+    words = [sys.executable, "-P", REPOSITORY / "majula/system/programs/job.py", *options, str(theirs.fileno()), *command]
     with theirs, subprocess.Popen(words, pass_fds=[theirs.fileno()], stdout=subprocess.PIPE, text=True) as parent, ours:
         theirs.close()
         parent.stdout.readline()
@@ -120,6 +120,11 @@ def run_parent(*command, stop=None):
 )
 def test_parent_of_a_command_tells_each_released_join_only_words_that_it_knows(script, stop, told, output):
     assert run_parent("sh", "-c", script, stop=stop) == (told, output)
+
+
+def test_parent_keeps_its_option_for_the_mixed_kill_mode():
+    script = "trap 'exit 9' TERM; (trap 'echo signalled' TERM; echo; sleep 600) & wait"
+    assert run_parent("sh", "-c", script, stop=b"600.000000\n", options=["--mixed"]) == ("PID 9", "")
 
 
 def test_parent_tells_why_a_command_cannot_start_by_number_and_in_words(tmp_path):

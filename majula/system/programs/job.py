@@ -1,8 +1,9 @@
-"""The parent process of the command of `majula elect join`: `python job.py SOCKET COMMAND...`.
+"""The parent process of the command of `majula elect join`: `python job.py [--mixed] SOCKET COMMAND...`.
 
 It adopts the command's orphans, so it also finds descendants that have left their process group or session. It ends them all when
 the command ends, when `join` sends a line, and at once when the socket closes because `join` was killed. They get SIGTERM, and
-after a second SIGKILL. Each line from `join` replaces that time: it is the number of seconds that are left.
+after a second SIGKILL. Each line from `join` replaces that time: it is the number of seconds that are left. With `--mixed`,
+only the command gets SIGTERM, and the others get SIGKILL as soon as it has ended.
 
 It sends `join` the pid of the command, or `failed`, an error number and its meaning. Then ` ended` follows if the command has
 ended by itself. If `join` has named a time, the last word is ` killed` if SIGTERM was not enough, or else the command's exit
@@ -33,7 +34,7 @@ _GRACE_S = 1.0
 _POLL_S = 0.02
 
 
-def main(join: socket.socket, command: list[str]) -> int:
+def main(join: socket.socket, command: list[str], *, is_mixed: bool) -> int:
     """Run the command, and return when it and its descendants have ended."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
@@ -50,14 +51,20 @@ def main(join: socket.socket, command: list[str]) -> int:
         join.sendall(f"failed {error.errno or 0} ({error.strerror})".encode())  # A `join` of 0.4.0 prints this as it is.
         return 1
     has_ended = False
+    spared: list[psutil.Process] = []
     try:
         with suppress(ConnectionError):  # `join` was killed
             join.sendall(b"%d" % job.pid)
             if has_ended := _wait(job, join, signals):
                 join.sendall(b" ended")
-            _terminate(job, join)
+            if is_mixed:  # macOS gives us no orphans, so those outside the command's group could not be found after its end.
+                spared = psutil.Process().children(recursive=True)
+            _terminate(job, join, is_mixed=is_mixed)
     finally:
         _kill(job)
+        for process in spared:
+            with suppress(psutil.Error):  # It has ended, or runs as another user.
+                process.kill()
     return _shell_code(job.returncode if has_ended else -signal.SIGTERM)
 
 
@@ -78,14 +85,20 @@ def _wait(job: subprocess.Popen[bytes], join: socket.socket, signals: int) -> bo
     return True
 
 
-def _terminate(job: subprocess.Popen[bytes], join: socket.socket) -> None:
-    """Ask all descendants to end, and tell `join` whether they have in time. Raises ConnectionError if `join` is gone."""
-    _signal_all(job, signal.SIGTERM)
+def _terminate(job: subprocess.Popen[bytes], join: socket.socket, *, is_mixed: bool) -> None:
+    """Ask the command to end, and tell `join` whether it has in time. Raises ConnectionError if `join` is gone."""
+    if not is_mixed:
+        _signal_all(job, signal.SIGTERM)
+    elif job.returncode is None:  # Otherwise its pid may be another's by now.
+        with suppress(PermissionError):  # It runs as another user.
+            os.kill(job.pid, signal.SIGTERM)
     _signal_all(job, signal.SIGCONT)  # a stopped process would never see it
     deadline = time.monotonic() + _GRACE_S
     has_named_time = False
     while True:
         is_running = _reap(job)
+        if is_mixed:
+            is_running = job.returncode is None
         for left_s in _read_times(join):
             deadline = time.monotonic() + left_s
             has_named_time = True
@@ -145,4 +158,8 @@ def _reap(job: subprocess.Popen[bytes]) -> bool:
 
 
 if __name__ == "__main__":
-    sys.exit(main(socket.socket(fileno=int(sys.argv[1])), sys.argv[2:]))
+    words = sys.argv[1:]
+    has_option = words[0] == "--mixed"
+    if has_option:
+        del words[0]
+    sys.exit(main(socket.socket(fileno=int(words[0])), words[1:], is_mixed=has_option))

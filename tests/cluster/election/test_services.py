@@ -4,8 +4,10 @@ import asyncio
 import os
 import select
 import signal
+import socket
 import sys
 from asyncio.subprocess import PIPE
+from contextlib import suppress
 
 import psutil
 import pytest
@@ -36,6 +38,15 @@ print("saved")
 """
 SAVING = ("--", sys.executable, "-c", SAVING_PROGRAM)
 """After SIGTERM it saves for the seconds of one more argument, and then until it gets a line."""
+PARENT_PROGRAM = """
+import signal, subprocess
+signal.signal(signal.SIGTERM, lambda *_: print("stopping", flush=True))
+child = subprocess.Popen(["sh", "-c", "echo $$; read line; echo finished"], process_group=0)
+print("child", child.wait())
+"""
+PARENT = ("--", sys.executable, "-c", PARENT_PROGRAM)
+"""It waits for its child, also after SIGTERM. The child works until it gets a line."""
+DEAF_CHILD = "(trap '' TERM; exec setsid sh -c 'echo $$; exec sleep 600') &"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -256,6 +267,72 @@ async def test_second_signal_a_loss_and_a_kill_end_the_wait(client, start, cause
         await until(lambda: has_ended(pid) or holder.terminate())  # one that follows the first at once does not count
     assert await holder.stdout.read() == b""
     assert (b"killed before it had finished its stop" in await holder.stderr.read()) == (cause != "kill")
+
+
+# --- kill modes
+
+
+async def test_descendants_get_sigterm_with_the_command_by_default(start):
+    holder = await start("all", *PARENT)
+    await holder.stdout.readline()
+    holder.terminate()
+    assert f"child {-signal.SIGTERM}\n".encode() in await holder.stdout.read()
+
+
+@pytest.mark.parametrize(("verb", "names"), [(("elect", "join"), ("mixed",)), (("raft", "lock"), ("state", "mixed"))])
+async def test_mixed_lets_the_child_of_a_service_finish_its_work(start, verb, names):
+    holder = await start(*names, "--kill-mode=mixed", "--stop-timeout=1h", *PARENT, verb=verb)
+    await holder.stdout.readline()
+    holder.terminate()
+    assert await holder.stdout.readline() == b"stopping\n"
+    output, errors = await holder.communicate(b"\n")
+    assert (output, holder.returncode, b"warning" in errors) == (b"finished\nchild 0\n", -signal.SIGTERM, False)
+
+
+@pytest.mark.parametrize("cause", ["timeout", "loss", "kill"])
+async def test_mixed_kills_the_service_and_its_child_at_the_stop_timeout_a_loss_and_a_kill(client, start, cause):
+    timeout = "100ms" if cause == "timeout" else "1h"
+    holder = await start(f"mixed-{cause}", "--candidate=me", "--kill-mode=mixed", f"--stop-timeout={timeout}", *PARENT)
+    pid = int(await holder.stdout.readline())
+    if cause == "loss":
+        await client.ask(GIVE_UP, ElectionEndRequest("mixed-loss", "me"))
+    else:
+        holder.send_signal(signal.SIGKILL if cause == "kill" else signal.SIGTERM)
+    assert b"finished" not in await holder.stdout.read()
+    await until(lambda: has_ended(pid))
+    assert (b"killed before it had finished its stop" in await holder.stderr.read()) == (cause == "timeout")
+
+
+@pytest.mark.parametrize("is_stopped", [True, False])
+async def test_mixed_kills_what_the_command_leaves_without_waiting_for_the_stop_timeout(start, is_stopped):
+    holder = await start(
+        f"left{is_stopped}", "--kill-mode=mixed", "--stop-timeout=1h", "--", "sh", "-c", f"{DEAF_CHILD} read line"
+    )
+    pid = int(await holder.stdout.readline())
+    if is_stopped:
+        holder.terminate()
+    else:
+        holder.stdin.write(b"\n")
+    assert await holder.wait() == (-signal.SIGTERM if is_stopped else 0)
+    assert has_ended(pid)
+    assert b"warning" not in await holder.stderr.read()
+
+
+async def test_mixed_kills_a_child_of_another_group_also_where_orphans_are_not_adopted():
+    as_on_macos = "import psutil, runpy, subprocess, sys; sys.platform = 'darwin'; del sys.argv[0]; "
+    python = (sys.executable, "-c", as_on_macos + "runpy.run_path(sys.argv[0], run_name='__main__')")
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        words = (REPOSITORY / "majula/system/programs/job.py", "--mixed", str(theirs.fileno()), "sh", "-c", f"{DEAF_CHILD} wait")
+        parent = await asyncio.create_subprocess_exec(*python, *words, stdout=PIPE, pass_fds=[theirs.fileno()])
+        child = psutil.Process(int(await parent.stdout.readline()))
+        try:
+            ours.sendall(b"3600\n")
+            await until(lambda: has_ended(child.pid))
+        finally:
+            with suppress(psutil.NoSuchProcess):
+                child.kill()
+            await parent.communicate()
 
 
 # --- a planned handover
