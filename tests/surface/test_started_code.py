@@ -1,4 +1,4 @@
-"""After an update, running programs of a release start today's code. That code accepts what they pass, and they can read its answers."""
+"""After an update, running programs of a release start today's code. The two must still understand each other."""
 
 import ast
 import errno

@@ -5,7 +5,7 @@
 - `job`: the program that runs the command of an election. Windows has none.
 - `guard`: the program that kills the commands of a killed `majula store consume`.
 
-After an update, programs that still run an earlier release start these. `tests/surface/test_started_code.py` pins what they expect.
+After an update, running programs of an earlier release start these. `tests/surface/test_started_code.py` pins what they expect.
 
 In a virtual environment of Windows, `sys.executable` is a launcher. So the pid of a started Python may not be the one that this
 Python has for itself. But the two processes end together.
