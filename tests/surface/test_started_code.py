@@ -12,11 +12,13 @@ import sys
 from importlib.util import find_spec
 
 import msgspec
+import psutil
 import pytest
 
 from majula.actors.proxy import acme
 from majula.api.sdk import child
 from majula.api.sdk.jobs import StoredMessage
+from tests.patience import PATIENCE_S
 from tests.releases import REPOSITORY, SURVIVING_UPDATES, release_tree
 
 STARTED_MODULES = (
@@ -125,6 +127,24 @@ def test_parent_of_a_command_tells_each_released_join_only_words_that_it_knows(s
 def test_parent_keeps_its_option_for_the_mixed_kill_mode():
     script = "trap 'exit 9' TERM; (trap 'echo signalled' TERM; echo; sleep 600) & wait"
     assert run_parent("sh", "-c", script, stop=b"600.000000\n", options=["--mixed"]) == ("PID 9", "")
+
+
+def test_parent_kills_the_command_if_join_goes_during_the_time_that_it_has_named():
+    ours, theirs = socket.socketpair()
+    script = "trap 'echo stopping' TERM; echo; while :; do sleep 0.05; done"
+    words = [sys.executable, "-P", REPOSITORY / "majula/system/programs/job.py", str(theirs.fileno()), "sh", "-c", script]
+    with theirs, subprocess.Popen(words, pass_fds=[theirs.fileno()], stdout=subprocess.PIPE, text=True) as parent, ours:
+        parent.stdout.readline()
+        pid = int(ours.recv(1_024))  # Otherwise Linux reports a reset, where other systems report the end of the stream.
+        ours.sendall(b"3600.000000\n")
+        assert parent.stdout.readline() == "stopping\n"
+        ours.close()
+        try:
+            parent.wait(PATIENCE_S)
+        except subprocess.TimeoutExpired:
+            os.kill(pid, signal.SIGKILL)
+            raise
+    assert not psutil.pid_exists(pid)
 
 
 def test_parent_tells_why_a_command_cannot_start_by_number_and_in_words(tmp_path):

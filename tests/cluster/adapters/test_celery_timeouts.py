@@ -118,6 +118,11 @@ async def frozen(node):
         await node.resume("router")
 
 
+def forbid_requests_with_long_timeouts(monkeypatch):
+    for name in ("subscribe", "publish", "identity"):
+        monkeypatch.delattr(next(base for base in inspect.getmro(majula.sync.Client) if name in vars(base)), name)
+
+
 async def stored(node):
     client = await node.connect()
     return len(await client.store("celery").peek())
@@ -274,8 +279,7 @@ async def test_a_frozen_node_gets_no_request_with_a_longer_timeout_than_is_set(
         await to_thread(app.send_task, "add")
     application.settings = {"broker_transport_options": {"socket_timeout": 0.2}}
     app = application.sender(own_node)
-    for name in ("subscribe", "publish", "identity"):  # these have long timeouts of their own
-        monkeypatch.delattr(next(base for base in inspect.getmro(majula.sync.Client) if name in vars(base)), name)
+    forbid_requests_with_long_timeouts(monkeypatch)
     requested.clear()
     async with frozen(own_node):
         for request in (lambda: app.send_task("add"), app.control.ping, lambda: app.control.revoke("7"), lambda: check(app)):
@@ -284,7 +288,7 @@ async def test_a_frozen_node_gets_no_request_with_a_longer_timeout_than_is_set(
     assert requested == [0.2] * 4
 
 
-async def test_an_open_connection_to_a_frozen_node_heeds_the_timeouts_too(application, own_node, requested):
+async def test_an_open_connection_to_a_frozen_node_heeds_the_timeouts_too(application, own_node, requested, monkeypatch):
     app = application.sender(own_node)
     with app.connection() as connection:
         await to_thread(app.send_task, "add", connection=connection)
@@ -297,6 +301,7 @@ async def test_an_open_connection_to_a_frozen_node_heeds_the_timeouts_too(applic
         ]
         await to_thread(app.control.revoke, "7")  # a command takes its producer from the pool
         app.amqp.producer_pool.connections.connection.transport_options["socket_timeout"] = 0.2
+        forbid_requests_with_long_timeouts(monkeypatch)
         requested.clear()
         async with frozen(own_node):
             assert not await to_thread(lambda: connection.connected)
@@ -304,6 +309,32 @@ async def test_an_open_connection_to_a_frozen_node_heeds_the_timeouts_too(applic
                 with pytest.raises(OperationalError):
                     await to_thread(request)
     assert requested == [0.2] * 5
+
+
+async def test_sends_and_checks_open_no_second_connection_to_a_node_that_runs(application, own_node, monkeypatch):
+    connect = majula.sync.connect
+    clients = []
+
+    def connect_and_count(*arguments, **options):
+        clients.append(connect(*arguments, **options))
+        return clients[-1]
+
+    monkeypatch.setattr(majula.sync, "connect", connect_and_count)
+    application.settings = {"broker_connection_timeout": PATIENCE_S}
+    app = application.sender(own_node)
+    await to_thread(app.send_task, "add")
+    await to_thread(app.send_task, "add", retry=False)
+    await to_thread(check, app)
+    assert len(clients) == 1
+
+
+async def test_the_first_send_to_a_queue_waits_only_a_second_before_it_may_create_the_store(application, own_node, monkeypatch):
+    waits_s = []
+    monkeypatch.setattr(majula.sync.Store, "append", lambda *_, timeout_s, **__: waits_s.append(timeout_s))
+    app = application.sender(own_node)
+    await to_thread(app.send_task, "add")
+    await to_thread(app.send_task, "add")
+    assert waits_s == [1, timeouts.ATTEMPT_S]
 
 
 @pytest.mark.parametrize("repeater", ["majula", "celery"])

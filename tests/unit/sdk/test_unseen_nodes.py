@@ -51,6 +51,12 @@ def test_node_whose_run_directory_is_visible_is_not_hidden(monkeypatch: pytest.M
     assert why_hidden([tmp_path], UID) == ""
 
 
+def test_process_without_the_variable_of_a_login_is_told_its_value(monkeypatch: pytest.MonkeyPatch) -> None:
+    list_nodes(monkeypatch, f"/run/user/{UID}/majula/n1")
+    with pytest.raises(NoSuchNode, match=f"set XDG_RUNTIME_DIR=/run/user/{UID},"):
+        check_unseen([ROOT], {}, UID)
+
+
 @pytest.mark.parametrize("run_dir", ["/tmp/majula-7/n1", "/run/user/7/majula/n1", "/run/majula-b/majula/n1"])
 def test_node_of_another_user_is_mentioned(monkeypatch: pytest.MonkeyPatch, run_dir: str) -> None:
     list_nodes(monkeypatch, run_dir)
