@@ -18,7 +18,7 @@ from kombu.utils import json
 
 import majula
 from majula import errors
-from majula.celery.timeouts import ATTEMPT_S, DEFAULT, WITHIN_TASK, Timeouts
+from majula.celery.timeouts import ATTEMPT_S, Timeouts
 from majula.celery.url import BrokerUrl
 from majula.errors import ConnectionLost, InvalidRequest, NoProvider
 
@@ -80,7 +80,7 @@ class Broker:
         )
         # It connects at its first use, and only once if threads race. From then on it restores its connection by itself.
         self.client = self._new_client(per_process=True, timeout_s=_CONNECT_S)
-        self._was_connected = False
+        self.was_connected = False
         self.mailboxes: dict[str, Any] = {}
         self._seen: set[str] = set()  # the stores that have answered
         self._may_create = True
@@ -94,7 +94,7 @@ class Broker:
     @property
     def is_closed(self) -> bool:
         """Whether the client has ended for good, as after its token was revoked."""
-        return self._was_connected and self.client.state.name == "closed"
+        return self.was_connected and self.client.state.name == "closed"
 
     def discard(self) -> None:
         """Close the client, and let `of` make another broker."""
@@ -108,7 +108,7 @@ class Broker:
 
     def wait_for_node(self, timeouts: Timeouts) -> None:
         """Return when the node answers. It raises the errors of `send`."""
-        if timeouts == DEFAULT and not self._was_connected:
+        if timeouts.is_default and not self.was_connected:
             self._ping(ATTEMPT_S)  # the URL may be wrong, so only kombu's short retries apply
         else:
             self.send(self._ping, timeouts)
@@ -119,8 +119,8 @@ class Broker:
         Raises:
             OperationalError: the time is over. kombu does not repeat a send after this error, so it adds no wait of its own.
         """
-        began_at = time.monotonic()
-        timeout_s = min(timeouts.total_s, ATTEMPT_S)
+        left_s = timeouts.began_at + timeouts.total_s - time.monotonic()
+        timeout_s = min(max(left_s, _PAUSE_S), timeouts.total_s, ATTEMPT_S)  # a late step of a send still gets one attempt
         while True:
             try:
                 if timeouts.retry_s < timeouts.total_s:  # an attempt would wait for a stopped node longer than the retries may
@@ -130,26 +130,26 @@ class Broker:
             except OUTAGES as error:
                 if self.is_closed:
                     raise  # kombu's retry opens a connection, which replaces this broker
-                if isinstance(error, errors.DiskFull) and timeouts != WITHIN_TASK:  # it does not pass within seconds
+                if isinstance(error, errors.DiskFull) and not timeouts.is_endless:  # it does not pass within seconds
                     raise OperationalError(str(error)) from error
-                next_s = time.monotonic() - began_at + _PAUSE_S
+                next_s = time.monotonic() - timeouts.began_at + _PAUSE_S
                 timeout_s = min(timeouts.total_s - next_s, ATTEMPT_S)
                 # The error of a very short attempt would hide the cause.
                 if next_s > timeouts.retry_s or timeout_s < _PAUSE_S:
                     raise OperationalError(str(error)) from error
-                if timeouts == WITHIN_TASK:
+                if timeouts.is_endless:
                     warn_each_minute(f"send.waiting task={get_current_worker_task().name}: {error}")
             time.sleep(_PAUSE_S)
 
     def _ping(self, timeout_s: float) -> None:
-        if not self._was_connected and timeout_s < _CONNECT_S:  # the client's first connection would wait longer
+        if not self.was_connected and timeout_s < _CONNECT_S:  # the client's first connection would wait longer
             self._new_client(timeout_s=timeout_s).close()
         self.client.flush(timeout_s=timeout_s)
-        self._was_connected = True
+        self.was_connected = True
 
     def _require_connection(self, timeout_s: float) -> None:
         """Raise at once if the node is stopped. If it is back, give the client the time to notice that."""
-        if not self._was_connected or not self._is_reconnecting():
+        if not self.was_connected or not self._is_reconnecting():
             return
         deadline = time.monotonic() + timeout_s
         self._new_client(timeout_s=timeout_s).close()  # the client itself pauses for seconds between its attempts

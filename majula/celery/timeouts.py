@@ -7,9 +7,11 @@ this module reads the arguments of the public methods that are calling it.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping
+import time
+from collections.abc import Mapping, MutableMapping
+from dataclasses import dataclass, field
 from math import inf
-from typing import Any, NamedTuple
+from typing import Any
 
 from celery._state import get_current_worker_task
 from celery.app.defaults import DEFAULTS
@@ -20,39 +22,44 @@ _MAX_RETRY_S = 120.0  # later, a store would not recognize a repeated task by it
 _MIN_QUESTION_S = 1.0  # a busy node must not count as away because its workers get little time to reply
 _DEFAULT_TIMEOUT_S: float = DEFAULTS["broker_connection_timeout"]
 _DEFAULT_POLICY: dict[str, Any] = DEFAULTS["task_publish_retry_policy"]
+_KEPT = "majula_timeouts"
 TIMEOUT_OPTIONS = ("socket_timeout", "socket_connect_timeout", "connect_retries_timeout")
 
 
-class Timeouts(NamedTuple):
-    """The seconds for which a failed send is repeated, and those that it may take in all."""
+@dataclass(frozen=True)
+class Timeouts:
+    """The seconds for which a failed send is repeated, and those that it may take in all. Both count from its first step."""
 
     retry_s: float
     total_s: float
+    began_at: float = field(default_factory=time.monotonic)
 
+    @property
+    def is_default(self) -> bool:
+        """Whether no setting has changed the wait."""
+        return self.retry_s == _DEFAULT_RETRY_S
 
-DEFAULT = Timeouts(_DEFAULT_RETRY_S, _DEFAULT_RETRY_S)
-WITHIN_TASK = Timeouts(inf, inf)  # else Celery would drop the task's retry, or the rest of its chain
+    @property
+    def is_endless(self) -> bool:
+        """Whether the send is made within a task. An error would make Celery drop the task's retry, or the rest of its chain."""
+        return self.total_s == inf
 
 
 def of_send(connection: Any) -> Timeouts | None:
     """Return the timeouts of the send that this thread is making on a connection of kombu, or None if it makes none."""
-    command = variables_of("Control.broadcast")
-    if command and command["reply"]:
-        return _of_question(connection, command["timeout"])
-    task = get_current_worker_task()
-    if task is not None and not task.request.is_eager:
-        return WITHIN_TASK
-    if command:
-        options: Mapping[str, Any] = {}
-        retry_s = _retry_s(command["self"].app.conf.broker_transport_options)
-    elif variables := variables_of("Celery.send_task"):
-        options = variables["options"]
-        retry_s = _retry_s_of_task(variables["self"].conf, options)
-    elif options := variables_of("Producer.publish"):
-        retry_s = _retry_s(options["retry_policy"]) if options["retry"] else 0.0
-    else:
-        return None
-    return _combine(retry_s, _stated_timeouts(connection, options))
+    for method, read in (("Control.broadcast", _of_command), ("Celery.send_task", _of_task), ("Producer.publish", _of_message)):
+        if call := variables_of(method):
+            # A send connects, declares and publishes. Its frame keeps the timeouts, so that these steps share one deadline.
+            if _KEPT not in call:
+                call[_KEPT] = read(connection, call)
+            kept: Timeouts = call[_KEPT]
+            return kept
+    return None
+
+
+def of_other_use(connection: Any) -> Timeouts:
+    """Return the timeouts of a request that is neither a send nor a check."""
+    return _unless_within_task(_DEFAULT_RETRY_S, _stated_timeouts(connection, {}))
 
 
 def of_check(connection: Any) -> float:
@@ -62,17 +69,35 @@ def of_check(connection: Any) -> float:
 
 
 def is_implicit_check() -> bool:
-    """Return whether kombu checks a connection only because it is about to use it."""
+    """Return whether kombu opens or checks a connection only because it is about to use it."""
     return bool(variables_of("Connection.connection") or variables_of("Connection.default_channel"))
 
 
-def _of_question(connection: Any, timeout_s: float | None) -> Timeouts | None:
-    """Return the timeouts of a command that waits for replies, such as `ping`. It is not repeated."""
-    # A worker that starts would end at the error of a send.
+def _of_task(connection: Any, call: Mapping[str, Any]) -> Timeouts:
+    retry_s = _retry_s_of_task(call["self"].conf, call["options"])
+    return _unless_within_task(retry_s, _stated_timeouts(connection, call["options"]))
+
+
+def _of_message(connection: Any, call: Mapping[str, Any]) -> Timeouts:
+    retry_s = _retry_s(call["retry_policy"]) if call["retry"] else 0.0
+    return _unless_within_task(retry_s, _stated_timeouts(connection, call))
+
+
+def _of_command(connection: Any, call: Mapping[str, Any]) -> Timeouts:
+    # A worker that starts would end at the error of its greeting.
     if variables_of("Mingle.sync"):
-        return None
-    own = {} if timeout_s is None else {"timeout": max(timeout_s, _MIN_QUESTION_S)}
-    return _combine(0.0, _stated_timeouts(connection, own))
+        return _combine(_DEFAULT_RETRY_S, [])
+    # Only a command that waits for replies, such as `ping`, has a timeout of its own.
+    if call["reply"] and call["timeout"] is not None:
+        return _combine(0.0, _stated_timeouts(connection, {"timeout": max(call["timeout"], _MIN_QUESTION_S)}))
+    return _combine(0.0, _stated_timeouts(connection, {}) or [ATTEMPT_S])
+
+
+def _unless_within_task(retry_s: float, stated: list[float]) -> Timeouts:
+    task = get_current_worker_task()
+    if task is not None and not task.request.is_eager:
+        return Timeouts(inf, inf)
+    return _combine(retry_s, stated)
 
 
 def _combine(retry_s: float, stated: list[float]) -> Timeouts:
@@ -96,10 +121,9 @@ def _retry_s_of_task(conf: Any, options: Mapping[str, Any]) -> float:
         retry = conf.task_publish_retry
     if not retry:
         return 0.0
-    policy = {}
+    policy = dict(conf.broker_transport_options)  # not those of the connection, into which kombu copies each policy
     if conf.task_publish_retry_policy != _DEFAULT_POLICY:
         policy.update(conf.task_publish_retry_policy)
-    policy.update(conf.broker_transport_options)  # not those of the connection, into which kombu copies each policy
     policy.update(options.get("retry_policy") or {})
     return _retry_s(policy)
 
@@ -116,7 +140,7 @@ def _retry_s(stated: Mapping[str, Any]) -> float:
     return min(float(sum(pauses)), _MAX_RETRY_S)
 
 
-def variables_of(method: str) -> Mapping[str, Any]:
+def variables_of(method: str) -> MutableMapping[str, Any]:
     """Return the variables of the innermost call of a method in this thread. They are empty if there is no such call."""
     frame = inspect.currentframe()
     while frame is not None:

@@ -152,7 +152,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             raise InvalidRequest(f"no queue of `task_queues` is bound to the exchange {exchange!r} with the key {routing_key!r}")
 
     def _append(self, queue: str, message: Envelope) -> None:
-        send_timeouts = timeouts.of_send(self._kombu_connection) or timeouts.DEFAULT
+        send_timeouts = timeouts.of_send(self._kombu_connection) or timeouts.of_other_use(self._kombu_connection)
         self._transport.broker.append(queue, message, send_timeouts)
 
     def _wait_for_node(self) -> None:
@@ -278,8 +278,10 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             self.broker.discard()
         if send_timeouts := timeouts.of_send(self.client):
             self.broker.wait_for_node(send_timeouts)
-        else:
+        elif not timeouts.is_implicit_check():
             self.broker.check(timeouts.of_check(self.client))
+        elif not self.broker.was_connected:  # later, the client outlasts outages by itself, as one that waits for a result must
+            self.broker.wait_for_node(timeouts.of_other_use(self.client))
         # After a failed check, kombu establishes the same transport again, and an event loop may be watching its socket.
         if not self._sockets:
             self._open_sockets()

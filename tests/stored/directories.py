@@ -12,8 +12,7 @@ MESH = "token: {secret}\nmesh: {{auth: token}}\nchannels: [{{type: {channel}: '1
 def unpack(archive: str, to: Path) -> None:
     """Write the files of an archive of this folder, with the modes that a node gives them."""
     with tarfile.open(Path(__file__).with_name(archive)) as tar:
-        tar.extraction_filter = getattr(tarfile, "tar_filter", None)  # new in Python 3.11.4
-        tar.extractall(to)
+        tar.extractall(to, filter="tar")
 
 
 def copy(stored: Path, to: Path) -> None:

@@ -66,6 +66,10 @@ class Sys(type(sys)):
     def platform(self, value):
         vars(self)["platform"] = value
 
+    def __getattr__(self, name):
+        """Without this method, Python would skip the property in a line that runs often."""
+        raise AttributeError(f"module 'sys' has no attribute {name!r}")
+
 
 def change_time(time):
     time.CLOCK_UPTIME_RAW = time.CLOCK_MONOTONIC_RAW

@@ -51,18 +51,18 @@ def main(join: socket.socket, command: list[str], *, is_mixed: bool) -> int:
         join.sendall(f"failed {error.errno or 0} ({error.strerror})".encode())  # A `join` of 0.4.0 prints this as it is.
         return 1
     has_ended = False
-    spared: list[psutil.Process] = []
+    others: list[psutil.Process] = []
     try:
         with suppress(ConnectionError):  # `join` was killed
             join.sendall(b"%d" % job.pid)
             if has_ended := _wait(job, join, signals):
                 join.sendall(b" ended")
             if is_mixed:  # macOS gives us no orphans, so those outside the command's group could not be found after its end.
-                spared = psutil.Process().children(recursive=True)
+                others = psutil.Process().children(recursive=True)
             _terminate(job, join, is_mixed=is_mixed)
     finally:
         _kill(job)
-        for process in spared:
+        for process in others:
             with suppress(psutil.Error):  # It has ended, or runs as another user.
                 process.kill()
     return _shell_code(job.returncode if has_ended else -signal.SIGTERM)

@@ -16,6 +16,7 @@ from kombu.exceptions import OperationalError
 
 import majula
 from majula.celery import broker, timeouts
+from majula.celery.timeouts import Timeouts
 from majula.errors import DeadlineExceeded, DiskFull
 from majula.testing import Node
 from tests.cluster.adapters.celery_rig import Application
@@ -60,6 +61,7 @@ async def own_node():
 def clock(monkeypatch):
     made = Clock()
     monkeypatch.setattr(broker, "time", made)
+    monkeypatch.setattr(timeouts, "Timeouts", lambda *seconds: Timeouts(*seconds, began_at=made.now))
     return made
 
 
@@ -67,8 +69,13 @@ def clock(monkeypatch):
 def used(monkeypatch):
     """The timeouts of all sends, which are not carried out."""
     found = []
-    monkeypatch.setattr(broker.Broker, "send", lambda _, __, send_timeouts: found.append(send_timeouts))
-    monkeypatch.setattr(broker.Broker, "wait_for_node", lambda _, send_timeouts: found.append(send_timeouts))
+
+    def note(*arguments):
+        send_timeouts = arguments[-1]
+        found.append((send_timeouts.retry_s, send_timeouts.total_s))
+
+    monkeypatch.setattr(broker.Broker, "send", note)
+    monkeypatch.setattr(broker.Broker, "wait_for_node", note)
     return found
 
 
@@ -140,6 +147,7 @@ async def stored(node):
         ({"task_publish_retry_policy": THREE_SECONDS}, {}, 3, 4),
         ({"task_publish_retry_policy": THREE_SECONDS}, {"retry_policy": {"max_retries": 26}}, 51, 51),
         ({}, {"retry_policy": {"max_retries": None}}, 120, 120),
+        ({"task_publish_retry_policy": THREE_SECONDS, "broker_transport_options": {"max_retries": 0}}, {}, 3, 4),
         ({}, {"retry_policy": {"max_retries": 10**9}}, 120, 120),
         ({"broker_transport_options": {"max_retries": 0}}, {}, 0, 4),
         ({"broker_transport_options": {"socket_timeout": 2}}, {}, 2, 2),
@@ -190,7 +198,8 @@ def test_a_question_has_its_own_timeout_but_the_greeting_of_a_starting_worker_wa
         consumer = SimpleNamespace(app=app, connection=connection, hostname="one@test")
         consumer.controller = SimpleNamespace(state=SimpleNamespace(revoked=LimitedSet()))
         Mingle(consumer).sync(consumer)
-    assert used == []
+    assert set(used) == {(30, 30)}
+    used.clear()
     app.control.ping(timeout=0.01)
     assert set(used) == {(0, 1)}
     used.clear()
@@ -198,8 +207,8 @@ def test_a_question_has_its_own_timeout_but_the_greeting_of_a_starting_worker_wa
     assert set(used) == {(0, 1.1)}
 
 
-@pytest.mark.parametrize(("options", "expected"), [({}, (30, 30)), ({"max_retries": 0}, (0, 4))])
-def test_a_command_without_replies_waits_like_a_task(application, node, used, options, expected):
+@pytest.mark.parametrize(("options", "expected"), [({}, (0, 15)), ({"socket_timeout": 2}, (0, 2))])
+def test_a_command_without_replies_is_not_repeated_but_outlasts_a_stall(application, node, used, options, expected):
     application.settings = {"broker_transport_options": options}
     application.sender(node).control.revoke("7")
     assert set(used) == {expected}
@@ -225,6 +234,34 @@ async def test_the_defaults_wait_30_s_on_a_new_pooled_connection_and_not_again_i
     with pytest.raises(OperationalError):
         await to_thread(app.send_task, "add")
     assert clock.now == 29.5  # too little is left for another attempt
+
+
+def test_the_steps_of_a_send_share_one_deadline(application, node, clock, monkeypatch):
+    waits_s = []
+    app = application.sender(node)
+    app.send_task("add")
+
+    def connect_slowly(*_):
+        clock.now += 2
+
+    monkeypatch.setattr(broker.Broker, "wait_for_node", connect_slowly)
+    monkeypatch.setattr(majula.sync.Store, "append", lambda *_, timeout_s, **__: waits_s.append(timeout_s))
+    with app.connection() as connection:
+        app.send_task("add", connection=connection, timeout=3)
+    assert waits_s == [1]
+
+
+async def test_a_channel_opens_during_an_outage_but_a_check_fails_even_within_a_task(application, own_node, monkeypatch):
+    """A caller that waits for its result opens a channel, and must not fail although its task is stored."""
+    app = application.sender(own_node)
+    await to_thread(app.send_task, "add")
+    await stop(own_node, app)
+    with app.connection() as connection:
+        assert await to_thread(connection.channel)
+    task = SimpleNamespace(request=SimpleNamespace(is_eager=False))
+    monkeypatch.setattr(timeouts, "get_current_worker_task", lambda: task)
+    with pytest.raises(OperationalError, match="no connection to"):
+        await to_thread(check, app)
 
 
 async def test_a_process_that_has_never_reached_its_node_does_not_wait_30_s(application, own_node, clock):

@@ -91,7 +91,6 @@ async def test_a_job_fails_with_the_work_that_its_handler_returns_and_middleware
 
 @pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt, StopIteration])
 async def test_whatever_ends_the_work_in_a_pool_is_a_failure_of_that_job(client, pool, error):
-    asyncio.get_running_loop().set_exception_handler(lambda *_: None)  # Python 3.11 complains of StopIteration
     await client.consume(lambda _: pool.submit(raising(error())), fetched(1))
     assert error.__name__ in (await client.verdict()).error
 

@@ -60,7 +60,7 @@ def test_process_without_the_variable_of_a_login_is_told_its_value(monkeypatch: 
 @pytest.mark.parametrize("run_dir", ["/tmp/majula-7/n1", "/run/user/7/majula/n1", "/run/majula-b/majula/n1"])
 def test_node_of_another_user_is_mentioned(monkeypatch: pytest.MonkeyPatch, run_dir: str) -> None:
     list_nodes(monkeypatch, run_dir)
-    with pytest.raises(NoSuchNode, match="only one of another user"):
+    with pytest.raises(NoSuchNode, match="probably as another user"):
         check_unseen([ROOT], {}, UID)
 
 
