@@ -16,12 +16,15 @@ from typing import Any
 from celery._state import get_current_worker_task
 from celery.app.defaults import DEFAULTS
 
+from majula.errors import InvalidRequest
+
 ATTEMPT_S = 15.0
 _DEFAULT_RETRY_S = 30.0  # a node restarts in less
 _MAX_RETRY_S = 120.0  # later, a store would not recognize a repeated task by its id
 _MIN_QUESTION_S = 1.0  # a busy node must not count as away because its workers get little time to reply
 _DEFAULT_TIMEOUT_S: float = DEFAULTS["broker_connection_timeout"]
 _DEFAULT_POLICY: dict[str, Any] = DEFAULTS["task_publish_retry_policy"]
+_ENDLESS_RETRIES = 1_000  # some programs write "for ever" as a large number
 _KEPT = "majula_timeouts"
 TIMEOUT_OPTIONS = ("socket_timeout", "socket_connect_timeout", "connect_retries_timeout")
 
@@ -108,11 +111,20 @@ def _combine(retry_s: float, stated: list[float]) -> Timeouts:
 
 
 def _stated_timeouts(connection: Any, options: Mapping[str, Any]) -> list[float]:
-    timeouts = [connection.transport_options.get(name) for name in TIMEOUT_OPTIONS]
-    timeouts += [options.get("timeout"), options.get("confirm_timeout")]
+    stated = {name: connection.transport_options.get(name) for name in TIMEOUT_OPTIONS}
+    stated |= {name: options.get(name) for name in ("timeout", "confirm_timeout")}
     if connection.connect_timeout != _DEFAULT_TIMEOUT_S:
-        timeouts.append(connection.connect_timeout)
-    return [float(timeout) for timeout in timeouts if timeout]
+        stated["broker_connection_timeout"] = connection.connect_timeout
+    timeouts = [_number(name, value) for name, value in stated.items() if value]
+    return [timeout for timeout in timeouts if timeout > 0]
+
+
+def _number(name: str, value: Any) -> float:
+    """Return the value of a setting, which may be text from an environment variable. None means that there is no limit."""
+    try:
+        return inf if value is None else float(value)
+    except TypeError, ValueError:
+        raise InvalidRequest(f"Celery's setting `{name}` must be a number, not {value!r}") from None
 
 
 def _retry_s_of_task(conf: Any, options: Mapping[str, Any]) -> float:
@@ -132,12 +144,12 @@ def _retry_s(stated: Mapping[str, Any]) -> float:
     """Return the sum of the pauses of a retry policy."""
     if stated.keys().isdisjoint(_DEFAULT_POLICY):
         return _DEFAULT_RETRY_S
-    policy = {**_DEFAULT_POLICY, **stated}
-    if policy["max_retries"] is None:
+    policy = {name: _number(name, stated.get(name, default)) for name, default in _DEFAULT_POLICY.items()}
+    if policy["max_retries"] >= _ENDLESS_RETRIES:
         return _MAX_RETRY_S
-    retries = range(min(policy["max_retries"], 1_000))  # each send computes this, and some programs write "for ever" as a number
+    retries = range(int(policy["max_retries"]))
     pauses = [min(policy["interval_start"] + retry * policy["interval_step"], policy["interval_max"]) for retry in retries]
-    return min(float(sum(pauses)), _MAX_RETRY_S)
+    return min(sum(pauses), _MAX_RETRY_S)
 
 
 def variables_of(method: str) -> MutableMapping[str, Any]:

@@ -252,6 +252,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         client.password = self._url.token or None
         if not self._url.prefix:
             _refuse_separation(client)
+        if re.search(r"[?&]prefix=(&|$)", client.hostname):  # as from a variable that is not set
+            warn_once("prefix.empty: the broker URL has an empty prefix, so this application shares the queues without one")
         for name in client.transport_options:
             if name in url.OPTIONS:
                 raise InvalidRequest(f"`{name}` belongs in the broker URL, as majula://?{name}=VALUE")

@@ -17,7 +17,7 @@ from kombu.exceptions import OperationalError
 import majula
 from majula.celery import broker, timeouts
 from majula.celery.timeouts import Timeouts
-from majula.errors import DeadlineExceeded, DiskFull
+from majula.errors import DeadlineExceeded, DiskFull, InvalidRequest
 from majula.testing import Node
 from tests.cluster.adapters.celery_rig import Application
 from tests.patience import PATIENCE_S, until
@@ -157,6 +157,7 @@ async def stored(node):
         ({"broker_connection_timeout": 1}, {}, 1, 1),
         ({"broker_connection_timeout": None}, {}, 30, 30),
         ({"broker_connection_timeout": 10}, {"retry": False}, 0, 10),
+        ({"broker_transport_options": {"max_retries": "0", "socket_timeout": "0", "socket_connect_timeout": "2"}}, {}, 0, 2),
         ({}, {"timeout": 2}, 2, 2),
         ({}, {"confirm_timeout": 2}, 2, 2),
     ],
@@ -168,6 +169,12 @@ def test_every_step_of_a_send_has_the_timeouts_of_its_settings(
     application.sender(node).send_task("add", **options)
     assert set(used) == {(retry_s, total_s)}
     assert "option.unsupported" not in caplog.text
+
+
+def test_a_setting_that_is_no_number_is_named(application, node):
+    application.settings = {"broker_transport_options": {"socket_timeout": "2s"}}
+    with pytest.raises(InvalidRequest, match="`socket_timeout` must be a number, not '2s'"):
+        application.sender(node).send_task("add")
 
 
 def test_the_policy_of_one_send_does_not_reach_the_next(application, node, used):

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from kombu import Connection
 
 import majula.celery  # noqa: F401
+from majula.celery.broker import warn_once
 from majula.celery.url import BrokerUrl, parse
 from majula.errors import InvalidRequest
 from majula.store.operations import name_problem
@@ -107,3 +108,10 @@ def test_every_queue_has_a_valid_store_of_its_own(prefix, first, second):
     name_of = BrokerUrl(prefix=prefix).name_of
     assert not name_problem(name_of(first)) and not name_of(first).endswith("-dead")
     assert (name_of(first) == name_of(second)) == (first == second)
+
+
+@pytest.mark.parametrize(("query", "warns"), [("?prefix=", True), ("?prefix=&pin=", True), ("?prefix=shop", False), ("", False)])
+def test_an_empty_prefix_is_warned_of(caplog, query, warns):
+    warn_once.cache_clear()
+    Connection(f"majula://{query}").as_uri()
+    assert ("prefix.empty" in caplog.text) == warns
