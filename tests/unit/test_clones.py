@@ -66,13 +66,13 @@ def test_editable_wheel_is_built_although_its_link_is_refused(clone, added_files
     assert list((clone / "build/editable").iterdir()) == []
 
 
-def test_folder_for_type_checkers_is_found_in_every_locale(clone, added_files):
+def test_folder_for_type_checkers_is_found_with_letters_beyond_ascii(clone, added_files):
     (clone / "majula/api").mkdir()
     (content,) = added_files()
     (clone / "types.pth").write_bytes(content)
     code = "import site, sys; site.addsitedir('.'); print(ascii(sys.path[-1]))"
     found = subprocess.check_output([sys.executable, "-S", "-c", code], text=True)
-    assert content.isascii() and found.strip() == ascii(str(clone / "build/editable"))
+    assert found.strip() == ascii(str(clone / "build/editable"))
 
 
 def test_script_beside_a_folder_majula_imports_the_package_and_nothing_else_of_the_clone(clone, added_files, tmp_path):
