@@ -13,7 +13,7 @@ from tests.unit.traced_bytes import traced_bytes
 
 from .followers_rig import Gateway, live_frame, names
 
-FEW, MANY = 9, 15  # With 9, a set of sessions is beyond the integers that Python has ready.
+FEW, MANY = 11, 17  # With 11, a set of sessions is beyond the integers that Python has ready.
 FIRST_TOPICS = "majula.gateway.due_topics._FIRST_TOPICS"
 MAX_TOPIC_BYTES = 1  # a reference to each topic would take 8
 
