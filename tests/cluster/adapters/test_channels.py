@@ -387,7 +387,7 @@ async def test_threads_with_an_event_loop_for_each_call_share_one_connection(mak
 async def run_script(node, name):
     """What the script has written to standard error."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "tests.cluster.adapters.channels_script", name),
+        *(sys.executable, "-W", "ignore:This process", "-m", "tests.cluster.adapters.channels_script", name),  # of its fork
         cwd=REPOSITORY,
         env=os.environ | {"MAJULA_ADDRESS": node.address()},
         stderr=asyncio.subprocess.PIPE,
