@@ -15,7 +15,7 @@ from tests.patience import PATIENCE_S
 SETTINGS = """
 INSTALLED_APPS += ["shop"]
 DATABASES["default"]["ENGINE"] = "restarting"
-EMAIL_BACKEND = "django.core.mail.backends.dummy.EmailBackend"
+MAILERS = {"default": {"BACKEND": "django.core.mail.backends.dummy.EmailBackend"}}
 ALLOWED_HOSTS = ["testserver"]
 """
 URLS = 'from django.urls import path\nfrom shop.views import place_order\nurlpatterns = [path("orders", place_order)]\n'

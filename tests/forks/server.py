@@ -21,6 +21,7 @@ import sys
 import tempfile
 import threading
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -59,8 +60,7 @@ def main() -> None:
             os.waitpid(keepers.pop(ended), 0)
             os.close(ended)
         if listener in ready:
-            if "majula" not in sys.modules:  # many runs never ask
-                _preload()
+            _preload()  # only now, because many runs never ask
             with listener.accept()[0] as connection:
                 if (pid := os.fork()) == 0:
                     listener.close()
@@ -73,6 +73,7 @@ def main() -> None:
         os.waitpid(pid, 0)
 
 
+@cache
 def _preload() -> None:
     """Import what nodes and commands need. A command that starts `majula.runner` gets a fork for that too."""
     gc.disable()
