@@ -65,7 +65,8 @@ async def connect(stack, port, **options):
     sock.setblocking(False)
     await asyncio.get_running_loop().sock_connect(sock, ("127.0.0.1", port))
     reader, writer = await asyncio.open_connection(sock=sock, **options)
-    stack.callback(writer.transport.abort)
+    # The callback keeps the writer, because one that is collected closes its connection.
+    stack.callback(lambda: writer.transport.abort())
     return reader, writer
 
 
