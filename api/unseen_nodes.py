@@ -37,9 +37,9 @@ def check_unseen(roots: Collection[Path], environment: Mapping[str, str], uid: i
     running.discard(files.run_roots(uid)[0])  # This user's own node has just started, or has lost its socket.
     if any(_USUAL_ROOTS.fullmatch(str(root)) for root in running):
         raise NoSuchNode(
-            "this process finds no node of its user, but a node runs here, probably as another user; run as that user (in a systemd unit by User=, without"
-            " DynamicUser=), give that node's address and a token in MAJULA_ADDRESS and MAJULA_TOKEN, or start your own"
-            " by `majula up`",
+            "this process finds no node of its user, but a node runs here, probably as another user; run as that user"
+            " (in a systemd unit by User=, without DynamicUser=), give that node's address and a token in MAJULA_ADDRESS and"
+            " MAJULA_TOKEN, or start your own by `majula up`",
             is_running=True,
         )
 
