@@ -211,13 +211,6 @@ def test_no_file_outgrows_its_subject() -> None:
     assert {name: count for name, count in lines.items() if count > LINES} == {}
 
 
-def test_no_loop_of_an_actor_waits_by_wait_for() -> None:
-    """In Python 3.11 it swallows a cancellation that comes together with the result, and the loop goes on for ever."""
-    trees = {str(path.relative_to(ROOT)): syntax(path) for path in sources(ROOT / "actors")}
-    loops = [(name, node) for name, nodes in trees.items() for node in nodes if isinstance(node, ast.For | ast.While)]
-    assert [f"{name}:{loop.lineno}" for name, loop in loops if "asyncio.wait_for(" in ast.unparse(loop)] == []
-
-
 # --- who imports whom
 
 

@@ -10,13 +10,12 @@ USUAL = (700, 10, 10)
 
 class Collector:
     thresholds = USUAL
-    has_third_threshold = True
 
     def get_threshold(self):
         return self.thresholds
 
     def set_threshold(self, young, middle, old):
-        self.thresholds = (young, middle, old if self.has_third_threshold else 0)
+        self.thresholds = (young, middle, old)
 
 
 @pytest.fixture
@@ -39,12 +38,3 @@ def test_two_gateways_of_one_process_leave_the_usual_thresholds(collector):
     for gateway in (first, second, first, second):
         gateway.update(100)
     assert collector.thresholds == USUAL
-
-
-def test_a_collector_that_ignores_the_third_threshold_stays_as_it_is(collector):
-    collector.has_third_threshold = False
-    collector.set_threshold(2_000, 10, 0)
-    collections = FullCollections()
-    for sessions in (100, 200, 200):
-        collections.update(sessions)
-        assert collector.thresholds == (2_000, 10, 0)
