@@ -95,7 +95,10 @@ def install_greeter(machine: Machine) -> None:
     unit_changes = {"User=ada": f"User={USER}", "WatchdogSec=30": "WatchdogSec=8"}
 
     machine.run(f"mkdir -p /opt/greeter && ln -s {sys.prefix} /opt/greeter/venv")
-    machine.run("cat > /opt/greeter/greeter.py && chmod -R a+rX /opt", given=replaced(program.text, program_changes))
+    machine.run(
+        "cat > /opt/greeter/greeter.py && chmod a+rX /opt && chmod -R a+rX /opt/greeter",
+        given=replaced(program.text, program_changes),
+    )
     machine.run("cat > /etc/systemd/system/greeter.service", given=replaced(unit.text, unit_changes))
 
 
