@@ -59,11 +59,12 @@ class Mesh:
     def new_home(self) -> Home:
         return self._stack.enter_context(closing(Home(self._folders.mktemp("m"))))
 
-    def links_to(self, member: str) -> set[float]:
-        """Return the times at which the server's open links to a member began."""
-        return {link.since for link in ask(self.vps, "links") if (link.peer, link.state) == (member, "up")}
+    def links_to(self, member: str) -> set[str]:
+        """Return the addresses of the server's open TCP links to a member. Their `since` can differ between two answers."""
+        links = ask(self.vps, "links")
+        return {link.address for link in links if (link.channel, link.peer, link.state) == ("public", member, "up")}
 
-    def until_reachable(self, member: str, *, former_links: Set[float] = frozenset()) -> None:
+    def until_reachable(self, member: str, *, former_links: Set[str] = frozenset()) -> None:
         """Wait until the server reaches a member by a new link. A move does not wait for a member that is offline."""
 
         def is_reachable() -> bool:
