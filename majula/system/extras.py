@@ -16,7 +16,7 @@ from majula.system.terminal import command_line
 Extra = Literal["acme", "celery", "channels", "nats", "otel"]
 
 REQUIREMENTS: Final[dict[Extra, list[str]]] = {
-    "acme": ["acme>=5", "josepy>=2", "requests>=2.31,<3", "urllib3>=2.0.2,<3"],
+    "acme": ["acme>=5", "josepy>=2.1", "requests>=2.31,<3", "urllib3>=2.0.2,<3"],
     "celery": ["celery>=5.7,<6", "kombu>=5.7,<6"],
     "channels": ["channels>=4.2.2"],
     "nats": ["nats-py[nkeys]>=2.17,<2.18"],
