@@ -203,7 +203,7 @@ def _former_key(order: Order) -> bytes:
     """
     try:
         key = load_pem_private_key(read_file(Path(order.former_file)), None)
-    except ValueError, TypeError:  # there is none, or it is damaged
+    except ValueError, TypeError:  # it is missing or damaged
         return b""
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 

@@ -214,7 +214,7 @@ def _major_version(program: str) -> int:
 
 
 def node_js() -> str:
-    """The path of a Node.js that the client supports. Skips the test if there is none."""
+    """The path of a Node.js that the client supports. Skips the test without one."""
     for folder in (ROOT / "build/node/bin", *os.get_exec_path()):
         program = shutil.which("node", path=folder)
         if program and _major_version(program) >= 26:
