@@ -91,7 +91,9 @@ class LoopThread:
         """
         try:
             self._check_caller()
-            future = self._submit(_await(awaitable))
+            # Inside a wrapper that is cancelled before its first step, a coroutine would be left "never awaited".
+            coroutine = awaitable if inspect.iscoroutine(awaitable) else _await(awaitable)
+            future = self._submit(coroutine)
         except BaseException:  # Ctrl-C among them
             if inspect.iscoroutine(awaitable):
                 with contextlib.suppress(ValueError, RuntimeError):  # it is running in the loop

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import signal
 import sys
 import threading
@@ -543,3 +544,22 @@ def test_an_async_generator_that_a_thread_drops_is_closed_in_the_event_loop() ->
         assert closed_in.get(timeout=30) == "the loop"
     finally:
         thread.stop()
+
+
+def test_coroutine_whose_wait_is_interrupted_before_its_first_step_is_closed(monkeypatch):
+    """Otherwise Python warns, after Ctrl-C, that it was never awaited."""
+
+    def interrupt(future):
+        future.cancel()
+        raise KeyboardInterrupt
+
+    thread = LoopThread("interrupted", threads=1)
+    may_go_on = threading.Event()
+    thread._loop.call_soon_threadsafe(may_go_on.wait)
+    coroutine = asyncio.sleep(600)
+    monkeypatch.setattr(thread, "_result", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        thread.wait(coroutine)
+    may_go_on.set()
+    thread.stop()
+    assert inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED
