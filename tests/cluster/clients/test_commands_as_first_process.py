@@ -22,8 +22,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 MAJULA = Path(sys.executable).with_name("majula")
 CONTAINER = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
 # It makes an orphan that ends with 9, and prints a line. Then it ends with the code that it reads from the pipe `code`.
-JOB = ("sh", "-c", "(sh -c 'read word < orphan; exit 9' >/dev/null 2>&1 &); echo begun >&2; read code < code; exit $code")
-CHECK = "setsid -f sh -c 'read word < orphan' >/dev/null 2>&1"
+SCRIPT = "(sh -c 'read word < orphan; exit 9' >/dev/null 2>&1 &); echo begun >&2; read code < code; exit $code"
+JOB = ("sh", "-c", SCRIPT)
 
 
 class Container:
@@ -33,6 +33,7 @@ class Container:
         self._environment = os.environ | {"MAJULA_ADDRESS": node.address()}
         self._folder = folder
         self.process = None
+        self.first_process = None
         for name in ("orphan", "code"):
             os.mkfifo(folder / name)
 
@@ -40,11 +41,7 @@ class Container:
         self.process = await asyncio.create_subprocess_exec(
             *CONTAINER, MAJULA, *words, stderr=PIPE, cwd=self._folder, env=self._environment, start_new_session=True
         )
-
-    @property
-    def first_process(self):
-        (first,) = psutil.Process(self.process.pid).children()
-        return first
+        (self.first_process,) = await until(psutil.Process(self.process.pid).children)  # `unshare` forks it after its own start.
 
     async def until_said(self, text):
         await asyncio.wait_for(self.process.stderr.readuntil(text), PATIENCE_S)
@@ -55,9 +52,9 @@ class Container:
         os.close(descriptor)
 
     async def assert_orphan_is_reaped(self):
-        orphans = await until(lambda: [child for child in self.first_process.children() if child.name() == "sh"])
+        (orphan,) = await until(lambda: [child for child in self.first_process.children() if child.name() == "sh"])
         await self.write("orphan", b"end\n")
-        await until(lambda: not all(orphan.is_running() for orphan in orphans))  # For psutil, a zombie still runs.
+        await until(lambda: not orphan.is_running())  # For psutil, a zombie still runs.
 
     async def exit_code(self):
         return await asyncio.wait_for(self.process.wait(), PATIENCE_S)
@@ -134,5 +131,6 @@ async def test_reply_reaps_an_orphan(node, container):
 
 
 async def test_elect_join_reaps_an_orphan_of_its_check(container):
-    await container.start("elect", "join", "duty", "--check", CHECK, "--", "sleep", "infinity")
+    # The check does not end, so no second one makes another orphan that reads the same pipe.
+    await container.start("elect", "join", "duty", "--check", SCRIPT, "--check-timeout=1h", "--", "sleep", "infinity")
     await container.assert_orphan_is_reaped()
