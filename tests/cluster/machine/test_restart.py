@@ -17,6 +17,7 @@ import pytest
 from majula.admin.machine import background, commands, own_node, restart
 from majula.config import load_node_config
 from majula.config.changes.editing import edited
+from majula.config.fallback import note_of
 from majula.datadir import copy_of
 from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, CANNOT_WRITE, NOT_READY, USAGE, NodeExit
 from majula.testing import free_ports
@@ -113,6 +114,7 @@ def test_node_that_would_not_start_again_is_not_stopped(home: Home) -> None:
     home.file.write_bytes(b"")
     assert home.file.name in home.run("majula restart", code=BAD_CONFIG)
     home.file.write_bytes(good)
+    home.run("majula config reload")  # The node may have refused a damaged text, which the next test must not see.
     assert "runs already" in home.run("majula up --foreground --port $PORT", code=ALREADY_RUNNING)
     assert home.pid == pid
 
@@ -121,6 +123,7 @@ def test_node_that_has_refused_its_file_comes_back_with_its_last_revision(home: 
     good = home.file.read_bytes()
     home.file.write_bytes(wrong := b"{ 1" + good)
     home.await_status("denials included, are not in force")
+    block_until(lambda: note_of(home.file))  # The status can tell of the refusal before the note is on disk.
     for command in ("restart", f"up --port {free_ports(1)[0]}"):
         assert "invalid YAML" in home.run(f"majula {command}", code=BAD_CONFIG)
     home.run("majula down")
