@@ -295,6 +295,7 @@ async def test_child_processes_work_at_a_store_of_0_3_0_and_its_workers_at_a_sto
         link.unlink()
         await node.start()
         await node.wait_ready()
+        client = await node.connect()  # The former one may still pause before it reconnects.
         store = await client.create_store("timed", attempts=1, schedules=[{"name": "n", "cron": "@yearly", "topic": "t"}])
         await store.append("job", "postponed")
         program = RELEASED.replace("assert not hasattr", "assert hasattr")
