@@ -97,7 +97,7 @@ class GatewayActor(MajulaActor):
         self._create_state(config, self.loop.time())
         self._apply_connection_limit()
         obstacles = await self._find_socket_obstacles()
-        self._sockets = await take_sockets(self.run_dir, self._socket_names(), obstacles=obstacles)
+        self._sockets = await take_sockets(self.run_dir, config.sockets, obstacles=obstacles)
         for path in config.transports:
             self._transports.append(_create_transport(path))
         await self._memory_watch.start(config.limits.memory_bytes)
@@ -199,11 +199,6 @@ class GatewayActor(MajulaActor):
         self._exchange.hold(MAPPINGS, of=roles.PROXY_MANAGER)
         self._exchange.hold(TOKENS, of=roles.CONFIG)
         self._exchange.hold(FORWARDING, of=roles.ROUTER)
-
-    def _socket_names(self) -> list[str]:
-        config = self.settings
-        names = (config.http_socket, config.native_socket, config.native_tcp_socket)
-        return [name for name in names if name]
 
     async def _find_socket_obstacles(self) -> dict[str, str]:
         """Return for each TCP socket why it cannot be served, or an empty string if it can.

@@ -34,7 +34,7 @@ from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import ServersChanged
 from majula.messages.operations import Caller, SessionEnded, SessionRenewed
-from majula.messages.proxy import DialFailed, NodeChanged, ProxyStops
+from majula.messages.proxy import DialFailed, NodeChanged, Outcome, ProxyStops
 from majula.operations import rfc3339
 from majula.proxy import operations
 from majula.proxy.certificates import covering
@@ -74,6 +74,17 @@ _LOG_INTERVAL_S = 1.0
 _MOST_SERIES = 2_000
 
 
+def _problem_of_new(outcome: Outcome) -> str:
+    """Return the problem of a new target, or an empty string.
+
+    Raises:
+        InvalidRequest: this node may not reach the service. A service that is merely down is accepted.
+    """
+    if outcome.code == PermissionDenied.code:
+        raise InvalidRequest(outcome.problem, parameter="targets")
+    return outcome.problem
+
+
 class ProxyManagerActor(MajulaActor):
     """The actor of the role `proxy_manager`."""
 
@@ -85,11 +96,11 @@ class ProxyManagerActor(MajulaActor):
         self._store = EntryStore(self, Path(config.data_dir), on_saved=self._on_entries_changed)
         await self._store.load()
 
-        self._targets = Targets(self, config.tunnel, reload=self._reload)
+        self._targets = Targets(self, config, reload=self._reload)
         self._reconciler = NginxReconciler(
             self, settings=lambda: self._settings, store=self._store, targets=self._targets, on_served=self._on_served
         )
-        self._mapped_paths = MappedPaths(self, self._store, self._targets, try_target=self._try_target)
+        self._mapped_paths = MappedPaths(self, self._store, self._targets, try_target=self._try_service)
         self._sites = Sites(self, self._store, set_proxy=self._set_proxy, until_removed=self._reconciler.until_removed)
         self._on_entries_changed()
 
@@ -122,7 +133,7 @@ class ProxyManagerActor(MajulaActor):
         self._settings = config
         self._reconciler.request_round()
         self._visitor_log.apply_settings(config.access_log)
-        has_new_routes, withdrawal = self._targets.apply_settings(config.tunnel)
+        has_new_routes, withdrawal = self._targets.apply_settings(config)
         if has_new_options or has_new_routes:
             self._reroute_task = self.spawn(self._reroute(withdrawal), name="proxy.reroute")
 
@@ -203,8 +214,8 @@ class ProxyManagerActor(MajulaActor):
             salt = os.urandom(6)
             password_hash = await asyncio.to_thread(hash_password, request.password, salt)
         self._require_addresses()
-        attempts = [self._try_target(proxy.name, target.node, target.url) for target in proxy.targets]
-        target_errors = await asyncio.gather(*attempts)
+        outcomes = await asyncio.gather(*(self._targets.connect_target(proxy, target) for target in proxy.targets))
+        target_errors = [_problem_of_new(outcome) for outcome in outcomes]
 
         async with self._store.changing:
             entries = self._store.entries.with_proxy(proxy, password_hash)
@@ -239,16 +250,9 @@ class ProxyManagerActor(MajulaActor):
         if not self._settings.sockets:
             raise NotFound("this node has no address for proxies: run `majula proxies enable` there")
 
-    async def _try_target(self, name: str, node: str, url: str) -> str:
-        """Connect to a new target, and return its problem or an empty string.
-
-        Raises:
-            InvalidRequest: this node may not reach the service. A service that is merely down is accepted.
-        """
-        outcome = await self._targets.connect(name, node, url)
-        if outcome.code == PermissionDenied.code:
-            raise InvalidRequest(outcome.problem, parameter="targets")
-        return outcome.problem
+    async def _try_service(self, name: str, node: str, url: str) -> str:
+        """Connect to the service of a new mapped path. Returns and raises as `_problem_of_new`."""
+        return _problem_of_new(await self._targets.connect(name, node, url))
 
     async def _until_served(self, proxy: Proxy) -> None:
         problem = await self._reconciler.until_applied()
@@ -366,6 +370,8 @@ class ProxyManagerActor(MajulaActor):
     async def check_site(self, request: SiteRequest, caller: Caller) -> SiteCheck:
         self._require_addresses()
         proxy = own_site(self._store.entries, request.host, caller.who)
+        if self._targets.gateway_of(proxy.targets[0]) is not None:
+            return SiteCheck()  # A gateway accepts every host that its proxy serves.
         endpoint = self._targets.endpoint(target_socket(proxy, proxy.targets[0]))
         scheme = self._schemes(proxy).get(request.host, "https")
         return await try_as_visitor(endpoint, proxy, origin(scheme, request.host, self._settings))
@@ -375,7 +381,7 @@ class ProxyManagerActor(MajulaActor):
         target = proxy.targets[0]
         socket_name = target_socket(proxy, target)
         health = self._targets.health[socket_name]
-        outcome = await self._targets.connect(proxy.name, target.node, target.url)
+        outcome = await self._targets.connect_target(proxy, target)
         self._targets.check_now(socket_name)  # This makes the status agree with the answer.
         if outcome.problem:
             return outcome.problem

@@ -17,11 +17,12 @@ from majula.actors.io.loopback import Endpoint, reserve
 from majula.actors.proxy.direct_dials import DirectDials, Withdrawal
 from majula.actorsystem.actor import MajulaActor
 from majula.api.tls import verifying_context
-from majula.errors import DeadlineExceeded, Unavailable
+from majula.errors import DeadlineExceeded, PermissionDenied, Unavailable
 from majula.messages.base import Message
 from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome, ProxySocket
 from majula.proxy.directives import Machine, Route
 from majula.proxy.entries import MOST_TARGETS, Entries, Mapping, service_of, target_socket
+from majula.proxy.gateways import OwnGateway, find_gateway, why_refused
 from majula.proxy.health import (
     Health,
     check_request,
@@ -32,11 +33,11 @@ from majula.proxy.health import (
     problem_of_answer,
     tried_targets,
 )
-from majula.proxy.operations import MAP, ProxyTraffic
+from majula.proxy.operations import MAP, Proxy, ProxyTarget, ProxyTraffic
+from majula.proxy.settings import ProxySettings
 from majula.proxy.traffic import count_requests
 from majula.proxy.upstreams import is_opaque
 from majula.tunnel.failures import NODE_AWAY
-from majula.tunnel.settings import TunnelSettings
 from majula.wire.addresses import join_address
 
 _RETIRED_S = 60.0  # an old worker of nginx waits so long for the request of a connection that it has accepted
@@ -51,7 +52,7 @@ class Targets:
         reload: returns when nginx has got the present routes, or has refused them.
     """
 
-    def __init__(self, actor: MajulaActor, tunnel: TunnelSettings, reload: Callable[[], Awaitable[object]]) -> None:
+    def __init__(self, actor: MajulaActor, settings: ProxySettings, reload: Callable[[], Awaitable[object]]) -> None:
         self._actor = actor
         self._reload = reload
         self.health: dict[str, Health] = {}
@@ -60,7 +61,8 @@ class Targets:
         """The authorities of `https` targets; None: there are none yet."""
         self._trusting = _like_nginx(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
         self._trusting.verify_mode = ssl.CERT_NONE
-        self._direct = DirectDials(Path(actor.run_dir), tunnel)
+        self._direct = DirectDials(Path(actor.run_dir), settings.tunnel)
+        self._gateways = settings.gateways
         self._routing: tuple[dict[str, Route], str] = {}, ""  # with the permit; replaced as a whole, because a thread reads it
         self._reserved: dict[str, socket.socket] = {}
         self._mapped: dict[str, Mapping] = {}
@@ -98,9 +100,11 @@ class Targets:
         targets = {name: one for name, (one, _) in self._retired.items()} | self.health
         return {self.endpoint(name) for name in targets.keys() & self._reserved.keys() if not is_opaque(targets[name].proxy)}
 
-    def apply_settings(self, tunnel: TunnelSettings) -> tuple[bool, Withdrawal | None]:
+    def apply_settings(self, settings: ProxySettings) -> tuple[bool, Withdrawal | None]:
         """Returns whether nginx needs a reload, and what must end after it."""
-        before, withdrawal = self._routing, self._direct.apply(tunnel)
+        before = self._routing
+        withdrawal = self._direct.apply(settings.tunnel)
+        self._gateways = settings.gateways
         self._route()
         return self._routing != before, withdrawal
 
@@ -169,13 +173,46 @@ class Targets:
         check = partial(CheckService, name=name, node=node, target=service_of(url).address, within_s=within_s)
         return await self._ask(check, within_s)
 
+    async def connect_target(self, proxy: Proxy, target: ProxyTarget, within_s: float = _CONNECT_S) -> Outcome:
+        """Connect once to the target of a proxy. Unlike the service of a mapped path, it may be a gateway."""
+        gateway = self.gateway_of(target)
+        if gateway is None:
+            return await self.connect(proxy.name, target.node, target.url, within_s)
+        if refusal := why_refused(gateway, proxy):
+            return Outcome(0, refusal, PermissionDenied.code)
+        try:
+            _, writer = await asyncio.open_unix_connection(gateway.socket)
+        except OSError as error:
+            return Outcome(0, f"the gateway's socket for visitors is closed: {error.strerror}")
+        writer.close()
+        return Outcome(0, "")
+
+    def gateway_of(self, target: ProxyTarget) -> OwnGateway | None:
+        """Return the gateway of this node that a target names, if it names one."""
+        if target.node != self._actor.node_id:
+            return None
+        return find_gateway(self._gateways, target)
+
+    def _visitor_socket(self, health: Health) -> str:
+        """Return the socket by which a target's visitors reach a gateway. It is empty for any other target."""
+        gateway = self.gateway_of(health.target)
+        if gateway is None or why_refused(gateway, health.proxy):
+            return ""
+        return gateway.socket
+
     def _route(self) -> None:
-        tried, routes = tried_targets(self.health), {}
-        for name, one in self.health.items():
-            is_here = one.target.node == self._actor.node_id
-            direct = self._direct.address_for_nginx(service_of(one.target.url)) if is_here else None
-            routes[name] = Route(join_address(*direct or self.endpoint(name)), name in tried)
+        tried = tried_targets(self.health)
+        routes = {name: Route(self._address_for_nginx(name, health), name in tried) for name, health in self.health.items()}
         self._routing = routes, self._direct.permit
+
+    def _address_for_nginx(self, name: str, health: Health) -> str:
+        if path := self._visitor_socket(health):
+            return f"unix:{path}"
+        # A refused gateway is left to the tunnel actor, which reaches no port of the node.
+        endpoint = None
+        if health.target.node == self._actor.node_id:
+            endpoint = self._direct.address_for_nginx(service_of(health.target.url))
+        return join_address(*(endpoint or self.endpoint(name)))
 
     async def _close_later(self, name: str) -> None:
         await asyncio.sleep(_RETIRED_S)
@@ -247,7 +284,7 @@ class Targets:
         """The problem, empty if there is none, and its code as in `Outcome`."""
         within_s = one.proxy.check_timeout_s
         problem = ""
-        connect = partial(self.connect, one.proxy.name, one.target.node, one.target.url, within_s)
+        connect = partial(self.connect_target, one.proxy, one.target, within_s)
         if one.speaks_in_checks:
             # If the node returned between a failed request and the search for its cause, the service would be blamed.
             if one.is_away and (outcome := await connect()).problem:
@@ -273,7 +310,11 @@ class Targets:
         if service.scheme != "http":
             context = self.verifying if proxy.verify and self.verifying else self._trusting
             tls_name = proxy.tls_name or service.host.strip("[]")
-        reader, writer = await asyncio.open_connection(*self.endpoint(check_socket(name)), ssl=context, server_hostname=tls_name)
+        if path := self._visitor_socket(health):
+            connecting = asyncio.open_unix_connection(path)
+        else:
+            connecting = asyncio.open_connection(*self.endpoint(check_socket(name)), ssl=context, server_hostname=tls_name)
+        reader, writer = await connecting
         with contextlib.closing(writer):
             if tls_name and context is not self._trusting and not has_name(writer.get_extra_info("peercert"), tls_name):
                 return f"its certificate is refused: it has no host name {tls_name}"

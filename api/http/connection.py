@@ -20,12 +20,13 @@ from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
 from majula.api.acceptor import accepted_of
-from majula.api.http.events import OpenStream
+from majula.api.http.events import STREAM_HEADERS, OpenStream, postponement
 from majula.api.http.mapped_request import MappedRequest, mapped_target
 from majula.api.http.parameters import body_limit
-from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, internal_error, raw_refusal
-from majula.api.http.routes import METRICS_PATH, PROBE_PATHS, is_call_path
+from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, internal_error, raw_refusal, raw_response
+from majula.api.http.routes import METRICS_PATH, PROBE_PATHS, is_call_path, is_postponed
 from majula.api.http.rules import Rules, bearer_of, cors_headers, refusal
+from majula.api.http.visitors import VisitorListener
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.api.websocket.handshake import Opening, open_websocket, wants_websocket
 from majula.errors import InvalidRequest, MajulaError, Overloaded
@@ -117,10 +118,15 @@ class ConnectionOwner(Protocol):
 
 
 class HttpConnection(asyncio.Protocol):
-    """One connection."""
+    """One connection.
 
-    def __init__(self, owner: ConnectionOwner) -> None:
+    Args:
+        visitors: the listener that has accepted it, if it comes from the node's own nginx.
+    """
+
+    def __init__(self, owner: ConnectionOwner, visitors: VisitorListener | None = None) -> None:
         self._owner = owner
+        self._visitors = visitors
         limits = owner.context.settings.limits
         self._limits = limits
         self._now = owner.context.loop.time
@@ -304,6 +310,8 @@ class HttpConnection(asyncio.Protocol):
         if self.meter.is_spare:
             self.meter.is_being_answered = False
             return True
+        if self._visitors is not None:
+            return True  # The next request of nginx could be another visitor's.
         if self.meter.count_request() or (self._reader.owes_body and not self.meter.is_trusted):
             return True  # the rest of a stranger's body may be dropped, and with it the next request
         return self.is_half_closed and self.finished >= self.started
@@ -322,7 +330,9 @@ class HttpConnection(asyncio.Protocol):
         self._checked_path, self._begun_path = "", head.path
         self._body_bytes = 0
         target = mapped_target(self._owner.context, head)
-        error = refusal(head, self._owner.rules, is_mapped=target is not None)
+        error = self._admit_visitor(head)
+        if error is None:
+            error = refusal(head, self._owner.rules, is_mapped=target is not None, is_visitor=self._visitors is not None)
         if error is not None:
             self._refuse(error)
         elif not self.meter.take_place():
@@ -339,6 +349,15 @@ class HttpConnection(asyncio.Protocol):
             return True
         return False
 
+    def _admit_visitor(self, head: Head) -> MajulaError | None:
+        """Take the visitor's address from a request of nginx. Return the error if that visitor is refused."""
+        if self._visitors is not None:
+            try:
+                self.address = self._visitors.admit(self.meter, head)
+            except MajulaError as error:
+                return error
+        return None
+
     def _begin_spare(self, head: Head, *, is_mapped: bool) -> bool:
         """The gateway is full, and serves only probes and `/metrics`. Returns whether this is such a request."""
         has_body = head.body_bytes != 0
@@ -347,7 +366,13 @@ class HttpConnection(asyncio.Protocol):
             self.meter.is_being_answered = True
             self._count_request(head)
             return True
-        self._refuse(full_error())
+        error = full_error()
+        last_id = head.get("last-event-id")
+        if is_postponed(head.method, head.path, last_id, error):
+            headers = STREAM_HEADERS | cors_headers(self._reader.origin, self._owner.rules)
+            self._end_with(raw_response(200, headers, postponement(last_id, error)))
+        else:
+            self._refuse(error)
         if not has_body and self._transport is not None:
             self._transport.close()  # nothing is left to read, so the next connection need not wait for this client
         return False
@@ -455,6 +480,9 @@ class HttpConnection(asyncio.Protocol):
                 self._transport.write_eof()
 
     def _refuse(self, error: MajulaError) -> None:
+        self._end_with(raw_refusal(error, cors_headers(self._reader.origin, self._owner.rules)))
+
+    def _end_with(self, response: bytes) -> None:
         if self._transport is None:
             return
         self._owner.tally.refused += 1
@@ -463,7 +491,7 @@ class HttpConnection(asyncio.Protocol):
             self._ends_at = self._now() + LINGER_S
             self._transport.close()
             return
-        self._transport.write(raw_refusal(error, cors_headers(self._reader.origin, self._owner.rules)))
+        self._transport.write(response)
         self._linger()
 
     # --- memory ------------------------------------------------------------------------------------------------------------

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 from functools import partial
 from typing import Protocol
 
@@ -16,7 +17,7 @@ from majula.api.packages.package import is_object, slow_package
 from majula.api.packages.private import packages_of_send
 from majula.api.packages.recent import RECENT
 from majula.api.rendering import WRITES, render_each_once
-from majula.errors import MajulaError, Unavailable, from_code
+from majula.errors import MajulaError, Overloaded, Unavailable, from_code
 from majula.gateway.session import Session
 from majula.gateway.transport import GatewayContext
 from majula.inbound.layer import count_unsent
@@ -29,6 +30,20 @@ PING_S = 15.0
 
 RETRY_MS = 1_000
 """Milliseconds after which a browser reconnects. Its own default is some seconds; a gateway restarts in one."""
+
+CROWDED_RETRY_MS = 5_000
+"""The longest pause of a browser that a full or overloaded gateway sends away. A crowd must not return each second."""
+
+STREAM_HEADERS = {
+    "Content-Type": "text/event-stream",
+    # Proxies that buffer or compress hold events back. nginx heeds the first, Caddy 2.6 only the second, and others the third.
+    "X-Accel-Buffering": "no",
+    "Content-Encoding": "identity",
+    "Cache-Control": "no-store, no-transform",
+}
+
+_LIVE_ID = "live"
+"""The id of a stream that has no cursor. With it, a browser's next request shows that it is a resumption."""
 
 _TAKE_BYTES = 65_536
 _BACKLOG_BYTES = 1 << 20
@@ -243,19 +258,54 @@ def take_frames(context: GatewayContext, session: Session, *, is_last: bool) -> 
     return session.outbox.take(_TAKE_BYTES, now)
 
 
-async def respond(http: web.Request, stream: OpenStream, first: bytes) -> web.StreamResponse:
-    """Answer a request with the comment or events `first`, and then with the events of a stream until it is over, or until the
-    client has closed its sending side."""
+def wants_events(http: web.BaseRequest) -> bool:
+    """Whether `Accept` names event streams first. A client that lists JSON before them gets JSON."""
+    return http.headers.get("Accept", "").partition(",")[0].partition(";")[0].strip().lower() == "text/event-stream"
+
+
+def postponement(last_id: str, error: MajulaError) -> bytes:
+    """The whole stream for a resumption that cannot be served now.
+
+    It is sent with status 200, because EventSource gives up for good at any other. After an ended stream, it comes again.
+    """
+    retry_ms = RETRY_MS
+    if isinstance(error, Overloaded):
+        retry_ms += secrets.randbelow(CROWDED_RETRY_MS - RETRY_MS)
+    return b"%bretry: %d\n%b" % (_id_line(last_id), retry_ms, problem_event(error.message))
+
+
+def problem_event(problem: str) -> bytes:
+    """The event that says why no messages come now."""
+    return b"event: problem\ndata: %b\n\n" % _encode({"problem": problem})
+
+
+def _id_line(last_id: str) -> bytes:
+    """The line with which a stream begins. By the HTML standard, a parser forgets its last id unless the first block has it."""
+    if not last_id:
+        return b""
+    return b"id: %b\n" % one_line(last_id.encode("utf-8", "replace"))
+
+
+async def respond(http: web.Request, stream: OpenStream, first: bytes, *, first_id: str = "") -> web.StreamResponse:
+    """Answer a request with the events of a stream until it is over, or until the client has closed its sending side.
+
+    Args:
+        first: a comment, and perhaps events, that come before those of the stream.
+        first_id: the id at which the stream begins if the request has no Last-Event-ID.
+    """
     connection = getattr(http.protocol, "connection", None)
     if connection is not None:
         connection.stream = stream  # never reset, as the connection ends with its stream
         if connection.is_half_closed:
             stream.finish()
-    response = web.StreamResponse(headers={**SAFETY_HEADERS, "Content-Type": "text/event-stream", "X-Accel-Buffering": "no"})
+    response = web.StreamResponse(headers={**SAFETY_HEADERS, **STREAM_HEADERS})
     response.force_close()  # `Connection: close`, so that no client sends another request after this one
     await response.prepare(http)
-    # Within a comment's block, which simple readers of the stream skip already.
-    await response.write(b"%b: ping\nretry: %d\n\n" % (first, RETRY_MS))
+    id_line = _id_line(http.headers.get("Last-Event-ID") or first_id)
+    # The id and the pause stand within the block of a comment, which simple readers of the stream skip already.
+    opening = b"%b: ping\nretry: %d\n\n" % (first, RETRY_MS)
+    comment, rest = opening.split(b"\n", 1)
+    await response.write(b"%b\n%b%b" % (comment, id_line, rest))
     while True:
         stream.news.clear()
         was_over = stream.is_over
@@ -287,6 +337,8 @@ async def stream(
     try:
         await events.open(http, label, subscribe)
         warning = f": {http[WARNING]}\n\n".encode() if http.get(WARNING) else b""
-        return await respond(http, events, b": subscribed\n\n" + warning)  # from here on the client misses nothing
+        first_id = _LIVE_ID if wants_events(http) else ""
+        # From here on, the client misses nothing.
+        return await respond(http, events, b": subscribed\n\n" + warning, first_id=first_id)
     finally:
         events.close()

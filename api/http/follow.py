@@ -7,12 +7,12 @@ import asyncio
 import msgspec
 from aiohttp import web
 
-from majula.api.http.events import note_reader, one_line, respond, take_frames, wake_stream
+from majula.api.http.events import note_reader, one_line, problem_event, respond, take_frames, wake_stream
 from majula.api.http.request_session import attach_for, attached
 from majula.api.http.responses import error_body, json_answer
 from majula.api.packages.followed import batch_for_json
 from majula.api.rendering import WRITES, render_each_once
-from majula.errors import InvalidRequest, MajulaError, PermissionDenied, Unauthorized, from_code
+from majula.errors import InvalidRequest, MajulaError, from_code
 from majula.gateway.session import Session
 from majula.gateway.transport import GatewayContext
 from majula.store.cursors import as_place
@@ -33,12 +33,9 @@ async def follow(context: GatewayContext, http: web.Request, request: FollowRequ
     stream = _FollowStream(context)
     try:
         await stream.open(http, msgspec.structs.replace(request, after=last_id or request.after))
-        if refusal := stream.refusal:
-            # EventSource gives up for good at any other status than 200. After an empty stream, it comes again.
-            if not last_id or isinstance(refusal, InvalidRequest | PermissionDenied | Unauthorized):
-                raise refusal
-            return await respond(http, stream, _events_of(FollowedBatch([], problem=refusal.message)))
-        return await respond(http, stream, b"")
+        if stream.refusal:
+            raise stream.refusal
+        return await respond(http, stream, b"", first_id=request.after)
     finally:
         stream.close()
 
@@ -140,7 +137,7 @@ def _events_of(batch: FollowedBatch) -> bytes:
     if batch.error is not None:
         return _error_event(from_code(batch.error.code, batch.error.message, batch.error.detail))
     if not batch.cursor:
-        return b"event: problem\ndata: %b\n\n" % _encode({"problem": batch.problem})
+        return problem_event(batch.problem)
     events = [b"event: gap\ndata: {}\n\n"] if batch.gap else []
     events += [b"id: %b\ndata: %b\n\n" % (one_line(entry.cursor.encode()), one_line(_encode(entry))) for entry in batch.messages]
     if not batch.messages or as_place(batch.messages[-1].cursor) != batch.cursor:

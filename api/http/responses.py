@@ -16,6 +16,7 @@ from majula.wire import jsontext
 JSON_TYPE = "application/json; charset=utf-8"
 
 _REASONS = {
+    200: "OK",
     400: "Bad Request",
     401: "Unauthorized",
     403: "Forbidden",
@@ -72,14 +73,18 @@ def internal_error() -> InternalError:
 
 
 def raw_refusal(error: MajulaError, headers: Mapping[str, str]) -> bytes:
+    """The `raw_response` for an error."""
+    return raw_response(error.status, {**error_headers(error), **headers}, error_body(error))
+
+
+def raw_response(status: int, headers: Mapping[str, str], body: bytes) -> bytes:
     """A whole HTTP response that ends the connection, for requests that do not reach the framework.
 
     Args:
         headers: further ones, which replace those of every response.
     """
-    body = error_body(error)
-    lines = [f"HTTP/1.1 {error.status} {_REASONS.get(error.status, 'Error')}", f"Content-Type: {JSON_TYPE}"]
-    lines += [f"{name}: {value}" for name, value in {**SAFETY_HEADERS, **error_headers(error), **headers}.items()]
+    lines = [f"HTTP/1.1 {status} {_REASONS.get(status, 'Error')}"]
+    lines += [f"{name}: {value}" for name, value in {"Content-Type": JSON_TYPE, **SAFETY_HEADERS, **headers}.items()]
     lines += [f"Content-Length: {len(body)}", "Connection: close", "", ""]
     return "\r\n".join(lines).encode("latin-1") + body
 

@@ -45,7 +45,7 @@ from majula.api.http.recipes import RECIPES, add_recipe
 from majula.api.http.request_session import WARNING, attached, identity_of, permit
 from majula.api.http.responses import JSON_TYPE, JsonAnswer, add_warning, json_answer
 from majula.api.http.text_page import text_page
-from majula.errors import InvalidRequest, NotFound, UnsupportedMedia
+from majula.errors import InvalidRequest, MajulaError, NotFound, UnsupportedMedia
 from majula.gateway.raft.requests import FUNCTIONS as RAFT_FUNCTIONS
 from majula.gateway.transport import GatewayContext
 from majula.identity.operations import JOIN, RENEW
@@ -182,6 +182,33 @@ def _raw_routes() -> frozenset[tuple[str, str]]:
 def is_call_path(path: str) -> bool:
     """Whether a request to this path, or to this template of a route, calls a function."""
     return path == OUTER + CALL.path or path in _GO_CALL_PATHS or path.rpartition("/")[0] in _GO_CALL_PATHS
+
+
+def is_postponed(method: str, path: str, last_id: str, error: MajulaError) -> bool:
+    """Whether a request that has met this error resumes an event stream, and should come again by itself.
+
+    Args:
+        path: its path, still percent-encoded.
+        last_id: its header Last-Event-ID.
+    """
+    if method != "GET" or not last_id:
+        return False
+    # The same request would fail again. A wrong token counts too when there were too many of them.
+    if error.status in (400, 401, 403) or error.detail.get("limit") == "wrong_tokens":
+        return False
+    return _resumable_paths().fullmatch(path) is not None
+
+
+@cache
+def _resumable_paths() -> re.Pattern[str]:
+    """The paths of event streams. That of a session is left out: its reader must learn that it has lost the session."""
+    templates: list[str] = []
+    for operation in all_operations():
+        if operation.streams and operation.name != "sessions.events":
+            templates.append(OUTER + operation.path)
+            if operation.go_path:
+                templates += paths.go_paths(operation)
+    return re.compile("|".join(re.sub(r"\{.*?\}", "[^/]+", template) for template in templates))
 
 
 def make_routes(context: GatewayContext) -> list[web.RouteDef]:

@@ -8,10 +8,11 @@ import msgspec
 from aiohttp import web
 
 from majula.api.http.calls import STARTED_CALLS, fault_error
+from majula.api.http.events import wants_events
 from majula.api.http.parameters import GIVEN, as_text
 from majula.api.http.request_session import RequestSession, attached, label_of, permit
 from majula.api.http.responses import json_answer
-from majula.api.http.streams import stream_result, wants_events
+from majula.api.http.streams import stream_result
 from majula.api.packages.results import result_json
 from majula.api.streams import LONGEST_S
 from majula.errors import InvalidRequest

@@ -75,8 +75,13 @@ def make_rules(
     return Rules(known, allowed, scheme, is_everywhere, pages, only_paths, has_issuers, probes)
 
 
-def refusal(head: Head, rules: Rules, *, is_mapped: bool = False) -> MajulaError | None:
-    """The error for this request; None: it is allowed. is_mapped: it is for a service, which may take its own tokens in URLs."""
+def refusal(head: Head, rules: Rules, *, is_mapped: bool = False, is_visitor: bool = False) -> MajulaError | None:
+    """Return the error for this request, or None if it is allowed.
+
+    Args:
+        is_mapped: it is for a service, which may take its own tokens in URLs.
+        is_visitor: it comes from the node's own nginx, which passes on only the hosts of its proxies.
+    """
     names = [name for name, _ in head.headers]
     given = head.get("host")
     found = _HOST.fullmatch(given)
@@ -86,7 +91,7 @@ def refusal(head: Head, rules: Rules, *, is_mapped: bool = False) -> MajulaError
     if host not in rules.hosts:
         host = _spelling(host)
     # Without a Host (HTTP/1.0, or an empty one) no browser has sent this.
-    is_served = host in rules.hosts or (rules.takes_addresses and _address(host) is not None)
+    is_served = is_visitor or host in rules.hosts or (rules.takes_addresses and _address(host) is not None)
     if found and not is_served and (is_mapped or not _is_short_probe(head, names, rules)):
         named = found[1][:255]
         return WrongHost(

@@ -26,11 +26,6 @@ _split_msgpack = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _split_json = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
-def wants_events(http: web.BaseRequest) -> bool:
-    """Whether `Accept` names event streams first. A client that lists JSON before them gets JSON."""
-    return http.headers.get("Accept", "").partition(",")[0].partition(";")[0].strip().lower() == "text/event-stream"
-
-
 async def stream_result(
     context: GatewayContext, http: web.Request, call: Call, arguments: bytes, *, timeout_s: float
 ) -> web.StreamResponse:

@@ -16,14 +16,26 @@ from aiohttp import hdrs, web
 from majula.api.console_address import CONSOLE_PATH
 from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
+from majula.api.http.events import STREAM_HEADERS, postponement
 from majula.api.http.nearest import no_route, wrong_method
 from majula.api.http.pages import API_ROOTS, DOCUMENTATION_PATH, PAGE_FILES
 from majula.api.http.parameters import SHEDDING
 from majula.api.http.request_session import CALL_SUBMITTED, IDENTITY, LONG_POLLS, RequestSession
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, JsonAnswer, error_body, error_headers, internal_error
-from majula.api.http.routes import CERTIFYING, METRICS_PATH, PAGES, PROBE_PATHS, has_effects, is_call_path, is_raw, make_routes
+from majula.api.http.routes import (
+    CERTIFYING,
+    METRICS_PATH,
+    PAGES,
+    PROBE_PATHS,
+    has_effects,
+    is_call_path,
+    is_postponed,
+    is_raw,
+    make_routes,
+)
 from majula.api.http.rules import Rules, basic_token, check_site_is_proven, cors_headers, is_basic, make_rules, wants_page
 from majula.api.http.sessions import SESSIONS, Sessions
+from majula.api.http.visitors import VisitorListener
 from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.rendering import WRITES
 from majula.api.websocket.connection import Tally, WebSocketConnection
@@ -78,6 +90,7 @@ class HttpTransport:
         self._sessions: Sessions | None = None
         self._calls: StartedCalls | None = None
         self._listener: TcpListener | None = None
+        self._visitors: VisitorListener | None = None
         self._server: Server | None = None
         self._socket: socket.socket | None = None
         self._sweep_timer: asyncio.TimerHandle | None = None
@@ -87,12 +100,24 @@ class HttpTransport:
         self._idle.set()
 
     async def start(self, context: GatewayContext, sockets: dict[str, socket.socket]) -> None:
-        """Serve on the socket that `settings.http_socket` names, if it is among these."""
+        """Serve on the sockets that `settings.http_socket` and `visitor_socket` name, as far as they are among these."""
         self.context = context
-        settings = context.settings
-        if settings.http_socket not in sockets:
+        port_socket = sockets.get(context.settings.http_socket)
+        visitor_socket = sockets.get(context.settings.visitor_socket)
+        if port_socket is None and visitor_socket is None:
             return
-        self._socket = sockets[settings.http_socket]
+        if self._listener is None:
+            self._listener = await self._prepare(context)
+            self.apply_settings(context.settings)
+        if port_socket is not None:
+            self._socket = port_socket
+            self._server = await self._listener.open(port_socket)
+        if visitor_socket is not None:
+            self._visitors = VisitorListener(context, self._new_visitor, self._listener, _PROBE_REQUESTS)
+            await self._visitors.open(visitor_socket)
+
+    async def _prepare(self, context: GatewayContext) -> TcpListener:
+        """Build the application, and return the listener for the TCP port."""
         app = web.Application()
         for route in make_routes(context):  # wrapped here once: the framework's `middlewares` add work to each request
             app.add_routes([web.route(route.method, route.path, partial(self._answer, route.handler), **route.kwargs)])
@@ -120,20 +145,23 @@ class HttpTransport:
             )
 
         self.answering = answering
-        self._listener = TcpListener(
+        self._sweep_timer = loop.call_later(SWEEP_S, self._sweep)
+        return TcpListener(
             loop, self._new_connection, spawn=context.spawn, capacity=context.switch.capacity, kind="http", urgent=_PROBE_REQUESTS
         )
-        self.apply_settings(settings)
-        self._server = await self._listener.open(self._socket)
-        self._sweep_timer = loop.call_later(SWEEP_S, self._sweep)
 
     def _new_connection(self) -> asyncio.Protocol:
         return RefusedConnection() if self.is_draining else HttpConnection(self)
+
+    def _new_visitor(self) -> asyncio.Protocol:
+        return HttpConnection(self, self._visitors)
 
     def apply_settings(self, settings: GatewaySettings) -> None:
         if self._listener is None:
             return
         self._listener.apply_settings(settings)
+        if self._visitors is not None:
+            self._visitors.apply_settings()
         scheme = "https" if self._listener.is_encrypted else "http"
         only_paths = _MONITORING_PATHS if settings.is_metrics_port else ()
         self.known_heads.clear()
@@ -157,6 +185,8 @@ class HttpTransport:
         # The runner holds a copy of this socket, which would go on listening if ours were only closed.
         if self._socket is not None and self._server is not None and stop_listening(self._socket):
             self._server.close()
+        if self._visitors is not None:
+            self._visitors.close()
         now = self.context.loop.time()
         run_steps(self.context, [connection.drain for connection in self.connections], now)
         for websocket in list(self.websockets):
@@ -181,6 +211,8 @@ class HttpTransport:
             self._server.close()
         if self._listener is not None:
             self._listener.close()
+        if self._visitors is not None:
+            self._visitors.close()
         for connection in list(self.connections):
             connection.abort()
         for websocket in list(self.websockets):
@@ -281,6 +313,9 @@ class HttpTransport:
             self.context.switch.calls.count_refused(error.code)
         if error.status == web.HTTPNotFound.status_code and (traffic_log := self.context.switch.traffic_log):
             traffic_log.not_found(request.method, request.rel_url.raw_path, self.context.loop.time())
+        last_id = request.headers.get(hdrs.LAST_EVENT_ID, "")
+        if is_postponed(request.method, request.rel_url.raw_path, last_id, error):
+            return web.Response(body=postponement(last_id, error), headers=STREAM_HEADERS)
         return _error_answer(error)
 
     def _identify(self, request: web.Request) -> None:

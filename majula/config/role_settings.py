@@ -30,6 +30,7 @@ from majula.identity.settings import IdentityRoleSettings, IdentitySettings
 from majula.link.settings import DEAD_AFTER_S, SIGNALING, KnownServer, LinkSettings, SignalingClientSettings
 from majula.messages.base import Role
 from majula.messages.config import Listening
+from majula.proxy.gateways import OwnGateway, own_gateway
 from majula.proxy.settings import AcmeSettings, ProxySettings
 from majula.raft.settings import RaftGroupSettings
 from majula.routing.settings import PUBLIC_CHANNEL, KnownPeer, RouterSettings
@@ -187,10 +188,12 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             has_links=has_links(config),
             other_queue_bytes=tuple(queue.limit_bytes for queue in other_queues),
             other_queue_messages=tuple(queue.limit_messages for queue in other_queues),
+            visitor_socket=visitor_socket(entry),
+            takes_visitors=not proxied_gateway(config, entry).refusal,
+            is_insecure=entry.insecure,
         )
-        sockets = [name for name in (settings.http_socket, settings.native_socket, settings.native_tcp_socket) if name]
         hosts_links = role == names[0] and config.mesh.links_in == "gateway"
-        yield Instance(role, settings, sockets=sockets, isolation=GATEWAY_HOST if hosts_links else "")
+        yield Instance(role, settings, sockets=settings.sockets, isolation=GATEWAY_HOST if hosts_links else "")
 
 
 def tunnel(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
@@ -203,7 +206,8 @@ def proxy_manager(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
     if has_tunnels(config) and HAS_NGINX:
         tunnels = _tunnel(config, start.boot_epoch)
         dialling = TunnelSettings(node_id=tunnels.node_id, boot_epoch=0, expose=tunnels.expose, own_ports=tunnels.own_ports)
-        settings = msgspec.structs.replace(_proxy(config), tunnel=dialling)
+        own_gateways = tuple(proxied_gateway(config, entry) for entry in config.majula_servers)
+        settings = msgspec.structs.replace(_proxy(config), tunnel=dialling, gateways=own_gateways)
         fixed = ProxySettings(data_dir="", http=settings.http, https=settings.https)  # nginx inherits sockets at its start only
         yield Instance(roles.PROXY_MANAGER, settings, digest(fixed), settings.sockets)
 
@@ -356,6 +360,20 @@ def link_role(channel: Channel) -> Role:
 def gateway_role(entry: Gateway) -> Role:
     """The role of the gateway that an entry of `majula_servers` describes."""
     return f"{roles.GATEWAYS}{entry.port}"
+
+
+def visitor_socket(entry: Gateway) -> str:
+    """The name of a gateway's socket for nginx, which is also its file in the run directory. It is empty if there is none."""
+    if HAS_NGINX and entry.auth == "token":
+        return f"visitors-{entry.port}.sock"
+    return ""
+
+
+def proxied_gateway(config: NodeConfig, entry: Gateway) -> OwnGateway:
+    """A gateway as the proxies of its node see it."""
+    exposure = TunnelSettings(node_id=config.node_id, boot_epoch=0, expose=_exposed(config))
+    path = f"{config.run_dir}/{visitor_socket(entry)}"
+    return own_gateway(entry.bind, entry.port, path, exposure, needs_token=entry.auth == "token")
 
 
 def _limits(entry: Gateway, gateways: int) -> GatewayLimits:
@@ -531,10 +549,7 @@ def _tunnel(config: NodeConfig, boot_epoch: int) -> TunnelSettings:
         node_id=config.node_id,
         boot_epoch=boot_epoch,
         rules=_rules(config),
-        expose=tuple(
-            Exposed(address=entry.address, ports=tuple(map(split_ports, entry.ports)), nodes=entry.nodes)
-            for entry in tunnel.expose
-        ),
+        expose=_exposed(config),
         own_ports=_own_ports(config),
         remote_policy=remote_policy(config),
         no_path_s=tunnel.no_path_s,
@@ -544,6 +559,13 @@ def _tunnel(config: NodeConfig, boot_epoch: int) -> TunnelSettings:
         connect_s=tunnel.connect_s,
         memory_bytes=config.limits.memory_bytes,
         access_log=_access_log(config),
+    )
+
+
+def _exposed(config: NodeConfig) -> tuple[Exposed, ...]:
+    return tuple(
+        Exposed(address=entry.address, ports=tuple(map(split_ports, entry.ports)), nodes=entry.nodes)
+        for entry in config.tunnel.expose
     )
 
 

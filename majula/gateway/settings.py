@@ -91,6 +91,9 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     catch_up_s: the longest outage after which another node still gets the publications that it has missed.
     has_links: the node is configured to link with other nodes.
     other_queue_bytes, other_queue_messages: these limits of the node's other gateways, which a catch-up must fit too.
+    visitor_socket: the name of the listening socket for the node's nginx; empty: none.
+    takes_visitors: the node's proxies may lead to this gateway.
+    is_insecure: clients of other machines may come without TLS.
     """
 
     port: int
@@ -123,3 +126,12 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     has_links: bool = False
     other_queue_bytes: tuple[int, ...] = ()
     other_queue_messages: tuple[int, ...] = ()
+    visitor_socket: str = ""
+    takes_visitors: bool = False
+    is_insecure: bool = False
+
+    @property
+    def sockets(self) -> list[str]:
+        """The names of all its listening sockets."""
+        names = (self.http_socket, self.native_socket, self.native_tcp_socket, self.visitor_socket)
+        return [name for name in names if name]

@@ -129,6 +129,10 @@ class Meter(Layer, asyncio.BufferedProtocol):
         self._budget = Bucket(REFILL_BYTES_PER_S, budget_bytes)
         self._budget_bytes, self._drop_bytes = budget_bytes, drop_bytes
 
+    def count_as(self, address: str) -> None:
+        """Let its reads take turns as those of this IP address, which a proxy has named."""
+        self.network = counted_as(address)
+
     def trust(self) -> None:
         """The peer has given its proof."""
         if self._dropping is None:  # else a part of its input is lost

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from majula.proxy.gateways import OwnGateway
 from majula.tunnel.settings import AccessLogSettings, TunnelSettings
 
 
@@ -39,6 +40,7 @@ class ProxySettings(Struct, frozen=True, kw_only=True):
     visitor_uploads: int = 16
     https_in_front: bool = False
     access_log: AccessLogSettings | None = None
+    gateways: tuple[OwnGateway, ...] = ()
 
     def addresses(self, scheme: str) -> tuple[str, ...]:
         """Where nginx listens for `http` or `https`. `[::]` stands for both families, which have a socket each."""

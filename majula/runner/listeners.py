@@ -57,6 +57,8 @@ class Listener(Struct, frozen=True):
     """Whether its role serves it with TLS."""
     is_udp: bool = False
     """Whether it receives datagrams; the kernel keeps some of them while the actor restarts."""
+    is_internal: bool = False
+    """Whether only the node itself connects to it. The status does not offer it as an address."""
 
     @property
     def shown(self) -> str:

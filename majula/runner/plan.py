@@ -20,7 +20,7 @@ from majula.api import folders
 from majula.config import Gateway, LoadedConfig, NodeConfig
 from majula.config.actor import ConfigActorSettings, config_settings
 from majula.config.derive import VARYING, child_spec, roles_of
-from majula.config.role_settings import NodeStart, busy_s, gateway_role, listening_of
+from majula.config.role_settings import NodeStart, busy_s, gateway_role, listening_of, visitor_socket
 from majula.messages.base import Role
 from majula.messages.config import Listening, Settings
 from majula.messages.supervision import ChildSpec
@@ -121,7 +121,7 @@ def make_plan(
 def _all_listeners(config: NodeConfig) -> tuple[Listener, ...]:
     listeners: list[Listener] = []
     for entry in config.majula_servers:
-        listeners += _listeners(entry)
+        listeners += _listeners(entry, config.run_dir)
     listeners += map(listener_of, listening_of(config))
     return tuple(listeners)
 
@@ -182,7 +182,7 @@ def _roles(children: tuple[ChildSpec, ...]) -> list[Role]:
     return found
 
 
-def _listeners(entry: Gateway) -> list[Listener]:
+def _listeners(entry: Gateway, run_dir: str) -> list[Listener]:
     role = gateway_role(entry)
     has_tls = entry.tls is not None
     found = [Listener(name=f"http-{entry.port}", role=role, host=entry.bind, port=entry.port, has_tls=has_tls)]
@@ -191,4 +191,6 @@ def _listeners(entry: Gateway) -> list[Listener]:
     if (address := entry.native.tcp_address) is not None:
         name = f"native-tcp-{entry.port}"
         found.append(Listener(name=name, role=role, host=address[0], port=address[1], has_tls=has_tls))
+    if name := visitor_socket(entry):
+        found.append(Listener(name=name, role=role, path=f"{run_dir}/{name}", is_internal=True))
     return found

@@ -75,7 +75,7 @@ class StatusBoard:
             up_s=round(time.monotonic() - self._began_at, 3),
             data_dir=self._config.data_dir,
             run_dir=self._config.run_dir,
-            addresses=tuple(_listener_line(listener) for listener in self.listeners if listener.name not in closed),
+            addresses=tuple(_listener_line(listener) for listener in _offered(self.listeners, closed)),
             closed=tuple(_listener_line(entry.listener, entry.text) for entry in closed.values()),
             insecure=(*insecure_listeners(self._config), *insecure_paths(lines)),
             damaged=tuple(finding.text for finding in of_node if finding.code == findings.FILE_DAMAGED.name),
@@ -114,6 +114,11 @@ class StatusBoard:
         )
 
 
+def _offered(listeners: Iterable[Listener], closed: Mapping[str, Closed]) -> list[Listener]:
+    """The listeners to which others can connect."""
+    return [listener for listener in listeners if listener.name not in closed and not listener.is_internal]
+
+
 def _listener_line(listener: Listener, reason: str = "") -> ListenerLine:
     return ListenerLine(listener.name, listener.role, address_of(listener), reason)
 
@@ -148,7 +153,7 @@ def summary(
     program: from `find_program`.
     """
     closed = closed or {}
-    listeners = [listener for listener in listeners if listener.name not in closed]
+    listeners = _offered(listeners, closed)
     lines = [
         f"majula node {node_id} is ready after {ready_s:.2f} s (pid {pid}, configuration {quoted(source)})",
         f"  data       {quoted(data_dir)}",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_network
 
 from majula.config.moving import former_listeners
+from majula.config.role_settings import proxied_gateway
 from majula.config.schema.node import Channel, Gateway, NodeConfig
 from majula.config.schema.signaling_server import ServerNode, server_of
 from majula.config.values import is_loopback, split_address
@@ -17,6 +18,8 @@ def reachable(config: NodeConfig) -> tuple[str, ...]:
     found: list[str] = []
     for entry in config.majula_servers:
         found += _gateway(entry, config.run_dir)
+        if config.proxy.addresses and not proxied_gateway(config, entry).refusal:
+            found.append(f"gateway {entry.port}: also visitors of the proxies that lead to it{_allowed(entry)}, with a token")
     if isinstance(config, ServerNode):
         found[0] += "; only metrics and health, and the list of nodes"
     for channel in config.channels:
@@ -92,8 +95,11 @@ def _tcp(entry: Gateway, host: str) -> str:
     tls = "encrypted" if entry.tls is not None else "not encrypted"
     if _is_here(host):
         return f"programs on this machine only, {who}, {tls}"
-    allowed = f", from {', '.join(entry.ip_allow)} only" if entry.ip_allow else ""
-    return f"{_where(host)}{allowed}, {who}, {tls}"
+    return f"{_where(host)}{_allowed(entry)}, {who}, {tls}"
+
+
+def _allowed(entry: Gateway) -> str:
+    return f", from {', '.join(entry.ip_allow)} only" if entry.ip_allow else ""
 
 
 def _channel(channel: Channel, config: NodeConfig) -> str:

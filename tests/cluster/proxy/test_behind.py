@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import json
 import shutil
-import socket
 import ssl
 import textwrap
 
@@ -13,8 +12,7 @@ import pytest
 import trustme
 
 from majula.testing import Node, free_ports
-from tests.cluster.rigs.proxy_rig import Service, recipe, run_at
-from tests.patience import until
+from tests.cluster.rigs.proxy_rig import Service, listens, recipe, run_at, web_server
 
 pytestmark = [pytest.mark.compact, pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
 
@@ -37,21 +35,9 @@ def nginx(folder, port, upstream):
     return [shutil.which("nginx"), "-p", folder, "-c", "nginx.conf", "-e", "stderr"]
 
 
-def listens(port):
-    with socket.socket() as sock:
-        return sock.connect_ex(("127.0.0.1", port)) == 0
-
-
-@contextlib.asynccontextmanager
-async def running(command, folder, port):
+def running(command, folder, port):
     trustme.CA().issue_cert("photos.test").private_key_and_cert_chain_pem.write_to_path(folder / "site.pem")
-    process = await asyncio.create_subprocess_exec(*command, cwd=folder, env={"HOME": str(folder)})
-    try:
-        await until(lambda: listens(port))
-        yield
-    finally:
-        process.kill()
-        await process.wait()
+    return web_server(command, folder, port)
 
 
 def visitor(address):

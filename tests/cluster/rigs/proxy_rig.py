@@ -38,6 +38,23 @@ async def run_at(node, line, *, code=0, **more):
     return out + err
 
 
+def listens(port):
+    with socket.socket() as sock:
+        return sock.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextlib.asynccontextmanager
+async def web_server(command, folder, port):
+    """Run a Caddy or nginx whose configuration is in this folder."""
+    process = await asyncio.create_subprocess_exec(*command, cwd=folder, env={"HOME": str(folder)})
+    try:
+        await until(lambda: listens(port))
+        yield
+    finally:
+        process.kill()
+        await process.wait()
+
+
 class Service:
     """It answers with what it was asked. `/ws` echoes, `/events` never ends. seen: paths. health: status of `/health`.
 

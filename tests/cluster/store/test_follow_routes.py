@@ -3,14 +3,17 @@
 import asyncio
 import itertools
 import json
+import shutil
 
 import aiohttp
 import pytest
 import pytest_asyncio
 
 from majula import NewMessage
-from majula.testing import Mesh
+from majula.testing import Mesh, free_ports
 from tests.cluster.rigs.mesh_rig import PATIENT
+from tests.cluster.rigs.proxy_rig import web_server
+from tests.event_source import EventSource
 from tests.patience import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -168,3 +171,45 @@ async def test_a_stream_has_each_confirmed_message_once_across_a_kill_and_a_chan
         for number in range(30):
             await asyncio.gather(page.log.append("room.7", number, timeout_s=60), *([harms[number]()] if number in harms else []))
         assert await payloads(stream, 30) == list(range(30))
+
+
+async def test_a_parser_by_the_standard_keeps_its_cursor_through_every_kind_of_answer(page):
+    url = f"/majula/v1/stores/{page.name}/follow?topic=room.7"
+    source = EventSource(page.web, url)
+    await source.read(until="event: cursor")
+    cursor = source.last_id
+
+    await source.read(until=": ping")
+    assert source.last_id == cursor
+
+    absent = EventSource(page.web, url.replace(page.name, "absent"), cursor)
+    assert [name for name, _ in await absent.read()] == ["problem"]
+    assert (absent.last_id, absent.retry_ms) == (cursor, 1000)
+
+    # A stream that begins at `after` can be resumed before its first message.
+    begun = EventSource(page.web, f"{url}&after={cursor}")
+    await begun.read(until=": ping")
+    assert begun.last_id == cursor
+
+    await page.log.append("room.7", "purged")
+    await page.owner.purge_store(page.name)
+    await source.read(until="event: gap")
+    assert source.last_id == cursor
+
+
+@pytest.mark.skipif(not shutil.which("caddy"), reason="needs caddy")
+async def test_resumed_streams_are_not_held_back_by_a_caddy_that_compresses(page, mesh, tmp_path):
+    await page.log.append_many(NewMessage("room.7", f"message {number}") for number in range(20))
+    cursor = (await page.history())["messages"][0]["cursor"]
+    (port,) = free_ports(1)
+    site = f"bind 127.0.0.1\nencode gzip\nreverse_proxy 127.0.0.1:{mesh.nodes['n2'].ports[0]}"
+    (tmp_path / "Caddyfile").write_text(f"{{\nadmin off\nauto_https off\n}}\nhttp://127.0.0.1:{port} {{\n{site}\n}}\n")
+    url = f"/majula/v1/stores/{page.name}/follow?topic=room.7"
+    async with (
+        web_server([shutil.which("caddy"), "run"], tmp_path, port),
+        aiohttp.ClientSession(f"http://127.0.0.1:{port}", headers=page.web.headers) as web,
+    ):
+        # Caddy compresses a stream only if its first read is long, so a single one could pass by luck.
+        streams = [EventSource(web, url, cursor).read(until="message 19") for _ in range(40)]
+        for events in await asyncio.gather(*streams):
+            assert [name for name, _ in events].count("message") == 19
