@@ -51,8 +51,9 @@ majula_servers:
 ##     Whether the gateway may listen beyond loopback without `tls`, for example behind a proxy that terminates
 ##     TLS. It still requires `auth: token`. Type: `true`, `false`.
 #    insecure: false
-##     Addresses and networks that may connect by TCP. They are checked before the TLS handshake. An empty list
-##     allows all addresses. Type: list of address or network.
+##     Addresses and networks that may connect by TCP. They are checked before the TLS handshake. They also apply
+##     to the visitors of the node's own proxy. An empty list allows all addresses. Type: list of address or
+##     network.
 #    ip_allow: []
 ##     Accepted values of the Host header, in addition to the bound address, localhost, 127.0.0.1 and [::1]. A
 ##     gateway that listens on all addresses accepts every IP address. Type: list of host name.

@@ -78,6 +78,8 @@ async def test_the_guide_to_proxies_is_true(machines: Mapping[str, Place], tmp_p
             "[::]:443": f"127.0.0.1:{https}",
             "you@example.org": pebble.settings["email"],
             "https://photos.example.org/": f"https://photos.localhost:{https}/",
+            "https://api.example.org/": f"https://api.localhost:{https}/",
+            "18080": machines["vps"].environment["PORT"],
             "https://safe.example.org/": f"https://safe.localhost:{https}/",
             "…shop.example.org/": "…shop.localhost:…/",  # by HTTP or HTTPS, as its certificate is being ordered
             "example.org/": f"localhost:{http}/",

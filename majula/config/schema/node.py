@@ -238,8 +238,8 @@ class Gateway(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ip_allow: Annotated[
         tuple[Annotated[str, meta("", "network")], ...],
         meta(
-            "Addresses and networks that may connect by TCP. They are checked before the TLS handshake. An empty list allows"
-            " all addresses.",
+            "Addresses and networks that may connect by TCP. They are checked before the TLS handshake. They also apply to"
+            " the visitors of the node's own proxy. An empty list allows all addresses.",
             applies="to_new",
         ),
     ] = ()

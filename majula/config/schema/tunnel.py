@@ -45,7 +45,10 @@ class TunnelRule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class TunnelExpose(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Services that tunnels may reach through this node, by TCP and by UDP. The node's own ports are always refused."""
+    """Services that tunnels may reach through this node, by TCP and by UDP. They never reach the node's own ports.
+
+    An entry for the port of a gateway with tokens lets only this node's proxies lead there.
+    """
 
     address: Annotated[
         str,
