@@ -143,6 +143,8 @@ class Housekeeping:
             switch.traffic_log.tick(now)
         for address, failures, reason in switch.accounts.take_news(now):
             self._actor.event("auth.failed", address=address, gateway=self._actor.role, reason=reason, repeated=failures - 1)
+        for refusal in switch.refused_webhooks.take():
+            self._actor.event("webhook.refused", gateway=self._actor.role, **refusal._asdict())
         self._wake()
 
     def _report_used_tokens(self) -> None:

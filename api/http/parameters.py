@@ -90,7 +90,7 @@ async def read_parts(request: web.BaseRequest, limits: GatewayLimits) -> Parts:
                             "this body is JSON, but its Content-Type says that it is a form; send Content-Type: application/json"
                             " (with curl: --json instead of -d)"
                         )
-                    form = _fields(body)
+                    form = form_fields(body)
                 elif not kind or _is_json_type(kind):
                     found = _object(body, limits)
                 else:
@@ -100,7 +100,7 @@ async def read_parts(request: web.BaseRequest, limits: GatewayLimits) -> Parts:
 
 def query_fields(request: web.BaseRequest) -> list[tuple[str, str]]:
     """The names and texts in the query. Raises InvalidRequest if it is malformed."""
-    return _fields(request.rel_url.raw_query_string.encode("ascii"))
+    return form_fields(request.rel_url.raw_query_string.encode("ascii"))
 
 
 def without_node(parts: Parts) -> tuple[str, Parts]:
@@ -250,7 +250,8 @@ def _object(body: bytes, limits: GatewayLimits) -> dict[str, Any]:
     return value
 
 
-def _fields(text: bytes) -> list[tuple[str, str]]:
+def form_fields(text: bytes) -> list[tuple[str, str]]:
+    """The names and texts of a form or a query. Raises InvalidRequest if it is malformed."""
     if not text:
         return []
     try:

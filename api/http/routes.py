@@ -44,6 +44,7 @@ from majula.api.http.parameters import (
 from majula.api.http.recipes import RECIPES, add_recipe
 from majula.api.http.request_session import WARNING, attached, identity_of, permit
 from majula.api.http.responses import JSON_TYPE, JsonAnswer, add_warning, json_answer
+from majula.api.http.rules import asks_for_raw
 from majula.api.http.text_page import text_page
 from majula.errors import InvalidRequest, MajulaError, NotFound, UnsupportedMedia
 from majula.gateway.raft.requests import FUNCTIONS as RAFT_FUNCTIONS
@@ -167,11 +168,11 @@ def _reading_routes() -> frozenset[str]:
 
 
 def is_raw(request: web.Request) -> bool:
-    """Whether a request publishes or appends its whole body. Raises as `webhooks.asks_for_raw`."""
+    """Whether a request publishes or appends its whole body."""
     resource = request.match_info.route.resource
     if resource is None or (request.method, resource.canonical) not in _raw_routes():
         return False
-    return webhooks.asks_for_raw(request)
+    return asks_for_raw(request.rel_url.raw_query_string)
 
 
 @cache
@@ -307,15 +308,17 @@ def _message_route(context: GatewayContext, operation: Operation) -> Handler:
     async def handle(request: web.Request) -> web.StreamResponse:
         limits = context.settings.limits
         path = path_texts(request)
-        if webhooks.asks_for_raw(request):
+        if asks_for_raw(request.rel_url.raw_query_string):
             handler = raw_form.handler
-            typed = typed_request(raw_operation, webhooks.raw_parts(request), path, nesting=limits.nesting)
+            typed = typed_request(raw_operation, webhooks.raw_parts(request, raw_form.request), path, nesting=limits.nesting)
         else:
             handler = REST_HANDLERS[operation.name]
             try:
                 typed = typed_request(operation, await webhooks.usual_parts(request, limits), path, nesting=limits.nesting)
             except (InvalidRequest, UnsupportedMedia) as error:
-                error.args = (f"{error.message}; to send the whole body as the message, add ?raw=true to the URL",)
+                error.args = (
+                    f"{error.message}; to send the whole body as the message, add ?raw=true to the URL, as its first parameter",
+                )
                 raise
         permit(request, operation, typed)
         return await handler(context, request, typed)

@@ -17,6 +17,11 @@ from majula.wire.signed_tokens import SIGNED_SHAPE
 TOKEN = re.compile(r"mjl_[A-Za-z0-9_-]{43}")
 """Matches a token. In a URL it would be visible in histories, logs and Referer headers."""
 
+RAW_PATH = re.compile(r"/majula/v1/(stores/[^/]+/append|topics/[^/]+/messages)")
+"""Matches the paths that take a raw body."""
+
+# A sender may append `?a=b` although the URL has a query, so a question mark ends a value too.
+_QUERY_FIELD = re.compile(r"(?:^|&)([^&=]*)=([^&?]*)")
 _LOOPBACK_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(?::([0-9]{1,5}))?")
 _ORIGIN = re.compile(r"([a-z][a-z0-9+.-]*)://(\[[0-9a-f:.]+\]|[a-z0-9._-]+)(?::([0-9]{1,5}))?")
@@ -107,7 +112,7 @@ def refusal(head: Head, rules: Rules, *, is_mapped: bool = False, is_visitor: bo
     if names.count("authorization") > 1:
         return InvalidRequest("a request has at most one header Authorization")
     holds_signed = rules.has_issuers and not is_mapped and SIGNED_SHAPE.search(unquote(f"{head.path}?{head.query}"))
-    if holds_signed or _holds_token(head.path) or (head.query and _carries_secret(head.query, is_mapped=is_mapped)):
+    if holds_signed or _holds_token(head.path) or (head.query and _carries_secret(head, is_mapped=is_mapped)):
         return InvalidRequest("a token does not belong in a URL; send it in the header Authorization: Bearer")
     if rules.only_paths and head.path not in rules.only_paths:
         served = ", ".join(rules.only_paths)
@@ -177,8 +182,7 @@ def basic_token(headers: Mapping[str, str], *, is_raw: bool) -> str:
     Raises:
         Unauthorized: this request may not use a password, or has none.
     """
-    # A browser remembers a password, and then adds it to requests that pages of other sites make.
-    if not is_raw or "origin" in headers or "sec-fetch-site" in headers or _is_browser(headers):
+    if not is_raw or may_be_browser(headers):
         raise Unauthorized(
             "a Basic password counts only when a program that is no browser publishes or appends with ?raw=true; send a token of"
             " `majula token create` in the header Authorization: Bearer"
@@ -191,6 +195,31 @@ def basic_token(headers: Mapping[str, str], *, is_raw: bool) -> str:
     if not password:
         raise Unauthorized("the Basic credentials have no password; give the token as the password, with any user name")
     return password
+
+
+def may_be_browser(headers: Mapping[str, str]) -> bool:
+    """Whether a request has any sign of a browser. It is then neither asked for a password, nor may it use one.
+
+    A browser remembers a password, and then adds it to requests that pages of other sites make.
+    """
+    return "origin" in headers or "sec-fetch-site" in headers or _is_browser(headers)
+
+
+def split_query(query: str) -> tuple[str, str]:
+    """Split the query of a raw request after `query=true`, into our part and the sender's. Both keep their spelling."""
+    for field in _QUERY_FIELD.finditer(query):
+        if unquote(field[1]) == "query" and unquote(field[2]).lower() in ("true", "1"):
+            return query[: field.end()], query[field.end() + 1 :]
+    return query, ""
+
+
+def asks_for_raw(query: str) -> bool:
+    """Whether our part of a query has a `raw` that is not false. A malformed value counts, and the route refuses it."""
+    if not query:
+        return False
+    ours, _ = split_query(query)
+    raw = dict(parse_qsl(ours, keep_blank_values=True)).get("raw", "false")
+    return raw.lower() not in ("false", "0")
 
 
 def wants_page(headers: Mapping[str, str]) -> bool:
@@ -253,7 +282,10 @@ def _holds_token(text: str) -> bool:
     return TOKEN.search(text) is not None or ("%" in text and TOKEN.search(unquote(text)) is not None)
 
 
-def _carries_secret(query: str, *, is_mapped: bool) -> bool:
+def _carries_secret(head: Head, *, is_mapped: bool) -> bool:
+    query = head.query
     if TOKEN.search(query) or TOKEN.search(unquote_plus(query)):
         return True
+    if RAW_PATH.fullmatch(head.path) and asks_for_raw(query):
+        query, _ = split_query(query)  # A sender's own `access_token` is dropped later. A refusal would lose the webhook.
     return not is_mapped and any(name.lower() == "access_token" for name, _ in parse_qsl(query, keep_blank_values=True))

@@ -14,6 +14,7 @@ from itertools import chain
 from aiohttp import hdrs, web
 
 from majula.api.console_address import CONSOLE_PATH
+from majula.api.http import webhooks
 from majula.api.http.calls import STARTED_CALLS, StartedCalls
 from majula.api.http.connection import IDLE_S, Answering, HttpConnection, HttpTally
 from majula.api.http.events import STREAM_HEADERS, postponement
@@ -33,13 +34,23 @@ from majula.api.http.routes import (
     is_raw,
     make_routes,
 )
-from majula.api.http.rules import Rules, basic_token, check_site_is_proven, cors_headers, is_basic, make_rules, wants_page
+from majula.api.http.rules import (
+    RAW_PATH,
+    Rules,
+    basic_token,
+    check_site_is_proven,
+    cors_headers,
+    is_basic,
+    make_rules,
+    may_be_browser,
+    wants_page,
+)
 from majula.api.http.sessions import SESSIONS, Sessions
 from majula.api.http.visitors import VisitorListener
 from majula.api.listener import RefusedConnection, TcpListener
 from majula.api.rendering import WRITES
 from majula.api.websocket.connection import Tally, WebSocketConnection
-from majula.errors import InvalidRequest, MajulaError, TooLarge, UnsupportedMedia
+from majula.errors import InvalidRequest, MajulaError, TooLarge, Unauthorized, UnsupportedMedia
 from majula.gateway.accounts import stranger
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.sweeps import Sweeps
@@ -288,7 +299,10 @@ class HttpTransport:
         except web.HTTPMethodNotAllowed as error:
             if request.method == "OPTIONS":
                 return web.Response(status=204, headers={"Allow": ", ".join(sorted({*error.allowed_methods, "OPTIONS"}))})
-            return _wrong_method_answer(request, self.context.node_id, sorted(error.allowed_methods))
+            allowed = sorted(error.allowed_methods)
+            answer = self._refuse(request, wrong_method(request.method, request.path, self.context.node_id, allowed))
+            answer.headers["Allow"] = ", ".join(allowed)
+            return answer
         except web.HTTPNotFound:
             return self._refuse(request, no_route(request.method, request.path, self.context.node_id))
         except web.HTTPException as error:
@@ -316,7 +330,24 @@ class HttpTransport:
         last_id = request.headers.get(hdrs.LAST_EVENT_ID, "")
         if is_postponed(request.method, request.rel_url.raw_path, last_id, error):
             return web.Response(body=postponement(last_id, error), headers=STREAM_HEADERS)
-        return _error_answer(error)
+        answer = _error_answer(error)
+        if isinstance(error, Unauthorized) and is_raw(request) and not may_be_browser(request.headers):
+            # Twilio, wget and urllib give their password only when asked. Some clients read only the first challenge.
+            bearer = answer.headers[hdrs.WWW_AUTHENTICATE]
+            answer.headers[hdrs.WWW_AUTHENTICATE] = 'Basic realm="majula"'
+            answer.headers.add(hdrs.WWW_AUTHENTICATE, bearer)
+            if hdrs.AUTHORIZATION not in request.headers:
+                return answer  # The sender comes again, so this is no refusal.
+        self._note_if_webhook(request, error)
+        return answer
+
+    def _note_if_webhook(self, request: web.Request, error: MajulaError) -> None:
+        path = request.rel_url.raw_path
+        query = request.rel_url.raw_query_string
+        # Only webhooks have a password, so its user has forgotten `raw=true`.
+        lacks_raw = RAW_PATH.fullmatch(path) and is_basic(request.headers.get(hdrs.AUTHORIZATION, ""))
+        if lacks_raw or webhooks.is_webhook(path, query):
+            webhooks.note_refusal(self.context, error, address=_connection_of(request).address, path=path, query=query)
 
     def _identify(self, request: web.Request) -> None:
         """Authenticate a request. The files of the pages need no token; nor do the probes, but they say more with one."""
@@ -363,12 +394,6 @@ def _connection_of(request: web.Request) -> HttpConnection:
 def _error_answer(error: MajulaError) -> web.Response:
     headers = {**error_headers(error), "Content-Type": JSON_TYPE}
     return web.Response(status=error.status, body=error_body(error), headers=headers)
-
-
-def _wrong_method_answer(request: web.Request, node: str, allowed: list[str]) -> web.Response:
-    answer = _error_answer(wrong_method(request.method, request.path, node, allowed))
-    answer.headers["Allow"] = ", ".join(allowed)
-    return answer
 
 
 def _translated(error: web.HTTPException) -> MajulaError:

@@ -588,6 +588,18 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "A node does not listen for a service of another one. Both report it.",
         {**_TEMPORARY, "reason": "the reason, as text"},
     ),
+    "webhook.refused": EventType(
+        "warning",
+        "A gateway has refused a [raw request](http-details.md#raw-requests). Asking for its password is no refusal.",
+        {
+            "address": "the sender's address",
+            "gateway": "the gateway",
+            "path": "the path, without the query",
+            "code": "the code of the error",
+            "reason": "the reason, as text",
+            "repeated": "further occurrences since the last report (reports come once a minute at most)",
+        },
+    ),
 }
 """All kinds of events by name, in alphabetical order."""
 

@@ -41,6 +41,9 @@ UNKNOWN_VERSION = "0"
 """`Publish.version` of a live value whose node gives no versions. It sorts before all others."""
 
 
+QUERY_HEADER = "Majula-Query"
+"""The header of a message with the query of a webhook's sender. No request header can forge it: `Majula-*` is never kept."""
+
 FAULT_CHARACTERS = 8_192
 """The longest message of a fault. In UTF-8 it takes at most half of a header."""
 _NAME_CHARACTERS = 256

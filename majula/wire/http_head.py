@@ -27,6 +27,7 @@ _ONCE = frozenset(
 """Headers that must not be repeated, as programs differ in which one they read."""
 _MAX_HEADERS = 100
 _TARGET_BYTES = 8_192
+_BEGINNING_BYTES = 1_024  # enough for the longest topic in a path, percent-encoded, and some parameters
 
 SERVICE_HEAD_BYTES = 65_536
 """A head of this size passes to a service behind the node, and back. Logins with large cookies need tens of kilobytes."""
@@ -139,6 +140,7 @@ class RequestReader:
 
     def __init__(self, *, header_bytes: int, body_bytes: int, is_unlimited: Callable[[Head], bool] = lambda head: False) -> None:
         self.origin = ""  # of the last request, also of a refused one; empty: it had none
+        self._beginning = b""  # of the last request
         self._header_bytes = header_bytes
         self._head_limit = header_bytes  # of the head under way
         self._body_bytes = body_bytes
@@ -167,6 +169,10 @@ class RequestReader:
     def _has_more(self) -> bool:
         return self._at < len(self._held)
 
+    def last_target(self) -> Head:
+        """The path and the start of the query of the last request, unchecked. A refused request has them too."""
+        return _begun(self._beginning)
+
     def take_rest(self) -> bytes:
         """The bytes after the last head. The connection is no longer HTTP."""
         rest, self._held, self._at = self._held[self._at :], b"", 0
@@ -191,6 +197,7 @@ class RequestReader:
     def _read_head(self) -> Piece | None:
         # Only new bytes are searched. Otherwise a head of 32 KiB that comes a byte at a time would take seconds.
         held, at, seen = self._held, self._at, self._at + self._seen
+        self._beginning = held[at : at + _BEGINNING_BYTES]
         until = at + self._head_limit
         end = held.find(b"\r\n\r\n", max(at, seen - 3), until)
         # A line feed or carriage return alone ends a line for some programs only. A carriage return at the end of the bytes is

@@ -1,6 +1,7 @@
 """A token counts as a Basic password only in the raw requests of programs that are no browsers."""
 
 import base64
+import re
 
 import aiohttp
 import pytest
@@ -10,6 +11,7 @@ from tests.security.guarded import serve_guarded
 
 PUBLISH = "/majula/v1/topics/t/messages"
 RAW = f"{PUBLISH}?raw=true"
+BROWSER_SIGNS = ["Origin: http://localhost", "Sec-Fetch-Site: same-origin", "User-Agent: Gecko Firefox/140.0"]
 
 
 @pytest.fixture
@@ -22,6 +24,10 @@ def basic(credentials, scheme="Basic"):
     return f"Authorization: {scheme} {base64.b64encode(credentials.encode()).decode()}"
 
 
+def challenges(answer):
+    return re.findall(rb"\r\nWWW-Authenticate: (\w+) realm=", answer)
+
+
 @pytest.mark.parametrize(("scheme", "credentials"), [("Basic", "any:{}"), ("basic ", ":{}\n"), ("BASIC", "é:\ufeff{}\r\n")])
 async def test_a_password_has_the_rights_of_its_token(guarded, scheme, credentials):
     token = guarded.token("publish:t")
@@ -32,7 +38,7 @@ async def test_a_password_has_the_rights_of_its_token(guarded, scheme, credentia
     assert status_of(await exchange(guarded.port, request("POST", RAW, header))) == 401
 
 
-@pytest.mark.parametrize("sign", ["Origin: http://localhost", "Sec-Fetch-Site: same-origin", "User-Agent: Gecko Firefox/140.0"])
+@pytest.mark.parametrize("sign", BROWSER_SIGNS)
 async def test_the_password_of_a_browser_counts_for_nothing(guarded, sign):
     answer = await exchange(guarded.port, request("POST", RAW, basic(f"a:{guarded.token('*:*')}"), sign))
     assert status_of(answer) == 401
@@ -62,10 +68,25 @@ async def test_a_password_opens_no_other_request_of_its_connection(guarded):
     ("header", "cause"),
     [("X: y", "token"), (basic("a:wrong"), "token"), (basic("name"), "no password"), ("Authorization: Basic a", "not base64")],
 )
-async def test_no_challenge_asks_for_a_password(guarded, header, cause):
+async def test_a_program_is_asked_for_a_password(guarded, header, cause):
     answer = await exchange(guarded.port, request("POST", RAW, header))
     assert status_of(answer) == 401 and cause in body_of(answer)["error"]
-    assert b"basic" not in answer.partition(b"\r\n\r\n")[0].lower()
+    assert challenges(answer) == [b"Basic", b"Bearer"]
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "header"),
+    [
+        *(("POST", RAW, sign) for sign in BROWSER_SIGNS),
+        ("POST", PUBLISH, "X: y"),
+        ("POST", f"{PUBLISH}?raw=0", "X: y"),
+        ("POST", f"{PUBLISH}?query=true&raw=true", "X: y"),
+        ("GET", RAW, "X: y"),
+    ],
+)
+async def test_no_challenge_asks_for_a_password(guarded, method, path, header):
+    """Unless the request is raw, and no browser has sent it."""
+    assert challenges(await exchange(guarded.port, request(method, path, header))) == [b"Bearer"]
 
 
 async def test_an_open_gateway_ignores_the_password_of_a_proxy(served):

@@ -97,3 +97,59 @@ async def test_a_copy_of_the_credentials_of_the_request_is_never_kept(authorizat
 async def test_a_signature_in_the_form_of_a_signed_token_is_kept():
     package = await published("raw=true&header=X-Signature", b"x", "Authorization: Bearer e", f"X-Signature: {SIGNED}")
     assert package["headers"] == {"x-signature": SIGNED}
+
+
+@pytest.mark.parametrize(
+    "added",
+    [
+        "raw=false&topic=other&query=false&query=true&node=n2&header=Cookie&retain=maybe",
+        "=&&a&a=1&a=2&",
+        "a=%zz&b=%ff%&c=%7e+%2F~[]#d?e",
+        "page_token=1&secretary=2&next=password&Majula-For=3",
+        "a&" * 2_000,
+    ],
+    ids=lambda added: added[:20],
+)
+async def test_all_that_follows_query_is_kept_in_its_spelling(added):
+    package = await published(f"raw=true&query=true&{added}", b"x")
+    assert package["headers"] == {"Majula-Query": added}
+
+
+@pytest.mark.parametrize(
+    ("query", "headers"),
+    [
+        ("query=true", {"Majula-Query": ""}),
+        ("query=true?a=b", {"Majula-Query": "a=b"}),
+        ("query=TRUE&a=é", {"Majula-Query": "a=%C3%A9"}),
+        ("query=0&%71uery=%31&a", {"Majula-Query": "a"}),
+        ("query=false&header=X-A", {"x-a": "1"}),
+    ],
+)
+async def test_query_has_the_spellings_of_raw_and_no_header_forges_it(query, headers):
+    assert (await published(f"raw=true&{query}", b"x", "Majula-Query: forged", "X-A: 1"))["headers"] == headers
+
+
+async def test_credentials_of_a_sender_are_left_out_of_its_query():
+    names = ("access_token", "Password", "api_key", "apiKey", "user%5Bpassword%5D", "client.secret", "token", "refresh_token")
+    fields = [*(f"{name}=1" for name in names), "c=1?pwd=1", "c=1;token=1", f"copy=Bearer+{SIGNED}"]
+    package = await published(f"raw=true&query=true&a=1&{'&'.join(fields)}&b=", b"x", f"Authorization: Bearer {SIGNED}")
+    assert package["headers"] == {"Majula-Query": "a=1&b="}
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        f"{PUBLISH}?raw=true&query=true&a=mjl%5F{'a' * 43}",
+        f"{PUBLISH}?raw=true&access_token=1&query=true",
+        f"{PUBLISH}?query=true&access_token=1",
+        "/majula/pub?topic=t&raw=true&query=true&access_token=1",
+    ],
+)
+async def test_our_tokens_stay_refused_in_a_query(path):
+    assert "does not belong in a URL" in await refusal(path)
+
+
+@pytest.mark.parametrize("path", [PUBLISH, APPEND])
+@pytest.mark.parametrize("added", ["&bodySHA256=1", "&a=%ff", "?a=b", "&a=1&query=true"])
+async def test_the_refusal_of_a_sender_s_parameter_names_the_option(path, added):
+    assert "end the URL with &query=true" in await refusal(f"{path}?raw=true{added}")
