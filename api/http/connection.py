@@ -20,6 +20,7 @@ from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
 from majula.api.acceptor import accepted_of
+from majula.api.http import webhooks
 from majula.api.http.events import STREAM_HEADERS, OpenStream, postponement
 from majula.api.http.mapped_request import MappedRequest, mapped_target
 from majula.api.http.parameters import body_limit
@@ -480,6 +481,7 @@ class HttpConnection(asyncio.Protocol):
                 self._transport.write_eof()
 
     def _refuse(self, error: MajulaError) -> None:
+        webhooks.note_early_refusal(self._owner.context, error, self.address, self._reader.last_target())
         self._end_with(raw_refusal(error, cors_headers(self._reader.origin, self._owner.rules)))
 
     def _end_with(self, response: bytes) -> None:
