@@ -6,7 +6,6 @@ import asyncio
 import errno
 import os
 import sys
-import tempfile
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -25,6 +24,7 @@ from majula.api.cli.user_command import (
     with_last_line,
 )
 from majula.api.sdk.failures import NoChild
+from majula.system.files import unnamed_file
 from majula.system.programs import OWN_GROUP, inner_groups
 from majula.wire.values import encode_value, to_json_or_msgpack
 
@@ -141,9 +141,9 @@ class Runner:
         self._guard: asyncio.StreamWriter
 
     @asynccontextmanager
-    async def guarded(self) -> AsyncIterator[None]:
-        """No command outlives this block, nor this process if that is killed."""
-        words = (sys.executable, "-P", "-m", "majula.system.programs.guard")
+    async def guarded(self, *file_prefixes: str) -> AsyncIterator[None]:
+        """No command outlives this block, nor this process if that is killed. Nor does a temporary file with such a prefix."""
+        words = (sys.executable, "-P", "-m", "majula.system.programs.guard", *file_prefixes)
         guard = await asyncio.create_subprocess_exec(*words, stdin=PIPE, stdout=DEVNULL, **OWN_GROUP)
         assert guard.stdin is not None
         self._guard = guard.stdin
@@ -229,7 +229,7 @@ def _input_file(payload: object) -> IO[bytes]:
     data = _as_bytes(payload)
     if not data:
         return open(os.devnull, "rb")  # It needs no folder that can be written to.
-    file = tempfile.TemporaryFile()  # noqa: SIM115  # The caller closes it.
+    file = unnamed_file()
     try:
         file.write(data)
         file.seek(0)

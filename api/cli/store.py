@@ -324,9 +324,10 @@ def consume(
     It reads as CONSUMER, until Ctrl-C. Without a command, a message is done once it is printed, so a queue deletes it. A
     forwarded message has its node before its topic.
 
-    The command gets the payload on standard input, beside the variables MAJULA_TOPIC, MAJULA_ID and MAJULA_HEADERS (JSON). With
-    exit code 0, the message is done. Anything else is a failed attempt, whose reason is the last line of standard error. There is
-    no shell, unless COMMAND starts one: `-- sh -c '...'`.
+    The command gets the payload on standard input, beside the variables MAJULA_TOPIC, MAJULA_ID, MAJULA_STORED_AT (seconds since
+    1970), MAJULA_HEADERS (JSON), MAJULA_HEADERS_FILE (for `curl -H @FILE`) and MAJULA_QUERY (of a webhook). With exit code 0, the
+    message is done. Anything else is a failed attempt, whose reason is the last line of standard error. There is no shell, unless
+    COMMAND starts one: `-- sh -c '...'`.
 
     Ctrl-C or SIGTERM lets running commands finish. A second signal ends them, and hands their messages back.
     """

@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import os
+import secrets
 import signal
 from collections.abc import Coroutine, Sequence
 from typing import Any
@@ -16,6 +18,7 @@ import msgspec
 
 from majula.api.cli.command_runner import Output, Runner
 from majula.api.cli.exits import Stopped
+from majula.api.cli.headers_file import headers_file
 from majula.api.cli.requests import NodeOptions, connect, on_stop_signals
 from majula.api.cli.user_command import CommandFailed
 from majula.api.sdk.client import Client
@@ -25,6 +28,9 @@ from majula.api.sdk.jobs import RetryLater, StoredMessage
 from majula.api.sdk.verdicts import AFTER_ERROR_S, is_final
 from majula.errors import Conflict, DeadlineExceeded, MajulaError
 from majula.store.operations import Start
+from majula.wire.headers import QUERY_HEADER
+
+_HEADERS_FILE = "MAJULA_HEADERS_FILE"
 
 
 class WorkerSettings(msgspec.Struct, frozen=True):
@@ -51,6 +57,7 @@ class Worker:
         self._settings = settings
         self._output = Output(on_error=self._begin_drain)
         self._runner = Runner(settings.command, settings.time_limit_s, self._output)
+        self._file_prefix = f"majula-headers-{secrets.token_hex(8)}-"
         self._draining = asyncio.Event()
         self._cutting_off = asyncio.Event()
         self._signal = 0
@@ -69,7 +76,8 @@ class Worker:
             BrokenPipeError: the reader of the output has left.
         """
         logging.getLogger("majula.sdk").addFilter(_is_unreported)
-        async with self._runner.guarded(), connect(self._options, client_id=self._settings.client_id) as client:
+        os.environ.pop(_HEADERS_FILE, None)  # A job without a file must not get that of a worker which has started this one.
+        async with self._runner.guarded(self._file_prefix), connect(self._options, client_id=self._settings.client_id) as client:
             on_stop_signals(self._on_signal)
             if self._settings.for_s is not None:
                 asyncio.get_running_loop().call_later(self._settings.for_s, self._begin_drain)
@@ -158,7 +166,11 @@ class Worker:
         job = f"job {message.sequence}"
         self._running += 1
         try:
-            await self._runner.run(message.payload, _variables(message))
+            variables = _variables(message)
+            async with headers_file(message.headers, self._file_prefix) as path:
+                if path is not None:
+                    variables[_HEADERS_FILE] = str(path)
+                await self._runner.run(message.payload, variables)
         except NoChild as error:
             await self._output.say(f"{job} is handed back: {error}")
             raise
@@ -211,7 +223,14 @@ async def _unless[T](event: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | 
 
 def _variables(message: StoredMessage) -> dict[str, str]:
     """The message's part of the environment. The names are fixed, because a sender must not set one such as `LD_PRELOAD`."""
-    variables = {"MAJULA_TOPIC": message.topic, "MAJULA_ID": message.id, "MAJULA_HEADERS": json.dumps(message.headers)}
+    stored_at = message.source_stored_at or message.stored_at  # A forwarded message has waited in its first store too.
+    variables = {
+        "MAJULA_TOPIC": message.topic,
+        "MAJULA_ID": message.id,
+        "MAJULA_HEADERS": json.dumps(message.headers),
+        "MAJULA_QUERY": message.headers.get(QUERY_HEADER, ""),
+        "MAJULA_STORED_AT": f"{stored_at:.3f}",
+    }
     for name, value in variables.items():
         if "\0" in value:
             raise CommandFailed(f"{name} has a NUL character, which no environment can hold")

@@ -14,7 +14,9 @@ from __future__ import annotations
 import errno
 import os
 import sys
+import tempfile
 from pathlib import Path
+from typing import IO
 
 from majula.system.files.results import Disk, Exposure
 
@@ -95,6 +97,7 @@ else:
             sync_folder,
             usual_folder,
         )
+        from majula.system.linux import memfd_create
     else:
         from majula.system.files.encrypted_key import load_key
         from majula.system.files.macos import (
@@ -146,6 +149,7 @@ __all__ = [
     "set_mode",
     "sync",
     "sync_folder",
+    "unnamed_file",
     "user_id",
     "usual_folder",
     "why_not_private",
@@ -162,6 +166,16 @@ def create_secret(path: Path | str, flags: int) -> int:
     if sys.platform == "darwin" and (found := exposure_by_folder(Path(path).parent)):
         raise PermissionError(errno.EACCES, f"other users have access to new files in its folder {found}", str(path))
     return open_private(path, flags)
+
+
+def unnamed_file() -> IO[bytes]:
+    """A temporary file that ends with its last descriptor. On Linux it is in memory if no folder is writable."""
+    try:
+        return tempfile.TemporaryFile()
+    except OSError:
+        if sys.platform == "linux":
+            return open(memfd_create("unnamed"), "r+b")
+        raise
 
 
 def exposure_of_secret(path: Path, descriptor: int | None = None, *, shown: str = "") -> Exposure | None:

@@ -1,14 +1,18 @@
-"""`python -m majula.system.programs.guard`: kill the commands of a worker that was killed itself.
+"""`python -m majula.system.programs.guard [PREFIX...]`: kill the commands of a worker that was killed itself.
 
 The worker writes a line `+PID` to standard input when it has started a command, and `-PID` when that has ended. The system closes
 the pipe however the worker ends. One guard serves all commands: a parent for each, as `job` is, costs more than most jobs.
+
+At its end, the guard removes the temporary files whose names begin with a PREFIX.
 """
 
 from __future__ import annotations
 
 import signal
 import sys
+import tempfile
 from contextlib import suppress
+from pathlib import Path
 
 from majula.system.programs import KILL, signal_group
 
@@ -26,6 +30,10 @@ def main() -> None:
     for pid in running:
         with suppress(OSError):  # It has ended, or runs as another user.
             signal_group(pid, KILL)
+    for prefix in sys.argv[1:]:
+        with suppress(OSError):  # No folder is writable.
+            for path in Path(tempfile.gettempdir()).glob(f"{prefix}*"):
+                path.unlink()
 
 
 if __name__ == "__main__":

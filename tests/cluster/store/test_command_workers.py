@@ -8,8 +8,10 @@ import itertools
 import json
 import os
 import re
+import shlex
 import signal
 import sys
+import time
 from asyncio.subprocess import PIPE
 from pathlib import Path
 
@@ -22,7 +24,8 @@ from aiohttp.test_utils import RawTestServer
 from majula.testing import Mesh
 from tests.cluster.rigs.findings_rig import start_again
 from tests.cluster.rigs.mesh_rig import PATIENT
-from tests.cluster.rigs.store_rig import command, contents, take
+from tests.cluster.rigs.store_rig import command, contents, post, take
+from tests.documents.walking import document
 from tests.named import REPOSITORY
 from tests.patience import PATIENCE_S, until
 
@@ -51,9 +54,9 @@ class Scene:
         for payload in payloads:
             await self.store.append("t", payload)
 
-    async def start(self, *words, stdout=PIPE):
+    async def start(self, *words, stdout=PIPE, env=None):
         line = (MAJULA, "store", "consume", self.name, "c", "--address", self.home.address(), *map(str, words))
-        worker = await asyncio.create_subprocess_exec(*line, stdout=stdout, stderr=PIPE, cwd=self.folder)
+        worker = await asyncio.create_subprocess_exec(*line, stdout=stdout, stderr=PIPE, cwd=self.folder, env=env)
         self.workers.append(worker)
         return worker
 
@@ -154,6 +157,111 @@ async def test_curl_of_the_guide_takes_no_redirect_for_a_delivery(scene, guide):
         await ended(await scene.start("--count", 1, "--", *curl.split(), "--noproxy", "*", server.make_url("/")), 1)
     (reason,) = await scene.reasons(1)
     assert reason.startswith("curl: (47)")
+
+
+def guide_line(server):
+    """The command by which the guide passes webhooks on, for this server."""
+    (line,) = re.findall(r"`(sh -c 'curl .*)`", (REPOSITORY / "docs/guides/webhooks.md").read_text())
+    return shlex.split(line.replace("3000", str(server.port)).replace("curl", "curl --noproxy 127.0.0.1"))
+
+
+class Service(RawTestServer):
+    """A web service that keeps its requests."""
+
+    def __init__(self):
+        super().__init__(self.answer)
+        self.requests = []
+
+    async def answer(self, request):
+        headers = {name.decode(): value.decode() for name, value in request.raw_headers}
+        del headers["User-Agent"], headers["Accept"]
+        self.requests.append((request.raw_path, headers, await request.read()))
+        return web.Response()
+
+
+async def test_curl_of_the_guide_passes_on_body_headers_and_query_but_no_framing(scene):
+    kept = {"content-type": "text/xml", "x-signature": 'ü "$(x)" @y', "x-empty": ""}
+    framing = (
+        "Host",
+        "content-length",
+        "Transfer-Encoding",
+        "te",
+        "trailer",
+        "expect",
+        "keep-alive",
+        "upgrade",
+        "http2-settings",
+    )
+    left_out = dict.fromkeys((*framing, "proxy-connection", "Majula-Id", "X-Hop", "", "a b", "a:b", "a\nx-planted", "ü"), "1")
+    odd = {"x-lines": "a\r\nx-planted: 1\0b", "x-blank": " \n", "Connection": "close, x-hop", "Majula-Query": "a[1-2]=%zz&b"}
+    await scene.fill()
+    await scene.store.append("t", b"\xff\r\n", headers=kept | left_out | odd)
+    await scene.store.append("t", b"")
+    async with Service() as service:
+        await ended(await scene.start("--count", 2, "--", *guide_line(service)), 0)
+        of_curl = {"Host": f"127.0.0.1:{service.port}", "Content-Length": "3"}
+    assert service.requests[0] == (
+        "/hook?a[1-2]=%zz&b",
+        kept | of_curl | {"x-lines": "a  x-planted: 1 b", "x-blank": ""},
+        b"\xff\r\n",
+    )
+    assert service.requests[1][0] == "/hook"
+
+
+async def test_file_of_headers_is_private_and_outlives_neither_its_job_nor_a_killed_worker(scene):
+    await scene.fill("exit 0", "exit 1", "exec sleep 1000")
+    worker = await scene.shell('echo "$MAJULA_HEADERS_FILE"; exec sh')
+    done, failed, running = [Path((await read_until(worker.stdout)).decode().strip()) for _ in range(3)]
+    assert (done.exists(), failed.exists(), running.stat().st_mode & 0o777) == (False, False, 0o600)
+    worker.kill()
+    await until(lambda: not running.exists())
+
+
+async def test_jobs_run_without_a_writable_folder_and_the_curl_of_the_guide_then_delivers_nothing(scene):
+    (scene.folder / "tmp").mkdir()
+    (scene.folder / "inherited").touch()
+    async with Service() as service:
+        await scene.fill("rm -r tmp", "echo ran", shlex.join(guide_line(service)))
+        variables = {"TMPDIR": str(scene.folder / "tmp"), "MAJULA_HEADERS_FILE": "inherited"}
+        output, _ = await ended(await scene.start("--count", 3, "--", "sh", env=os.environ | variables), 1)
+    assert (output, service.requests) == (b"ran\n", [])
+    assert "MAJULA_HEADERS_FILE" in (await scene.reasons(1))[0]
+
+
+async def test_time_of_a_job_is_that_of_its_first_store_and_a_retry_renews_that_of_no_forwarded_one(scene):
+    await scene.fill("")
+    (direct,) = await scene.store.peek()
+    await post(scene.vps, f"stores/{scene.name}/append", messages=[{"topic": "t", "at": 1000.5}])  # as `forward` does
+    script = 'echo "$MAJULA_STORED_AT"; exit 1'
+    output, _ = await ended(await scene.shell(script, "--count", 2), 1)
+    assert output.decode().split() == [f"{direct.stored_at:.3f}", "1000.500"]
+    dead = scene.client.store(f"{scene.name}-dead")
+
+    async def are_dead():
+        return len(await dead.peek()) == 2
+
+    await until(are_dead)
+    await scene.client.retry_dead_letters(scene.name)
+    output, _ = await ended(await scene.shell(script, "--count", 2), 1)
+    forwarded, retried = sorted(map(float, output.split()))
+    assert forwarded == 1000.5 and retried > direct.stored_at
+
+
+async def test_check_of_the_guide_takes_a_webhook_that_has_waited_but_none_that_came_late(scene):
+    (check,) = [block for block in document("docs/guides/webhooks.md") if block.file_name == "payment.py"]
+    (scene.folder / "stripe.secret").write_text("whsec_1\n")
+    sent_at = int(time.time()) - 86_400
+    body = '{"type": "paid"}'
+    messages = []
+    for secret, stored_at in ((b"whsec_1", sent_at + 1), (b"whsec_1", sent_at + 301), (b"other", sent_at)):
+        signature = hmac.new(secret, f"{sent_at}.{body}".encode(), "sha256").hexdigest()
+        headers = {"stripe-signature": f"t={sent_at},v1={signature},v1=00"}
+        messages.append({"topic": "t", "payload": body, "headers": headers, "at": stored_at})
+    await scene.fill()
+    await post(scene.vps, f"stores/{scene.name}/append", messages=messages)
+    output, _ = await ended(await scene.start("--count", 3, "--", sys.executable, "-c", check.text), 1)
+    assert output == b"paid\n"
+    assert await scene.reasons(2) == ["the signature was too old when the webhook was stored", "the signature is wrong"]
 
 
 async def test_dead_letter_says_how_its_command_has_failed(scene):
