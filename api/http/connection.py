@@ -27,7 +27,7 @@ from majula.api.http.parameters import body_limit
 from majula.api.http.responses import JSON_TYPE, SAFETY_HEADERS, error_body, internal_error, raw_refusal, raw_response
 from majula.api.http.routes import METRICS_PATH, PROBE_PATHS, is_call_path, is_postponed
 from majula.api.http.rules import Rules, bearer_of, cors_headers, refusal
-from majula.api.http.visitors import VisitorListener
+from majula.api.http.visitors import VisitorListener, visitor_address
 from majula.api.websocket.connection import Tally, WebSocketConnection
 from majula.api.websocket.handshake import Opening, open_websocket, wants_websocket
 from majula.errors import InvalidRequest, MajulaError, Overloaded
@@ -352,12 +352,10 @@ class HttpConnection(asyncio.Protocol):
 
     def _admit_visitor(self, head: Head) -> MajulaError | None:
         """Take the visitor's address from a request of nginx. Return the error if that visitor is refused."""
-        if self._visitors is not None:
-            try:
-                self.address = self._visitors.admit(self.meter, head)
-            except MajulaError as error:
-                return error
-        return None
+        if self._visitors is None:
+            return None
+        self.address = visitor_address(head)
+        return self._visitors.admit(self.meter, head)
 
     def _begin_spare(self, head: Head, *, is_mapped: bool) -> bool:
         """The gateway is full, and serves only probes and `/metrics`. Returns whether this is such a request."""

@@ -50,31 +50,34 @@ class VisitorListener:
             for connection in list(self._admitted):
                 connection.abort()
 
-    def admit(self, connection: Accepted, head: Head) -> str:
-        """Return the address of the visitor who has sent this request.
-
-        Raises:
-            PermissionDenied: the visitor may not use this gateway.
-        """
+    def admit(self, connection: Accepted, head: Head) -> PermissionDenied | None:
+        """Admit the visitor who has sent this request, or return why it may not use this gateway."""
         settings = self._context.settings
         # A former worker of nginx can still have the route after it was withdrawn.
         if not settings.takes_visitors:
-            raise PermissionDenied("this gateway is not exposed to the proxies of its node")
+            return PermissionDenied("this gateway is not exposed to the proxies of its node")
 
-        address = head.get("x-real-ip")
-        if not address:  # nginx names each visitor, so this is the health check of the proxy manager.
-            if head.path not in PROBE_PATHS:
-                raise PermissionDenied("a health check may request only /majula/health or /majula/ready")
-            return "127.0.0.1"
+        # nginx names each visitor, so a request without one is the health check of the proxy manager.
+        address = visitor_address(head)
+        if not address:
+            if head.path in PROBE_PATHS:
+                return None
+            return PermissionDenied("a health check may request only /majula/health or /majula/ready")
+
         if not self._port.admits(address):
             self._port.turned_away()
-            raise PermissionDenied(f"`ip_allow` of this gateway does not have the address {address}")
+            return PermissionDenied(f"`ip_allow` of this gateway does not have the address {address}")
 
         # The same rule keeps a TCP port without TLS on loopback.
         is_encrypted = head.get("x-forwarded-proto") == "https"
         if not (is_encrypted or settings.is_insecure or ip_address(address).is_loopback):
-            raise PermissionDenied("tokens must not travel unencrypted: use HTTPS, for which the proxy needs a certificate")
+            return PermissionDenied("tokens must not travel unencrypted: use HTTPS, for which the proxy needs a certificate")
 
         connection.count_as(address)
         self._admitted.add(connection)
-        return address
+        return None
+
+
+def visitor_address(head: Head) -> str:
+    """Return the address that nginx has named. It replaces every such header that the visitor has sent."""
+    return head.get("x-real-ip")

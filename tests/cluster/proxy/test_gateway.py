@@ -128,6 +128,13 @@ async def test_ip_allow_sees_each_visitor_and_no_forged_name(site):
                 pass
 
 
+async def test_webhook_that_ip_allow_refuses_leaves_an_event_with_its_sender(site):
+    async with site.allowing("[127.0.0.9]"):
+        assert await site.status(f"{APPEND}?raw=true", method="POST", data=b"x", source="127.0.0.7") == 403
+    event = await site.node.until_said("webhook.refused")
+    assert event["address"] == "127.0.0.7" and "ip_allow" in event["reason"]
+
+
 async def test_loopback_in_ip_allow_admits_no_visitor_of_another_machine(site):
     async with site.allowing("[127.0.0.1, 203.0.113.9]"):
         assert await site.status(source=BALANCER, headers={"X-Forwarded-For": "203.0.113.9"}) == 200
@@ -220,10 +227,9 @@ async def test_no_tunnel_reaches_the_exposed_gateway_or_its_proxy(site):
     for port in (site.port, site.https):
         (listen,) = free_ports(1)
         await site.owner.add_tunnel(f"127.0.0.1:{listen}", f"n1:127.0.0.1:{port}", f"own{port}", check=False)
-        reader, writer = await asyncio.open_connection("127.0.0.1", listen)
-        with contextlib.closing(writer), contextlib.suppress(ConnectionResetError):
-            writer.write(b"GET /majula/health HTTP/1.0\r\n\r\n")
-            assert await reader.read() == b""
+        async with aiohttp.ClientSession() as web:
+            with pytest.raises(aiohttp.ClientConnectionError):
+                await web.get(f"http://127.0.0.1:{listen}/majula/health")
         await site.node.until(lambda port=port: f"127.0.0.1:{port} is a port of node" in str(site.node.events))
 
 
