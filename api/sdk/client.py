@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from majula.api.sdk import signals, store_operations
 from majula.api.sdk.address import resolve_addresses
 from majula.api.sdk.callbacks import callback_task, is_async, wait_for_tasks
+from majula.api.sdk.calls import check_timeout
 from majula.api.sdk.consumer import note_exit
 from majula.api.sdk.election import JOINS_AT_ONCE, Candidate, Duty, SharedHeartbeat
 from majula.api.sdk.event_loop import run  # noqa: F401  # Programs may import it from this module.
@@ -34,8 +35,9 @@ from majula.api.sdk.payloads import Codec
 from majula.api.sdk.private_messages import PrivateMessages
 from majula.api.sdk.proxies import Proxies
 from majula.api.sdk.raft_group import RaftGroup
-from majula.api.sdk.renewal import keep_renewed
+from majula.api.sdk.renewal import RENEW_S, Renewal
 from majula.api.sdk.rpc import Rpc
+from majula.api.sdk.session_core import Phase
 from majula.api.sdk.state import State, StateCallback, Statistics
 from majula.api.sdk.store import Store
 from majula.api.sdk.store_operations import CREATE_S, STEP_S, Retried, StoreBackup
@@ -469,12 +471,44 @@ class Client(Topics, Rpc, PrivateMessages, Proxies, FileTransfers, Operations):
 
     # --- the session
 
+    async def renew(self, *, timeout_s: float = RENEW_S) -> None:
+        """Fetch a token now, and return when its rights apply, as after the user has joined or left a room.
+
+        The token function is called, or the file read, after this call has begun. Subscriptions, followers and calls that the
+        new token forbids end with PermissionDenied; all others go on. Without a connection, it waits for the next one.
+
+        Args:
+            timeout_s: The seconds to wait. After that, the new token may still take effect.
+        Raises:
+            InvalidRequest: the token is neither a function nor a file, or its file holds no token.
+            Unavailable: the function has failed. The session keeps its token.
+            Unauthorized, PermissionDenied: the gateway refuses the new token, and the session keeps its own. But a client with a
+                signed token closes if the function names another user, or raises Unauthorized.
+            DeadlineExceeded: no gateway has confirmed the token in time.
+            ConnectionLost: the client is closed.
+        """
+        self._running_loop()  # This raises an error unless the client was connected in this event loop.
+        self._check_not_closed()
+        if self._renewal is None or not self._token.is_renewable:
+            raise InvalidRequest("the token of this client cannot change: give `connect` a function or `file:PATH` as its token")
+        await self._renewal.renew(check_timeout(timeout_s))
+
+    @cached_property
+    def _renewal(self) -> Renewal | None:
+        if isinstance(self._token, ChangingToken):
+            return Renewal(self._token, self.ask, self._step, self._random)
+        return None
+
     def _resume(self, welcome: Welcome) -> None:
         """Start to renew the token whenever a session begins. `Session` cancels the task when that session ends."""
-        if isinstance(self._token, ChangingToken) and self._token.is_renewable:
-            renewal = keep_renewed(self._token, self.ask, self._step, self._random)
-            self._renewing = self.spawn(renewal, name="majula renewal")
+        if self._renewal is not None and self._token.is_renewable:
+            self._renewing = self.spawn(self._renewal.run(), name="majula renewal")
         super()._resume(welcome)
+
+    def _end_session(self, error: MajulaError) -> None:
+        super()._end_session(error)
+        if self._renewal is not None and self._core.phase is Phase.CLOSED:
+            self._renewal.close(error)
 
     @property
     def state(self) -> State:

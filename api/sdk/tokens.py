@@ -83,9 +83,11 @@ class ChangingToken(Secret, ABC):
             return PermissionDenied(f"{self._origin} now names another user; connect again", **error.detail)
         return error if isinstance(error, LoggedOut) else None
 
-    async def fetch(self) -> str:
+    async def fetch(self, *, must_ask_anew: bool = False) -> str:
         """Ask the file or function.
 
+        Args:
+            must_ask_anew: Discard the late answer of an earlier call, which counts otherwise.
         Raises:
             NoToken: it has failed, takes too long, or gives something else.
             InvalidRequest: the file is missing, empty or malformed.
@@ -93,6 +95,9 @@ class ChangingToken(Secret, ABC):
         """
         try:
             async with asyncio.timeout(FETCH_S):
+                if must_ask_anew and self._job is not None:
+                    await asyncio.gather(asyncio.wrap_future(self._job), return_exceptions=True)
+                    self._job = None
                 text = await self._ask()
         except TimeoutError:
             self._is_overdue = True

@@ -65,7 +65,7 @@ RUN_BY = {
     "docs/guides/types.md": ("documents/test_guides.py", "python text"),
     # Also test_django.py runs its jobs, and installed/test_systemd.py its unit.
     "docs/guides/web-services.md": ("documents/test_web_services.py", "console ini python text"),
-    "docs/guides/web-users.md": ("documents/test_web_users.py", "console crontab html python sh text yaml"),
+    "docs/guides/web-users.md": ("documents/test_web_users.py", "console crontab html js python sh text yaml"),
     "docs/guides/webhooks.md": ("documents/test_webhooks.py", "console caddyfile python"),
     "docs/guides/websocket.md": ("documents/test_guides.py", "console python text"),
     "docs/migration.md": ("documents/test_configurations.py", "yaml"),

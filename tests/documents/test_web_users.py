@@ -51,15 +51,23 @@ def own_ports(home, web_port):
     return {f"{before}{old}": f"{before}{new}" for old, new in {18080: home.port, 8000: web_port}.items() for before in ":. "}
 
 
-async def test_the_guide_to_web_applications_with_users_is_true(home, environment, here, chromium):
+async def test_the_guide_to_web_applications_with_users_is_true(home, environment, here, chromium, monkeypatch):
     blocks = document("docs/guides/web-users.md")
     (page,) = [block.text for block in blocks if block.language == "html"]
+    (recipe,) = [block.text for block in blocks if block.language == "js"]
+    page = page.replace("</script>", f"{recipe}Object.assign(window, {{ join, leave }});</script>")
+    rooms = set()
+    monkeypatch.syspath_prepend(here)
 
     def token_of_ann():
         with chdir(here):
-            return runpy.run_path("tokens.py")["token_for"]("ann@example.org")
+            return runpy.run_path("room_tokens.py")["token_for"]("ann@example.org", list(rooms))
 
     async def web_service(request):
+        if request.path == "/rooms/7/join":
+            rooms.update(range(10_000, 10_100), [7])  # as many as the guide promises
+        if request.path == "/rooms/7/leave":
+            rooms.remove(7)
         if request.path == "/token":
             return web.Response(text=token_of_ann())
         return web.Response(text=replaced(page, replace), content_type="text/html")
@@ -69,6 +77,11 @@ async def test_the_guide_to_web_applications_with_users_is_true(home, environmen
             for additions in (1, 2):
                 await (await profile.new_page()).goto(str(site.make_url("/")))
                 await profile.pages[0].get_by_text("ann@example.org has added a bolt" * additions).wait_for()
+            tab = profile.pages[0]
+            await tab.evaluate("void join(7)")
+            await tab.get_by_text("welcome").wait_for()
+            await tab.evaluate("leave(7)")
+            await tab.get_by_text("You are not in room 7.").wait_for()
         change = f"--set token_issuers.0.algorithm=EdDSA --set token_issuers.0.key=file:{here}/shop.pem"
         await asyncio.to_thread(home.run, f"majula config apply {change}")
         claims = jwt.decode(token_of_ann(), options={"verify_signature": False})

@@ -113,6 +113,24 @@ async def test_a_renewal_ends_what_the_token_forbids_and_loses_nothing_else(js, 
     assert (errors, states) == (["PermissionDenied"] * 6, 2)
 
 
+async def test_renew_applies_the_new_rights_before_it_resolves_also_beyond_the_rate_of_a_gateway(js, new_token):
+    script = """
+        let room = 0;
+        const client = await connect(address, { token: () => tokens[room], onError() {}, timeoutMs: 30_000 });
+        const codes = new Set();
+        let left = await client.subscribe("shop.room.0");
+        for (room = 1; room < tokens.length; room++) {
+            await client.renew();
+            codes.add((await failure(collect(left))).name);
+            left = await client.subscribe(`shop.room.${room}`);
+        }
+        await client.close();
+        return [...codes];
+    """
+    tokens = [await new_token([f"subscribe:shop.room.{room}"]) for room in range(19)]
+    assert await js.run(script, tokens=tokens) == ["PermissionDenied"]
+
+
 @runs_in("node")
 @pytest.mark.parametrize("new_token", ["stored"], indirect=True)
 async def test_the_token_of_another_user_is_reported_and_the_session_stays(js, new_token):

@@ -24,6 +24,7 @@ import { Change, mayBeIgnored, within } from "./waiting.js";
 
 const ASK_MS = 10_000; // a gateway gives up after this time too
 const DRAIN_MS = 30_000;
+const RENEW_MS = 30_000; // `renew` may have to wait for two calls of the function for tokens, of 10 s each
 const DONE = Promise.resolve();
 /** @type {typeof Symbol.asyncDispose} Where it is missing, compilers of `await using` take this one. */
 const ASYNC_DISPOSE = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
@@ -79,6 +80,7 @@ class Client extends Unproxied {
   #messages;
   #consumers;
   #logs;
+  #renewal;
   #watchesEnd = new AbortController();
   #callEnded = new Change();
 
@@ -102,9 +104,7 @@ class Client extends Unproxied {
     this.#messages = new PrivateMessages(session);
     this.#consumers = consumers;
     this.#logs = new Logs(session, this.#requests);
-    const renewal = new Renewal(session, this.#requests, this.#topics, this.#provider);
-    session.on("open", () => renewal.start());
-    session.on("lost", () => renewal.stop());
+    this.#renewal = new Renewal(session, this.#requests, this.#topics, this.#provider);
     session.on("closed", (error, isRefused) => {
       this.#watchesEnd.abort(isRefused ? new ConnectionLost(error.message, { cause: error.code }) : undefined);
     });
@@ -244,6 +244,12 @@ class Client extends Unproxied {
     // A later connection cannot confirm what was written to this one.
     if (this.#session.hasWrittenAll) await this.#requests.sendNow({ write }, { timeoutMs, signal });
     else await this.#requests.send({ write }, { timeoutMs, signal });
+  }
+
+  /** @type {api.Client["renew"]} */
+  async renew(options) {
+    const { timeoutMs = RENEW_MS, signal } = checkOptions(options, WAIT_OPTIONS);
+    await this.#renewal.renew({ timeoutMs, signal });
   }
 
   /** @type {api.Client["drain"]} */

@@ -255,3 +255,104 @@ test("a signed client takes the code of an error for an outage, not for a declar
   await gateway.pass(1000);
   assert.deepEqual([client.state.name, gateway.sockets.length, gateway.socket.token], ["connected", 2, JWT]);
 });
+
+for (const lifeS of [3600, null]) {
+  test(`renew replaces a token with a life of ${lifeS} s at once, and calls that wait together share one token`, async (t) => {
+    const { renewals, client } = await connected(t, lifeS);
+    await Promise.all([client.renew(), client.renew()]);
+    await client.renew();
+    assert.deepEqual(renewals, ["mjl_2", "mjl_3"]);
+  });
+}
+
+test("renew waits for a renewal of the timer, and then fetches its own token", async (t) => {
+  const { gateway, service, renewals, client } = await connected(t, 12);
+  const stale = Promise.withResolvers();
+  service.answer = () => stale.promise;
+  await gateway.pass(8000);
+  service.answer = () => "mjl_new";
+  const renewed = client.renew().then(() => [...renewals]);
+  await settled();
+  stale.resolve("mjl_stale");
+  assert.deepEqual(await renewed, ["mjl_stale", "mjl_new"]);
+});
+
+test("the timer follows the shorter token of renew", async (t) => {
+  const { gateway, service, client } = await connected(t, null);
+  gateway.onFrame = ([, number]) => gateway.socket.deliver([REPLY, number], pack({ expires_in_s: 12 }));
+  await client.renew();
+  await gateway.pass(8000);
+  assert.equal(service.askedAt.length, 3);
+});
+
+test("renew outlasts its connection, and takes a later token than the reconnection", async (t) => {
+  const { gateway, service, renewals, client } = await connected(t, 3600);
+  service.answer = OUTAGES.hangs;
+  const renewed = client.renew();
+  await settled();
+  service.answer = () => `mjl_${service.askedAt.length}`;
+  gateway.socket.close();
+  await gateway.pass(100);
+  await renewed;
+  assert.deepEqual([gateway.socket.token, renewals, gateway.errors], ["mjl_3", ["mjl_4"], []]);
+});
+
+test("without a connection, renew ends by its timeout, its signal or the next connection", async (t) => {
+  const { gateway, renewals, client } = await connected(t, 3600);
+  gateway.isDown = true;
+  gateway.socket.close();
+  await settled();
+  const late = assert.rejects(client.renew(), { code: "deadline_exceeded" });
+  const ending = new AbortController();
+  const aborted = assert.rejects(client.renew({ signal: ending.signal }), { name: "AbortError" });
+  ending.abort();
+  await gateway.pass(30_000, 500);
+  await Promise.all([late, aborted]);
+  gateway.isDown = false;
+  await gateway.pass(2000);
+  assert.deepEqual([client.state.name, renewals], ["connected", []]);
+  gateway.socket.close();
+  await settled();
+  await Promise.all([client.renew(), gateway.pass(2000)]);
+  assert.equal(renewals.length, 1);
+});
+
+test("a failure of renew goes to its caller, and starts no retries", async (t) => {
+  const { gateway, service, renewals, client } = await connected(t, 3600);
+  gateway.refusalOf = () => REFUSAL;
+  await assert.rejects(client.renew(), { code: "unauthorized" });
+  service.answer = OUTAGES.throws;
+  await assert.rejects(client.renew(), { code: "unavailable", message: /Failed to fetch/ });
+  service.answer = () => "mjl_1";
+  await client.renew();
+  await gateway.pass(600_000, 5000);
+  assert.deepEqual([renewals, gateway.errors, service.askedAt.length, client.state.name], [[], [], 4, "connected"]);
+});
+
+test("renew repeats its token while the gateway limits renewals, and names a gateway that cannot renew", async (t) => {
+  const { gateway, renewals, client } = await connected(t, 3600);
+  const refusals = [["overloaded", "too often"]];
+  gateway.refusalOf = () => refusals.pop();
+  await Promise.all([client.renew(), gateway.pass(1000)]);
+  assert.deepEqual(renewals, ["mjl_2"]);
+  refusals.push(["not_found", "there is no such operation"]);
+  await assert.rejects(client.renew(), { code: "not_found", message: /too old/ });
+});
+
+test("renew rejects with the logout that closes the client, and afterwards with ConnectionLost", async (t) => {
+  const { service, client } = await connected(t, 3600, JWT);
+  const logout = new Unauthorized("logged out");
+  service.answer = () => Promise.reject(logout);
+  await assert.rejects(client.renew(), logout);
+  await assert.rejects(client.renew(), { code: "connection_lost" });
+});
+
+test("renew sends no token on a connection that has none, or a fixed one", async (t) => {
+  const gateway = new FakeGateway(t);
+  const answers = ["", "mjl_later"];
+  for (const token of [undefined, "mjl_fixed", () => answers.shift()]) {
+    const client = await gateway.connect({ token });
+    await assert.rejects(client.renew(), { code: "invalid_request" });
+  }
+  assert.deepEqual(gateway.frames, []);
+});

@@ -32,6 +32,8 @@ client.ask("node.info", { all: true });
 // @ts-expect-error: this answer omits its defaults
 (await client.ask("raft.delete", { group: "settings", key: "a" })).more satisfies boolean | null;
 
+(await client.renew({ timeoutMs: 1_000 })) satisfies void;
+
 // @ts-expect-error: the option is `timeoutMs`
 client.call("quote", {}, { timeout: 1_000 });
 // @ts-expect-error: headers are texts

@@ -209,6 +209,18 @@ export interface Client extends AsyncDisposable {
   flush(options?: WaitOptions): Promise<void>;
 
   /**
+   * Calls the function for tokens now, and resolves when the rights of its token apply, as after the user has joined or left a
+   * room. What the new token forbids ends with `PermissionDenied`. Without a connection, it waits for the next one.
+   *
+   * @throws InvalidRequest: `token` is not a function, or has given an empty text for this connection.
+   * @throws Unavailable: the function has failed. The session keeps its token.
+   * @throws Unauthorized, PermissionDenied: the gateway refuses the new token, and the session keeps its own. But a client with a
+   *   signed token closes if the function names another user, or throws `Unauthorized`.
+   * @throws DeadlineExceeded: no gateway has confirmed the token in `timeoutMs`; the default is 30 s. It may still take effect.
+   */
+  renew(options?: WaitOptions): Promise<void>;
+
+  /**
    * Takes no new work, lets callbacks and handlers finish what has come, and closes the client. One of them must not await it.
    * A `for await` loop gets its remaining messages, but is not waited for.
    *

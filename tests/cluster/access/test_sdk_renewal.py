@@ -13,7 +13,7 @@ import pytest_asyncio
 
 import majula
 from majula.api.sdk import renewal, session_core
-from majula.errors import ConnectionLost, LimitReached, NoProvider, PermissionDenied, Unauthorized
+from majula.errors import ConnectionLost, LimitReached, NoProvider, NotFound, PermissionDenied, Unauthorized
 from tests.cluster.rigs.node_rig import NodeRig, free_ports
 from tests.cluster.rigs.terminal import run_majula
 from tests.patience import PATIENCE_S, until
@@ -27,6 +27,7 @@ both_kinds = pytest.mark.parametrize("kind", ["stored", "signed"])
 
 KEY = "5f0c1d7be2a94386b1c07d52e8f3a6490d7c2b8e"
 SCOPES = ("subscribe:news.>", "publish:news.>", "call:shop.*", "register:page.*")
+FOLLOW = "call:@store.chat.follow"
 
 
 def sign(**claims):
@@ -84,7 +85,7 @@ async def running_site(folder, **options):
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def site(tmp_path_factory):
-    extra = f"token_issuers: [{{name: shop, algorithm: HS256, key: '{KEY}', scopes: {list(SCOPES)}}}]"
+    extra = f"token_issuers: [{{name: shop, algorithm: HS256, key: '{KEY}', scopes: {[*SCOPES, FOLLOW]}}}]"
     async with running_site(tmp_path_factory.mktemp("site"), extra=extra) as started:
 
         async def follow(topic: str):
@@ -95,6 +96,7 @@ async def site(tmp_path_factory):
 
         await started.admin.register("shop.follow", follow, sync=True)
         await started.admin.register("shop.size", lambda text: len(text), sync=True)
+        await started.admin.create_store("chat", kind="log", timeout_s=PATIENCE_S)
         yield started
 
 
@@ -102,6 +104,11 @@ async def site(tmp_path_factory):
 def impatient(monkeypatch):
     for pause in ("renewal_pause_s", "retry_pause_s"):
         monkeypatch.setattr(renewal, pause, lambda *_: 0.01)
+
+
+@pytest.fixture
+def no_timer(impatient, monkeypatch):
+    monkeypatch.setattr(renewal, "renewal_pause_s", lambda *_: 3_600)
 
 
 @every_way
@@ -322,6 +329,74 @@ async def test_the_synchronous_client_renews_too(site):
     await asyncio.to_thread(program)
 
 
+@every_way
+@both_kinds
+async def test_a_user_joins_and_leaves_a_room_at_once(site, way, kind, no_timer):
+    first, second = (f"news.room.{way}.{kind}.{number}" for number in (1, 2))
+    service = Service(await site.token(kind, (FOLLOW, f"subscribe:{first}")))
+    async with site.connect(way, service) as client, asyncio.timeout(PATIENCE_S):
+        chat = client.store("chat")
+        left = await chat.follow(first)
+        with pytest.raises(PermissionDenied):
+            await chat.follow(second)
+        service.answer = await site.token(kind, (FOLLOW, f"subscribe:{first}", f"subscribe:{second}"))
+        await client.renew()
+        joined = await chat.follow(second)
+        service.answer = await site.token(kind, (FOLLOW, f"subscribe:{second}"))
+        await client.renew()
+        for room in (first, second):
+            await site.admin.store("chat").append(room, "hello")
+        with pytest.raises(PermissionDenied, match=f"subscribe:{first}"):
+            await left.receive()
+        assert (await joined.receive()).payload == "hello"
+        assert client.statistics().reconnects == 0
+
+
+@pytest.mark.parametrize("claim", [[], ""])
+async def test_an_empty_claim_allows_nothing_and_no_claim_the_whole_entry(site, claim, no_timer):
+    service = Service(sign(scope=claim))
+    async with site.connect("websocket", service) as client:
+        with pytest.raises(PermissionDenied):
+            await client.subscribe("news.a")
+        service.answer = sign(scope=None)
+        with pytest.raises(Unauthorized, match="invalid `scope`"):
+            await client.renew()
+        service.answer = sign()
+        await client.renew()
+        await client.subscribe("news.>")
+
+
+@pytest.mark.parametrize("way", ["native", "http"])
+async def test_more_renewals_than_a_gateway_takes_at_once_all_succeed(site, way, no_timer):
+    service = Service(sign())
+    async with site.connect(way, service) as client:
+        for number in range(19):
+            service.answer = sign(scope=f"publish:news.{number}")
+            await client.renew(timeout_s=PATIENCE_S)
+            await client.publish(f"news.{number}", 1, ack=True)
+
+
+@both_endings
+async def test_renew_raises_the_end_of_the_login(site, error, reason, no_timer):
+    service = Service(sign())
+    async with site.connect("websocket", service) as client:
+        service.answer = answer_that_causes(error)
+        with pytest.raises(error, match=reason):
+            await client.renew()
+        assert client.state.name == "closed"
+
+
+async def test_the_synchronous_client_reads_its_file_at_renew(site, tmp_path, no_timer):
+    def program():
+        (tmp_path / "token").write_text(sign(scope="subscribe:news.a"))
+        with site.connect("native", f"file:{tmp_path}/token", majula.sync.connect) as client:
+            (tmp_path / "token").write_text(sign(scope="subscribe:news.b"))
+            client.renew()
+            client.subscribe("news.b")
+
+    await asyncio.to_thread(program)
+
+
 async def test_at_a_gateway_of_the_last_release_the_client_reconnects_without_complaint(tmp_path, caplog):
     async with running_site(tmp_path, prefix=("env", "-C", "/", f"PYTHONPATH={release_tree('0.3.0')}")) as site:
         old = await site.token("stored", clients="*")
@@ -330,6 +405,9 @@ async def test_at_a_gateway_of_the_last_release_the_client_reconnects_without_co
         try:
             await asyncio.gather(*(client.flush() for client in clients))
             service.answer = await site.token("stored", clients="*")
+            for client in clients:
+                with pytest.raises(NotFound, match="too old"):
+                    await client.renew()
             await site.admin.revoke_token(site.ids[old])
             await until(lambda: all(client.statistics().reconnects and client.state.name == "connected" for client in clients))
         finally:
