@@ -8,6 +8,7 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
+from majula.api.sdk.renewal import RENEW_S
 from majula.api.sdk.state import State, Statistics
 from majula.api.sdk.store_operations import CREATE_S, STEP_S, Retried, StoreBackup
 from majula.api.sync.file_transfers import FileTransfers
@@ -149,6 +150,24 @@ class Client(Topics, Rpc, PrivateMessages, Proxies, FileTransfers, Operations):
             NotFound: the node has no such store, or this backup has ended, as when another has begun.
         """
         return self._thread.wait(self._async.backup_store(name, file, node=node, timeout_s=timeout_s))
+
+    def renew(self, *, timeout_s: float = RENEW_S) -> None:
+        """Fetch a token now, and return when its rights apply, as after the user has joined or left a room.
+
+        The token function is called, or the file read, after this call has begun. Subscriptions, followers and calls that the
+        new token forbids end with PermissionDenied; all others go on. Without a connection, it waits for the next one.
+
+        Args:
+            timeout_s: The seconds to wait. After that, the new token may still take effect.
+        Raises:
+            InvalidRequest: the token is neither a function nor a file, or its file holds no token.
+            Unavailable: the function has failed. The session keeps its token.
+            Unauthorized, PermissionDenied: the gateway refuses the new token, and the session keeps its own. But a client with a
+                signed token closes if the function names another user, or raises Unauthorized.
+            DeadlineExceeded: no gateway has confirmed the token in time.
+            ConnectionLost: the client is closed.
+        """
+        self._thread.wait(self._async.renew(timeout_s=timeout_s))
 
     @property
     def state(self) -> State:
