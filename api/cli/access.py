@@ -236,7 +236,8 @@ def deny(options: NodeOptions, to: str | None, scopes: tuple[str, ...], *, remov
 
     NODE and SCOPE are as for `majula allow`. A denial also stops what NODE offers to this node: 'register:*' its functions,
     'send:*' its client ids, 'raft:*' its groups. '*:*' shuts it out, also from exposed ports and shared folders. A denial binds
-    only this node. Without SCOPE, it lists the rules.
+    only this node. That of a topic does not reach this node's stores, so a warning names what stays open there, and the denial
+    that closes it. Without SCOPE, it lists the rules.
     """
     _refuse_scope_as_node(to)
     if to is not None and scopes:

@@ -8,6 +8,7 @@
 - Changes with rules of their own: `narrowing` only withdraws access, `engines` would hide messages, `raft_peers` must follow
   the group, `logins` would end a login.
 - `sections`: operations as changes, by `access` (shares and scopes), `tunnels` and `learners`.
+- `left_open`: what a node can still do after a denial.
 - `temporary`: tunnels that are not in the file.
 - `rival_stores`: a new store must not have the name of another node's.
 """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any, Final
@@ -11,8 +11,10 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from majula.auth.grants import Grants
 from majula.auth.remote_policy import DEFAULT, RemotePolicy, RemoteRule
 from majula.auth.scopes import EVERYTHING, Scope, covers, likely_slip, overlaps, parse_scope, parse_scopes
+from majula.config.changes.left_open import left_open
 from majula.config.operations import AllowRequest, ConfigChangeRequest, DenyRequest, ShareRequest
 from majula.config.plain import given_values
 from majula.config.role_settings import remote_policy
@@ -47,8 +49,13 @@ def access_change(
     after = allowed(before, request) if isinstance(request, AllowRequest) else denied(before, request)
     written = _written(after, before, (given.get("mesh") or {}).get("remote_policy"))
     warnings: list[str] = []
-    if isinstance(request, AllowRequest) and request.remove:
-        warnings = [words for node in _names([request.to]) if (words := _still_offered(after, node))]
+    is_withdrawal = isinstance(request, AllowRequest) and request.remove
+    is_denial = isinstance(request, DenyRequest) and not request.remove
+    for node in _names([request.to]):
+        if is_withdrawal or is_denial:
+            warnings += left_open(config, node, list(_rights(after, node)), parse_scopes(request.scopes))
+        if is_withdrawal and (words := _still_offered(after, node)):
+            warnings.append(words)
     return ConfigChangeRequest(change={"mesh": {"remote_policy": written}}, dry_run=request.dry_run), warnings
 
 
@@ -171,6 +178,15 @@ def denied(rules: tuple[RemoteRule, ...], request: DenyRequest) -> tuple[RemoteR
 
 def _unless_default(rules: tuple[RemoteRule, ...]) -> tuple[RemoteRule, ...]:
     return () if len(rules) == 1 and rules[0].nodes == DEFAULT[0].nodes and _grant_the_same(rules[0], DEFAULT[0]) else rules
+
+
+def _rights(rules: tuple[RemoteRule, ...], node: str) -> Iterator[Grants]:
+    """Yield the rights of each rule that may apply to this node, or to a node of this pattern."""
+    for rule in rules or DEFAULT:
+        if any(_may_overlap(node, name) for name in rule.nodes):
+            yield RemotePolicy([rule]).audiences[0].grants
+        if any(fnmatchcase(node, name) for name in rule.nodes):  # No node gets past this rule.
+            return
 
 
 def _still_offered(rules: tuple[RemoteRule, ...], node: str) -> str:
