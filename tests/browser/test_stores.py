@@ -21,7 +21,8 @@ MARKUP = "<img src=x onerror=alert(1)> `quoted`"
 
 @pytest_asyncio.fixture(scope="module", loop_scope="package")
 async def node():
-    async with Node(entry="auth: token", extra="processes: compact\nstores: [{name: mail, attempts: 1}]") as started:
+    stores = "[{name: mail, attempts: 1}, {name: hooks}, {name: chat, kind: log}]"
+    async with Node(entry="auth: token", extra=f"processes: compact\nstores: {stores}") as started:
         yield started
 
 
@@ -101,6 +102,116 @@ async def test_observer_is_told_which_right_is_missing(console, node):
     await console.sees("call:@store.mail.fetch", console.panel("Messages"))
     await console.begin(console.row("Stores", "mail"), "Purge")
     await console.sees("admin:stores", console.dialog)
+
+
+async def show(console, client, store):
+    await enter(console, client, "*:*")
+    await console.press(console.row("Stores", store), "Messages")
+
+
+async def opened(console, sequence):
+    """The heading of a message's payload, and its whole text."""
+    await console.press(console.row("Messages", str(sequence)), "Open")
+    found = await console.dialog.locator("h3 small").inner_text(), await console.dialog.locator(".copy pre").text_content()
+    await console.press(console.dialog, "Close")
+    await console.dialog.wait_for(state="detached")
+    return found
+
+
+async def test_bytes_that_are_text_are_shown_as_text_and_each_payload_opens_whole(console, node):
+    long_text = "line\n" * 100_000 + "end"
+    cases = [
+        ('{"by": "Jürgen 😀"}'.encode(), '{"by": "Jürgen 😀"}', "22 B of text", '{"by": "Jürgen 😀"}'),
+        (b"\xef\xbb\xbfa\tb\r\nc", "a\tb\r\nc", "9 B of text", "a\tb\r\nc"),
+        (MARKUP.encode(), MARKUP, "37 B of text", MARKUP),
+        (b"", "0 B: ", "0 B of text", ""),
+        (b"caf\xe9", "4 B: 63 61 66 e9", "4 B of binary data, in hexadecimal", "63 61 66 e9"),
+        (bytes(17), f"17 B: {'00 ' * 16}…", "17 B of binary data, in hexadecimal", f"{'00 ' * 15}00\n00"),
+        (long_text.encode(), f"{long_text[:200]} … (500,003 characters)", "488.3 KiB of text", long_text),
+        ({"id": 2**63 - 1}, '{"id":9223372036854775807}', "a value", '{\n  "id": 9223372036854775807\n}'),
+        (None, "null", "a value", "null"),
+    ]
+    client = await node.connect()
+    sequences = [await client.store("hooks").append("webhook", payload) for payload, *_ in cases]
+    await show(console, client, "hooks")
+    for sequence, (_, start, *whole) in zip(sequences, cases, strict=True):
+        assert await console.row("Messages", str(sequence)).locator(".column-payload").text_content() == start
+        assert list(await opened(console, sequence)) == whole
+    assert await console.page.locator("img").count() == 0
+    await client.purge_store("hooks")
+
+
+async def test_a_failed_job_and_its_dead_letter_open_with_their_headers_and_the_last_error(console, node):
+    client = await node.connect()
+    hooks = client.store("hooks")
+    headers = {"X-Event": MARKUP, "constructor": "x" * 300}
+    sequence = await hooks.append("webhook", b"body", headers=headers)
+    await hooks.settle("workers", await hooks.fetch("workers"), "retry")
+    await show(console, client, "hooks")
+    await console.press(console.row("Messages", str(sequence)), "Open")
+    await console.sees("in the log of its worker", console.dialog)
+    await hooks.settle("workers", await hooks.fetch("workers", wait_s=60), "give_up", error=ERROR)
+    await console.row("Messages", str(sequence)).wait_for(state="detached")
+    await console.press(console.dialog, "Close")
+
+    await console.press(console.row("Stores", "hooks-dead"), "Messages")
+    await console.press(console.row("Messages", "1"), "Open")
+    assert await console.dialog.locator("pre").all_text_contents() == [ERROR, "body"]
+    names, values = [await console.dialog.locator(f".headers {part}").all_text_contents() for part in ("dt", "dd")]
+    assert dict(zip(names, values, strict=True)) == headers | {"Majula-Sequence": str(sequence)}
+    assert "in the log of its worker" not in await console.dialog.inner_text()
+    assert await console.page.locator("img").count() == 0
+
+
+async def pages_of(console, first):
+    """The sequences of each page, from the one that begins with `first` to the last."""
+    pages = []
+    next_page = console.panel("Messages").get_by_role("button", name="Next")
+    await console.panel("Messages").locator(f"tbody tr:first-child td:first-child:text-is('{first}')").wait_for()
+    while True:
+        pages.append([int(text) for text in await console.cells("Messages", "sequence").all_inner_texts()])
+        if await next_page.is_disabled():
+            return pages
+        await next_page.click()
+        await console.row("Messages", str(pages[-1][0])).wait_for(state="detached")
+
+
+async def test_a_log_opens_at_its_newest_message_and_pages_reach_each_older_one_once(console, node):
+    client = await node.connect()
+    chat = client.store("chat")
+    await chat.append_many(NewMessage("room.7", number) for number in range(60))
+    for _ in range(3):  # An answer has room for only one of these.
+        await chat.append("room.7", "x" * 600_000)
+    await show(console, client, "chat")
+    await console.row("Messages", "63").wait_for()
+    await chat.append("room.7", "new")
+    pages = await pages_of(console, 64)
+    assert [sequence for page in pages for sequence in page] == list(range(64, 0, -1))
+    assert max(map(len, pages)) == 25
+    await console.press(console.panel("Messages"), "Previous")
+    await console.row("Messages", str(pages[-2][0])).wait_for()
+    await console.page.get_by_label("Order").select_option("oldest")
+    assert [sequence for page in await pages_of(console, 1) for sequence in page] == list(range(1, 65))
+    await client.purge_store("chat")
+    await console.page.get_by_label("Order").select_option("newest")
+    await console.sees("None.", console.panel("Messages"))
+
+
+async def test_pages_of_a_log_skip_its_holes(console, node):
+    def as_log(answer):
+        return {"stores": [store | {"kind": "log"} for store in answer["stores"]]}
+
+    # Done jobs leave holes in a queue, on which a peek works as on a log.
+    client = await node.connect()
+    hooks = client.store("hooks")
+    sequences = await hooks.append_many(NewMessage("job", number) for number in range(200))
+    kept = {sequences[at] for at in (3, 4, 70, 120, 122, 130)}
+    await hooks.settle("workers", [job for job in await hooks.fetch("workers", limit=200) if job.sequence not in kept], "done")
+    await console.alter("stores", as_log)
+    await show(console, client, "hooks")
+    assert [sequence for page in await pages_of(console, max(kept)) for sequence in page] == sorted(kept, reverse=True)
+    await console.page.unroute_all(behavior="ignoreErrors")
+    await client.purge_store("hooks")
 
 
 # --- the console of `a`, and stores at `b`

@@ -11,7 +11,7 @@
 - `charts.js`   draws the rates that `traffic.js` computes and keeps.
 - `actions.js`  each action with the words of its form; `settings.js` changes the configuration by single settings.
 - `form.js`     the one form, with preview and confirmation; `fields.js` has the kinds of fields.
-- `stores.js`   the stores of other machines; the messages and dead letters of a store.
+- `stores.js`   the stores of other machines; the messages and dead letters of a store. `payloads.js` shows a payload.
 - `tail.js`, `drawing.js`   live messages of a topic; the machines and their links.
 - `vendor/`     unchanged from npm, with their licences: `preact/standalone.module.js` of htm 3.1.1, and uPlot 1.6.32.
 """

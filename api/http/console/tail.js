@@ -1,26 +1,12 @@
 // The live messages of a topic or pattern. The stream is read with `fetch`, because an EventSource cannot send a token.
 import { html, useLayoutEffect, useState } from "./vendor/htm-preact.js";
 import { REFRESH_MS, failure, parse, request } from "./api.js";
+import { payloadText } from "./payloads.js";
 import { Table } from "./table.js";
-import { Problem, bytes, number } from "./values.js";
+import { Problem, number } from "./values.js";
 
 const KEPT = 200;
-const SHOWN_CHARACTERS = 500;
-const SHOWN_BYTES = 16;
 const DRAW_MS = 100; // however many messages come
-
-export function payloadText(payload, most = SHOWN_CHARACTERS) {
-  const encoded = payload?.base64 && Object.keys(payload).length === 1 && payload.base64; // how the API sends bytes
-  if (typeof encoded === "string" && encoded.length % 4 === 0 && /^[A-Za-z0-9+/]*={0,2}$/.test(encoded)) {
-    const raw = atob(encoded);
-    const first = [...raw.slice(0, SHOWN_BYTES)].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, "0"));
-    return `${bytes(raw.length)}: ${first.join(" ")}${raw.length > SHOWN_BYTES ? " …" : ""}`;
-  }
-  const whole = typeof payload === "string" ? payload : JSON.stringify(payload);
-  if (whole.length <= most) return whole;
-  // Joined anew, because a slice would keep the whole text in memory.
-  return `${[...whole.slice(0, most)].join("")} … (${number(whole.length)} characters)`;
-}
 
 async function readEvents(response, take) {
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
