@@ -23,6 +23,7 @@ from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.shares import Fetched
 from majula.store.tables import Tables
+from majula.store.topic_index import MAX_UNINDEXED, MAX_UNINDEXED_UNUSED
 from majula.store.worker_ids import UNKNOWN, WorkerId
 from majula.system import clock
 from majula.system.memory import budget
@@ -317,7 +318,7 @@ class SqliteEngine:
         """Read a page of a log. At its end, wait for news up to `wait_s`, or until `stop` is set."""
 
         def request(tables: Tables) -> ScanAnswer:
-            self._must_index = tables.needs_indexing()
+            self._must_index |= tables.needs_indexing(MAX_UNINDEXED if scan.topic else MAX_UNINDEXED_UNUSED)
             return tables.scan(scan, message_bytes)
 
         deadline = self._loop.time() + wait_s

@@ -4,21 +4,20 @@ from __future__ import annotations
 
 import sqlite3
 from bisect import bisect_right
-from collections.abc import Generator
 from contextlib import closing
-from typing import Any, Final
+from typing import Final
 from zlib import crc32
 
 import msgspec
 
 from majula.store.cursors import Cursor, is_place, read_cursor
 from majula.store.engine import Record
-from majula.store.file import MESSAGES, Totals, checked_row
+from majula.store.file import Totals, checked_row
 from majula.store.log_pages import LogEntry, ScanAnswer
 from majula.store.operations import Scan
 from majula.store.records import FOR, as_followed
 from majula.store.topic_index import TopicIndex
-from majula.topics.names import has_wildcard, levels_match
+from majula.topics.names import levels_match
 
 MAX_SCAN_ROWS: Final = 2_048
 MAX_SCAN_BYTES: Final = 4 << 20
@@ -43,7 +42,7 @@ class LogScanner:
         self, connection: sqlite3.Connection, totals: Totals, *, first: int, offset_s: float, message_bytes: int
     ) -> None:
         self._run = connection.execute
-        self._index = TopicIndex(connection)
+        self._index = TopicIndex(connection, totals)
         self._totals = totals
         self._file = crc32(totals.file_id.encode())
         self._first = first
@@ -118,7 +117,7 @@ class LogScanner:
         page_bytes = MAX_SCAN_BYTES if scan.how == "seek" else min(_PAGE_BYTES, self._message_bytes)
         entries: list[LogEntry] = []
         looked_at = scanned_bytes = 0
-        with closing(self._rows(scan, low, high)) as rows:
+        with closing(self._index.rows(scan.topic, low, high, is_backward=scan.how != "forward")) as rows:
             for count, (sequence, stored_at, data, crc) in enumerate(rows):
                 if len(entries) >= scan.limit or count >= MAX_SCAN_ROWS or scanned_bytes >= MAX_SCAN_BYTES:
                     return entries, looked_at
@@ -139,16 +138,3 @@ class LogScanner:
         cursor = Cursor(self._file, self._totals.epoch, stored_at, sequence).text()
         shown_at = round(stored_at + self._offset_s, 3)
         return LogEntry(record.topic, sequence, cursor, shown_at, None, record.data, record.encoding, record.headers, record.id)
-
-    def _rows(self, scan: Scan, low: int, high: int) -> Generator[Any]:
-        """The rows that may match, in the direction of the scan: by the index as far as that reaches, and all beyond it."""
-        is_backward = scan.how != "forward"
-        is_literal = bool(scan.topic) and not has_wildcard(scan.topic)
-        indexed = min(self._totals.indexed, high) if is_literal else 0
-        if indexed >= low and not is_backward:
-            yield from self._index.rows(scan.topic, low, indexed, is_backward=False)
-        query = f"{MESSAGES} WHERE sequence BETWEEN ? AND ? ORDER BY sequence {'DESC' if is_backward else 'ASC'}"
-        with closing(self._run(query, (max(low, indexed + 1), high))) as rows:
-            yield from rows
-        if indexed >= low and is_backward:
-            yield from self._index.rows(scan.topic, low, indexed, is_backward=True)

@@ -51,11 +51,11 @@ from majula.store.operations import (
 from majula.store.progress import IN_PLACE, MAX_LEASES, Lease, Progress
 from majula.store.receipts import Claim, read_receipts, receipt_head, receipt_tail
 from majula.store.records import has_id
-from majula.store.scans import MAX_SCAN_BYTES, MAX_SCAN_ROWS, LogScanner
+from majula.store.scans import LogScanner
 from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.shares import Batch, Fetched, Shares, Source
-from majula.store.topic_index import BLOCK_BYTES, TopicIndex
+from majula.store.topic_index import BLOCK_BYTES, MAX_UNINDEXED, TopicIndex
 from majula.store.waiting import DELAYED, Waiting
 from majula.store.worker_ids import UNKNOWN, WorkerId
 from majula.store.workers import Allowance, Workers
@@ -68,7 +68,6 @@ _BURIALS_PER_S, _LONGEST_BURIAL_S = 10, 3_600.0
 # A stopping worker and `RetryLater(0)` send the same verdict. So it keeps a message's place only after so many first deliveries.
 _DELIVERIES_IN_PLACE: Final = {"queue": 1, "log": 8}
 _INDEX_BYTES: Final = 16  # of a message in `UNDELAYED_INDEX`
-_UNINDEXED: Final = 256  # so many messages are cheaper to scan than to index, which takes a commit
 _STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
 _DOUBT_S: Final = 3_600.0  # a wall clock that is behind at the start, and is not set within this time, is taken to be right
 
@@ -110,7 +109,6 @@ class Tables:
         self._file, self._connection, self._settings = file, connection, settings
         self._run = connection.execute
         self._waiting = Waiting(connection)
-        self._topics = TopicIndex(connection)
         self._shares: defaultdict[str, Shares] = defaultdict(Shares)
         self._workers: dict[str, Workers] = {}
         self._changed: set[str] = set()
@@ -122,6 +120,7 @@ class Tables:
         rows = {name: checked_row(name, 0, data, crc) for name, data, crc in self._run("SELECT name, data, crc FROM about")}
         self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
+        self._topics = TopicIndex(connection, self.totals)
         self._now = self.totals.clock
         self._offset_s = self.totals.offset_s
         self._started_at = inf
@@ -652,26 +651,15 @@ class Tables:
         scanner = LogScanner(self._connection, self.totals, first=first, offset_s=self._offset_s, message_bytes=message_bytes)
         return scanner.scan(scan)
 
-    def needs_indexing(self) -> bool:
-        """Whether `index_topics` has work, and the disk has room for it."""
-        return self.totals.last - self.totals.indexed >= _UNINDEXED and self._file.can_spare(BLOCK_BYTES)
+    def needs_indexing(self, unindexed: int = MAX_UNINDEXED) -> bool:
+        """Whether the index lacks so many messages, and the disk has room for them."""
+        return self.totals.last - self.totals.prefixes_indexed >= unindexed and self._file.can_spare(BLOCK_BYTES)
 
     def index_topics(self) -> None:
         """Add some of the messages to the index of topics, if that is needed."""
-        if not self.needs_indexing():
-            return
-        topics: list[tuple[int, str]] = []
-        size = 0
-        with closing(self._run(_ONWARDS, (self.totals.indexed + 1, MAX_SCAN_ROWS))) as rows:
-            for row in rows:
-                data = checked_row(*row)
-                topics.append((row[0], _decode_record(data).topic))
-                size += len(data)
-                if size >= MAX_SCAN_BYTES:
-                    break
-        self._topics.add(topics)
-        self.totals.indexed = topics[-1][0] if topics else self.totals.last
-        self._changed.add(TOTALS)
+        if self.needs_indexing():
+            self._topics.extend()
+            self._changed.add(TOTALS)
 
     # --- deleting
 

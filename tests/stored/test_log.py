@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from majula.store import topic_index
 from majula.store.operations import Scan
 from majula.store.tables import Tables
 from tests.stored.directories import unpack
@@ -35,6 +36,20 @@ def read(log: Opened, scan: Scan) -> list[int]:
 def test_a_topic_has_its_messages_within_the_index_and_beyond_it(log: Opened) -> None:
     assert log.ask(lambda tables: tables.totals.indexed) == INDEXED[-1]
     assert read(log, Scan("backward", "room.7", limit=100)) == list(range(7, UNINDEXED.stop, 10))
+
+
+def test_a_pattern_has_its_messages_before_and_after_the_index_has_got_their_prefixes(log: Opened) -> None:
+    everything = list(range(1, UNINDEXED.stop))
+    assert read(log, Scan("backward", "room.*")) == everything
+    log.ask(Tables.index_topics)
+    assert log.ask(lambda tables: tables.totals.prefixes_indexed) == everything[-1]
+    assert read(log, Scan("backward", "room.*")) == everything
+
+
+def test_a_topic_keeps_its_index_while_the_prefixes_are_added(log: Opened, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(topic_index, "STEP_MESSAGES", 10)
+    log.ask(Tables.index_topics)
+    assert log.ask(lambda tables: (tables.totals.indexed, tables.totals.prefixes_indexed)) == (INDEXED[-1], 10)
 
 
 def test_the_index_grows_from_where_it_has_ended(log: Opened) -> None:

@@ -325,7 +325,7 @@ def test_backup_ends_when_the_disk_could_not_take_twice_the_write_ahead_log(open
 def test_index_of_topics_waits_while_it_would_fill_the_disk_and_while_the_disk_is_full(open_store, disk):
     log = open_store(kind="log")
     log.post(*["a"] * 256)
-    disk.free_bytes = 12 * MIB
+    disk.free_bytes = 44 * MIB
     assert not log.ask(Tables.needs_indexing)
     disk.free_bytes += 1
     assert log.ask(Tables.needs_indexing)

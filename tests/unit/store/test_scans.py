@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from majula.errors import InvalidRequest, Unavailable
-from majula.store import scans, tables, topic_index
+from majula.store import scans, topic_index
 from majula.store.backup import verify_store
 from majula.store.cursors import as_place
 from majula.store.file import StoreFile
@@ -30,7 +30,7 @@ def log(open_store):
 @pytest.fixture
 def small_steps(monkeypatch):
     monkeypatch.setattr(scans, "MAX_SCAN_ROWS", 50)
-    monkeypatch.setattr(tables, "MAX_SCAN_ROWS", 250)
+    monkeypatch.setattr(topic_index, "STEP_MESSAGES", 250)
     monkeypatch.setattr(topic_index, "BLOCK_MESSAGES", 128)
 
 
@@ -248,7 +248,7 @@ def test_pages_have_each_message_once_however_far_the_index_is(log, small_steps,
     for _ in range(steps):
         log.ask(Tables.index_topics)
     log.ask(lambda tables: tables.purge(100))
-    for pattern in ("a", "a.x", "a.*", "plumless", "none"):
+    for pattern in ("a", "a.x", "a.*", "a.>", "*.x", "plumless", "none"):
         wanted = [at for at, topic in enumerate(topics, 1) if at > 100 and matches(pattern, topic)]
         assert [one for page in pages(log, "forward", pattern, start, 7) for one in page] == wanted
         assert [one for page in reversed(pages(log, "backward", pattern, limit=7)) for one in page] == wanted
@@ -273,6 +273,27 @@ def test_the_index_is_built_in_steps_and_spares_the_scan(log, small_steps):
     assert len(pages(log, "backward", "a")) == 6
     log.restart()
     assert verify_store(log.path) == 1_000
+
+
+@pytest.mark.parametrize(
+    ("pattern", "others", "wanted"),
+    [
+        ("user.ann.>", "user.bob.inbox", [2, 3]),
+        ("user.ann.*", "user.ann", [2]),
+        ("user.ann.*.x", "user.annette.a.x", [3]),
+        ("room.*", "user.bob.inbox", [4]),
+        ("room.>", "rooms.7", [4]),
+        ("org.acme.user.ann.>", "org.acme.user.bob.inbox", [5, 6]),
+        ("org.acme.user.ann.a.b.>", "org.acme.user.bob.a.b.c", [6]),
+    ],
+)
+def test_a_pattern_with_a_fixed_beginning_reads_no_other_messages(log, monkeypatch, pattern, others, wanted):
+    monkeypatch.setattr(scans, "MAX_SCAN_ROWS", 10)
+    start = end_of(log)
+    log.post("user.ann", "user.ann.inbox", "user.ann.a.x", "room.7", "org.acme.user.ann.inbox", "org.acme.user.ann.a.b.c")
+    log.post(*[others] * 1_000)
+    index(log)
+    assert pages(log, "forward", pattern, start) == pages(log, "backward", pattern) == [wanted]
 
 
 def test_a_step_of_the_index_outlasts_a_restart_and_hides_nothing_from_a_reader_of_all_topics(log):
