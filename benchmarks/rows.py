@@ -89,6 +89,8 @@ KEPT = {
     "kcp": Row("KCP on loopback", _KCP, "loopback", "Mbit/s", _RATE),
     "kcploss": Row("KCP at 5 % loss", _KCP, "loss5", "Mbit/s", _RATE),
     "append": Row("store, 64 appends in flight", _STORE, "append", "appends/s", _RATE),
+    "followed": Row("followed log, 64 appends in flight", _STORE, "followed", "node CPU us", targets.FOLLOWED_APPEND),
+    "followedmany": Row("followed log, appends of 256", _STORE, "followed_many", "node CPU us", targets.FOLLOWED_APPEND),
 }
 """What must not be slower than before."""
 

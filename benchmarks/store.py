@@ -105,9 +105,12 @@ def _measure_costs(record: StoreRun, arguments: argparse.Namespace) -> None:
 
 
 def take_turn(order: TurnOrder) -> Slices:
-    """The parts `append`, and `fetch` from a small backlog."""
+    """The parts `append`, `fetch` from a small backlog, and the appends to a followed log: `followed` and `followed_many`."""
     with Scope() as scope:
         started = node.start(scope, more="stores: [{name: bench, kind: log}, {name: backlog}]\n")
+        for part in ("followed", "followed_many"):
+            if part in order.parts:
+                yield from history.appends_to_followed_log(started, part)
         for _ in range(order.slices if "append" in order.parts else 0):
             yield [Part("append", {"appends/s": majula.run(_appends_per_s(started.unix))})]
         if "fetch" in order.parts:

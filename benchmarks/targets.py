@@ -289,6 +289,8 @@ STORE_DELAYED_TIME = Target(
     title="time of an append or fetch, many delayed messages to none", must=1.5, is_ceiling=True, unit=" x"
 )
 STORE_HISTORY_TIME = Target(title="time of a history, large to small log", must=2.0, is_ceiling=True, unit=" x")
+STORE_PATTERN_TIME = Target(title="time of a history by a pattern, large to small log", must=2.0, is_ceiling=True, unit=" x")
+FOLLOWED_APPEND = Target(title="CPU for an append to a followed log", better_by=round(1 / 1.15, 2), is_ceiling=True)
 STORE_FOLLOW_TIME = Target(title="time of a follow with `last`, large to small log", must=2.0, is_ceiling=True, unit=" x")
 STORE_BACKLOG_MEMORY = Target(title="memory, large to small backlog", must=1.05, is_ceiling=True, unit=" x")
 JOBS_IN_CHILDREN = Target(title="short jobs a second, to Celery's prefork pool", must=1.0, goal=3.0, unit=" x")
