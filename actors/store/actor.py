@@ -61,7 +61,7 @@ _ANSWER_S: Final = 0.25  # a fetch stops waiting so long before its caller does:
 _LOSS_EVENT_S: Final = 10.0
 _REVIVE_S: Final = 15.0
 _REPAIRS: Final = Bound(8, "too many retries, purges and backups of this store are under way")
-_DELETIONS: Final = Bound(1_024, "too many deletions of jobs of this store are under way")
+_DELETIONS: Final = Bound(1_024, "too many deletions of messages of this store are under way")
 _SERIES: Final = 20  # consumers with metrics of their own
 
 
@@ -318,13 +318,34 @@ class StoreActor(MajulaActor):
     @serves(declared.DELETE, bound=_DELETIONS)
     async def delete(self, request: declared.DeleteRequest, caller: Caller) -> declared.DeleteAnswer:
         if self._store.kind == "log":
-            raise InvalidRequest(f"the store {request.name} is a log, which has no holes: only a queue deletes one message")
+            raise InvalidRequest(f"the store {request.name} is a log: `majula store erase` removes its messages")
         # A retry that has read a letter would move it back after its deletion.
         async with self._retrying if request.name.endswith(declared.DEAD) else nullcontext():
             answer = await self._functions.delete_job(request.sequence, request.id)
         if answer.deleted:
             self._audit(declared.DELETE, caller, name=request.name, sequence=request.sequence)
         return answer
+
+    @serves(declared.ERASE, bound=_DELETIONS)
+    async def erase(self, request: declared.EraseRequest, caller: Caller) -> declared.EraseAnswer:
+        request.check()
+        if self._store.kind != "log":
+            raise InvalidRequest(f"the store {request.name} is a queue: `majula store delete` removes one of its jobs")
+        if not isinstance(self._engine, SqliteEngine):
+            raise InvalidRequest(f"the log {request.name} is on JetStream: only a log on SQLite can erase messages")
+        self._functions.expect_erasure()
+        messages = 0
+        try:
+            async with self._retrying if request.name.endswith(declared.DEAD) else nullcontext():  # as in `delete`
+                async for count in self._engine.erase(request):
+                    messages += count
+        finally:  # The steps before a failure have erased their messages.
+            if messages and not request.dry_run:
+                what = {"sequence": request.sequence} if request.topic is None else {"topic": request.topic}
+                self._audit(declared.ERASE, caller, name=request.name, **what, messages=messages)
+        if not request.dry_run:
+            await self._engine.wipe()  # also without messages, because an earlier request may have ended before this step
+        return declared.EraseAnswer(messages)
 
     @serves(declared.BACKUP, bound=_REPAIRS)
     async def backup(self, request: declared.BackupRequest, caller: Caller) -> declared.BackupAnswer:

@@ -210,6 +210,10 @@ class StoreFunctions:
         async with self._endings.setdefault(sequence, asyncio.Lock()):
             return await self._engine.delete_job(sequence, id)
 
+    def expect_erasure(self) -> None:
+        """Let each burial from now on check that its message is still there."""
+        self._has_deleted = True
+
     async def _is_deleted(self, sequence: int) -> bool:
         if not self._has_deleted:  # so other stores need not ask their engine
             return False

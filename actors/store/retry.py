@@ -7,13 +7,12 @@ the next retry repeats the append under the same `repeat_key`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from itertools import groupby
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 from majula.errors import InvalidRequest, LimitReached, MajulaError, TooLarge
 from majula.store import records
-from majula.store.engine import Delivery, Engine
+from majula.store.engine import Delivery, Engine, spans
 from majula.store.operations import MOST_MESSAGES, NewMessage, RefusedLetter, RetryAnswer, RetryRequest
 
 _WORK_S: Final = 3.0  # then the request is answered, and the client asks for the rest
@@ -115,11 +114,5 @@ def _wanted_runs(request: RetryRequest, last: int) -> Iterable[range]:
     """The sequences that are left to do: those that the request names, or else all up to `last`."""
     if not request.sequences:
         return [range(request.start, last + 1)]
-    return _runs(sorted({sequence for sequence in request.sequences if sequence >= request.start}))
-
-
-def _runs(sequences: list[int]) -> Iterator[range]:
-    """Ascending numbers, as ranges without gaps."""
-    for _, pairs in groupby(enumerate(sequences), lambda pair: pair[1] - pair[0]):
-        run = [sequence for _, sequence in pairs]
-        yield range(run[0], run[-1] + 1)
+    wanted = list({sequence for sequence in request.sequences if sequence >= request.start})
+    return [range(first, end + 1) for first, end in spans(wanted)]

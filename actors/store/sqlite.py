@@ -18,7 +18,7 @@ from majula.inventory import Entry
 from majula.store.database import Database, Request
 from majula.store.engine import Contents, Delivery, Record, Settling
 from majula.store.log_pages import ScanAnswer
-from majula.store.operations import BackupAnswer, DeleteAnswer, Scan, Selection, Start
+from majula.store.operations import BackupAnswer, DeleteAnswer, EraseRequest, Scan, Selection, Start
 from majula.store.schedules import ScheduleState
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.store.shares import Fetched
@@ -31,6 +31,7 @@ from majula.system.memory import budget
 _TIDY_S: Final = 1.0
 _DEFER_S: Final = 30.0
 _STALLED_S: Final = 10.0
+_BACKUP_POLL_S: Final = 0.25
 # What may wait for the disk.
 _WAITING_BYTES: Final = budget(64 << 20)
 _WAITING_REQUESTS: Final = 16_384
@@ -91,7 +92,7 @@ class SqliteEngine:
         """When the present commit was scheduled; None: no commit is under way."""
         self._salvages = 0
         self.deletions = 0
-        """Steps of purges, and deleted jobs that were running. The forwarder learns by it that its batch may be unwanted."""
+        """Steps of purges and erasures, and deleted running jobs. The forwarder learns by it that its batch may be unwanted."""
         self._is_closed = False
 
     @property
@@ -346,11 +347,35 @@ class SqliteEngine:
 
     async def purge(self) -> int:
         last = await self._ask(lambda tables: tables.totals.last)
+
+        def step(tables: Tables) -> tuple[int, int]:
+            tombstones_before = tables.erasure.count()
+            rows = tables.purge(last)
+            return rows, tombstones_before - tables.erasure.count()
+
         total = 0
-        while count := await self._ask(lambda tables: tables.purge(last)):
-            total += count
+        while True:
+            rows, tombstones = await self._ask(step)
+            if not rows:
+                return total
+            total += rows - tombstones
             self.deletions += 1
-        return total
+
+    async def erase(self, request: EraseRequest) -> AsyncIterator[int]:
+        """Erase messages that a log has now, and yield the number of each step. The disk may have them until `wipe`."""
+        start = request.sequence or 1
+        last = request.sequence or await self._ask(lambda tables: tables.totals.last)
+        while start:
+            async with self._searches:
+                count, start = await self._ask(partial(Tables.erase, request=request, start=start, last=last))
+            if count and not request.dry_run:
+                self.deletions += 1
+            yield count
+
+    async def wipe(self) -> None:
+        """Remove the erased messages from the file and its write-ahead log, as soon as no backup reads the file."""
+        while not await self._between_commits(self._database.wipe):  # noqa: ASYNC110 - the thread may end a backup by itself
+            await asyncio.sleep(_BACKUP_POLL_S)
 
     async def backup(self, copy: int, position: int) -> BackupAnswer:
         return await self._between_commits(lambda now, wall: self._database.backup(copy, position, now, wall))

@@ -25,6 +25,7 @@ from majula.api.cli.numbers import Integer
 from majula.api.cli.output import can_ask, payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
 from majula.api.cli.store_creation import create_patiently
+from majula.api.cli.store_erasure import erase_carefully
 from majula.api.cli.traffic import HEADER, RAW, SKIP_BLANK
 from majula.api.cli.user_command import CLIENT_ID, find_command
 from majula.api.cli.values import Duration, Size, naming_line, read_messages, read_pairs
@@ -685,6 +686,23 @@ def delete_one(options: NodeOptions, name: str, sequence: int, id: str | None) -
         )
     running = "; a worker has it, and goes on" if answer.was_running else ""
     print_answer(options, answer, lambda _: click.echo(f"deleted job {sequence} of {name}{running}"))
+
+
+@store.command("erase")
+@click.argument("name", type=_name)
+@click.argument("sequence", type=_SEQUENCE, required=False)
+@click.option("--topic", metavar="TOPIC", help="Erase all messages of this topic or pattern instead.")
+@click.option("--id", metavar="ID", help="Erase the message only if it has this id.")
+@click.option("--yes", is_flag=True, help="Do not ask for the confirmation of a pattern.")
+@mesh_options
+def erase(options: NodeOptions, *, name: str, sequence: int | None, topic: str | None, id: str | None, yes: bool) -> None:
+    """Erase one message of the log NAME, or all of a topic.
+
+    `majula store history` shows its SEQUENCE. The command ends when the messages have left the log's file, so it waits for a
+    running backup. Backups, dead letters and forwarded messages keep their copies.
+    """
+    answer = erase_carefully(options, stores.EraseRequest(name, sequence, topic, id), is_confirmed=yes)
+    print_answer(options, answer, lambda _: click.echo(f"erased {_counted(answer.messages, 'message')} of {name}"))
 
 
 @store.command("purge")

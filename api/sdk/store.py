@@ -1,6 +1,6 @@
 """`Store`: append messages to a store, and consume or follow them.
 
-`follow`, `history` and `delete` are operations. Each other method calls one of the store's four functions.
+`follow`, `history`, `delete` and `erase` are operations. Each other method calls one of the store's four functions.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.feeds import Feeds, final_error, repetition_pause_s
 from majula.api.sdk.follower import EntryReader, Follower, GapCallback, History, LogMessage, UnfitCallback
 from majula.api.sdk.interests import warn_subscriber
-from majula.api.sdk.job_deletion import delete_job
+from majula.api.sdk.job_deletion import delete_job, erase_messages
 from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage, check_handler, is_number, to_completion
 from majula.api.sdk.middleware import Chain, Passed, Step
 from majula.api.sdk.payloads import PayloadType
@@ -407,6 +407,36 @@ class Store:
         request = declared.DeleteRequest(self._name, sequence, id)
         _checked(request)
         return (await delete_job(self._client.ask, request, node=node, timeout_s=timeout_s)).deleted
+
+    async def erase(
+        self,
+        sequence: int | None = None,
+        *,
+        topic: str | None = None,
+        id: str | None = None,
+        node: str = "",
+        timeout_s: float = ASK_S + declared.WHOLE_STORE_S,
+    ) -> int:
+        """Erase one message of a log, or all of a topic, and return their number. It needs the scope `admin:stores`.
+
+        It returns when they have left the log's file, so it waits for a running backup. Followers get no gap.
+        docs/reference/follow.md says where copies remain.
+
+        Args:
+            sequence: The number of one message.
+            topic: Instead of `sequence`, a topic, or a pattern that does not begin with a wildcard.
+            id: Erase the message of `sequence` only if it has this id. After a restore, another message may have its number.
+            node: The node that has the log. By default, this client's node, or else the one that `services` shows.
+            timeout_s: The seconds to wait for each answer.
+        Raises:
+            InvalidRequest: the store is not a log on SQLite, the arguments do not say what to erase, or a node is too old.
+            NotFound: the log does not exist, or is at another node that this client cannot see.
+            PermissionDenied: the token lacks the scope, or the log's node does not allow it to this client's node.
+            Unavailable, DiskFull, DeadlineExceeded, ConnectionLost: the erasure may be unfinished. Repeat it until it returns.
+        """
+        request = declared.EraseRequest(self._name, sequence, topic, id)
+        _checked(request)
+        return (await erase_messages(self._client.ask, request, node=node, timeout_s=timeout_s)).messages
 
     def follow(
         self,

@@ -31,7 +31,7 @@ FORWARDED = "requests.forward"
 """The entry for a request by which a token starts something at another node."""
 
 # What programs do all day.
-_ROUTINE = ("elections.", "transfers.", "files.", "mappings.", "tunnels.", "stores.delete", FORWARDED)
+_ROUTINE = ("elections.", "transfers.", "files.", "mappings.", "tunnels.", "stores.delete", "stores.erase", FORWARDED)
 
 _decode = msgspec.json.Decoder(AuditEntry).decode
 _encode = msgspec.json.Encoder().encode

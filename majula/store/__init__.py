@@ -19,8 +19,10 @@ are those of calls. In reading order:
     workers      what it allows each worker, and which worker it holds back; `worker_ids` tells workers apart on any engine
     deaths       the workers that have fallen silent before their first success
     job_states   what it tells a `peek` about the jobs of a queue
+    recent_ids   how it knows a repeated append
     receipts     how it names a delivery
     scans        how it reads a log for followers; `cursors` are their places, and `topic_index` finds their messages
+    erasure      how it erases messages of a log
     database     its transactions; `file` is the format and its damage, `lineage` tells its write-ahead log from another
     backup       a copy of the file while the store runs
     closed_file  the file of a store that is removed, or has changed its engine

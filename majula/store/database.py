@@ -132,6 +132,24 @@ class Database:
             raise failure from None
         return answer
 
+    def wipe(self, now: float, wall: float) -> bool:
+        """Remove what commits have overwritten from the file and its write-ahead log. Raises MajulaError.
+
+        Returns:
+            False while a backup reads the file, which must not change then.
+        """
+        self.commit([], now, wall)
+        if self._failure is not None:
+            raise self._failure.with_traceback(None)
+        if self._copy is not None:
+            return False
+        try:
+            self._file.empty_log()
+        except FAILURES as error:
+            self._fail(failure := self._file.explain(error))
+            raise failure from None
+        return True
+
     def _verify(self, _: Tables) -> None:
         """A request that reads every row. Others find damage only in the rows that they use."""
         assert self._open is not None

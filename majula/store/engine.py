@@ -7,7 +7,7 @@ raises only MajulaError. Calls overlap, and each may be cancelled.
 from __future__ import annotations
 
 from asyncio import Event
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Final, Literal, Protocol
 
@@ -128,6 +128,20 @@ def waiting_in(contents: Contents, kind: Kind) -> int:
     if kind == "queue":
         return contents.messages
     return max((consumer.backlog for consumer in contents.consumers), default=contents.messages)
+
+
+def spans(sequences: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """The first and the last of each run of consecutive numbers among these."""
+    if not sequences:
+        return
+    first, *others = sorted(sequences)
+    last = first
+    for sequence in others:
+        if sequence > last + 1:
+            yield first, last
+            first = sequence
+        last = sequence
+    yield first, last
 
 
 class Engine(Protocol):

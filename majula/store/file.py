@@ -1,6 +1,6 @@
 """The SQLite file of one store: how it is made, checked, and kept usable on a full disk. All functions block.
 
-    messages    sequence, stored_at, data: a `Record`, is_delayed
+    messages    sequence, stored_at, data: a `Record` or a tombstone (see `erasure`), is_delayed
     waiting     consumer, sequence, due_at, data: a `Lease`; see `Waiting`
     ids         sequence, stored_at, id: of the last two minutes, also of messages that are gone
     about       name, data: the `Totals` under the empty name, and the `Progress` of each consumer under its name
@@ -54,6 +54,9 @@ UNDELAYED_INDEX: Final = "CREATE INDEX undelayed ON messages (sequence) WHERE is
 A file gets it with its first delay. So other stores do not pay for it, and a file of format 1 opens on a full disk.
 """
 
+CLEAR_WRITTEN_PAGES: Final = "PRAGMA secure_delete=FAST"
+"""Lets SQLite clear the space that a row leaves in a page that is written anyway. Else an erased message could have copies."""
+
 _TO_FORMAT_2: Final = """
 ALTER TABLE messages ADD COLUMN is_delayed INTEGER;
 CREATE TABLE waiting (
@@ -64,6 +67,7 @@ PRAGMA user_version=2;
 """
 _SCHEMA: Final = f"""
 {FULL_SYNCS};
+{CLEAR_WRITTEN_PAGES};
 PRAGMA auto_vacuum=INCREMENTAL;
 BEGIN;
 CREATE TABLE messages (sequence INTEGER PRIMARY KEY, stored_at REAL, data BLOB, crc INTEGER);
@@ -131,6 +135,8 @@ class Totals(msgspec.Struct, array_like=True):
     """The sequence up to which `TopicIndex` has the topics of the messages; 0: it may not exist."""
     prefixes_indexed: int = 0
     """The sequence up to which it also has their prefixes. Version 0.5.0 adds none, and drops this field."""
+    erasures: int = 0
+    """The steps of erasures so far. A gateway learns by it that the pages which it keeps are outdated."""
 
     def note_time(self, now: float, offset_s: float) -> None:
         self.clock = now
@@ -237,6 +243,7 @@ class StoreFile:
             database = on_failure.enter_context(closing(SqliteFile(self.path)))
             version = self._check(database)
             connection = database.connection
+            connection.execute(CLEAR_WRITTEN_PAGES)
             connection.execute("PRAGMA temp_store=MEMORY")  # to make an index; the node may have no folder for temporary files
             self._reserve_bytes = min(_RESERVE_BYTES, files.disk_of(self.path.parent).size_bytes // 16) or _RESERVE_BYTES
             self._resume_checkpoints(connection)
@@ -303,10 +310,15 @@ class StoreFile:
             return False
         return bool(connection.execute("PRAGMA freelist_count").fetchone()[0] <= _SPARE_PAGES)
 
+    def empty_log(self) -> None:
+        """Write all commits to the open file, and cut its write-ahead log to nothing. Not within a transaction."""
+        assert self._open is not None
+        self._open[0].execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+
     def freeze(self) -> int:
         """Let the open file have all commits, and then stay as it is until `thaw`. Returns its size."""
         assert self._open is not None
-        self._open[0].execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+        self.empty_log()
         self._open[0].execute("PRAGMA wal_autocheckpoint=0")
         self._is_frozen = True
         return os.fstat(self._descriptor).st_size

@@ -51,6 +51,7 @@ class ScanAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     messages: the oldest first. cursor: where the next scan begins. has_more: a bound has ended the page. gap: messages
     may be missing at the cursor of the request. first: the oldest sequence of the log. count: the messages that `seek` has found.
     start: after `seek`, the cursor before the oldest of them, or else the end of the log.
+    erasures: a number that rises when messages are erased.
     """
 
     messages: list[LogEntry]
@@ -60,6 +61,7 @@ class ScanAnswer(msgspec.Struct, frozen=True, omit_defaults=True):
     first: int
     count: int = 0
     start: Annotated[str, msgspec.Meta(pattern=cursors.PATTERN)] = ""
+    erasures: int = 0
 
 
 class HistoryAnswer(msgspec.Struct, frozen=True):

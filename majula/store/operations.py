@@ -18,6 +18,7 @@ from majula.errors import (
     Conflict,
     DeadlineExceeded,
     DiskFull,
+    InvalidRequest,
     LimitReached,
     NoProvider,
     NoSuchNode,
@@ -68,6 +69,7 @@ from majula.store.functions import WaitSeconds as WaitSeconds
 from majula.store.functions import Worker as Worker
 from majula.store.functions import function_of as function_of
 from majula.store.log_pages import HistoryAnswer
+from majula.topics.names import check_pattern
 from majula.wire.reserved import DEAD_SUFFIX
 
 DEAD: Final = DEAD_SUFFIX
@@ -93,6 +95,13 @@ def name_problem(store: str) -> str:
     if store and re.match(NAME, store.removesuffix(DEAD) + DEAD):
         return ""
     return f"the name of a store has 1 to 59 characters of A-Z a-z 0-9 _ -, got {store!r:.80}"
+
+
+def check_log_pattern(pattern: str) -> None:
+    """Raise InvalidRequest if a topic or pattern is malformed, or if no message of a log can match it."""
+    check_pattern(pattern)
+    if any(level.split() != [level] for level in pattern.split(".")):
+        raise InvalidRequest(f"no message of a log can match {pattern!r}: its topics have no blank and no empty level")
 
 
 def accept_command(store: str) -> str:
@@ -418,6 +427,45 @@ class DeleteAnswer(msgspec.Struct, frozen=True):
     was_running: bool = False
 
 
+class EraseRequest(msgspec.Struct, frozen=True):
+    """A request for the operation `stores.erase`. It has either `sequence` or `topic`.
+
+    name: The name of a log on SQLite.
+    sequence: The number of one message.
+    topic: A topic, or a pattern that does not begin with a wildcard. All its messages are erased.
+    id: Erase the message of `sequence` only if it has this id. After a restore, another message may have its number.
+    dry_run: Count the messages, and erase none.
+    """
+
+    name: Name
+    sequence: SequenceNumber | None = None
+    topic: FollowedTopic | None = None
+    id: str | None = None
+    dry_run: bool = False
+    wait_s: ClassVar[float] = WHOLE_STORE_S
+
+    def check(self) -> None:
+        """Raise InvalidRequest unless the request says clearly what to erase."""
+        if (self.sequence is None) == (self.topic is None):
+            raise InvalidRequest("an erasure needs either a sequence or a topic")
+        if self.topic is None:
+            return
+        if self.id is not None:
+            raise InvalidRequest("an id belongs to one message: give its sequence instead of a topic")
+        check_log_pattern(self.topic)
+        if self.topic.split(".")[0] in ("*", ">"):
+            raise InvalidRequest(f"{self.topic!r} could erase the whole log: name the first level, or use `majula store purge`")
+
+
+class EraseAnswer(msgspec.Struct, frozen=True):
+    """The result of an erasure.
+
+    messages: The number of messages that this request has erased, or would erase without `dry_run`.
+    """
+
+    messages: int
+
+
 class BackupRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """A request for the operation `stores.backup`.
 
@@ -640,6 +688,18 @@ DELETE = Operation(
     role=roles.STORES + "{name}",
 )
 
+ERASE = Operation(
+    name="stores.erase",
+    summary="Erase one message of a log, or all of a topic. The answer comes when they have left the log's file.",
+    request=EraseRequest,
+    example='{"name": "chat", "sequence": 1}',
+    answer=EraseAnswer,
+    cli="store erase",
+    one_of=("sequence", "topic"),
+    errors=(NotFound, DiskFull, Unavailable),
+    role=roles.STORES + "{name}",
+)
+
 BACKUP = Operation(
     name="stores.backup",
     summary="Read a copy of the SQLite file of a store in parts, as it was at one moment.",
@@ -666,4 +726,20 @@ REMOVE = Operation(
     also_resources=lambda request: [("store", request.name + DEAD)],
 )
 
-OPERATIONS = (APPEND, FETCH, SETTLE, PEEK, FOLLOW, UNFOLLOW, HISTORY, LIST, ACCEPT_LOSS, RETRY, PURGE, DELETE, BACKUP, REMOVE)
+OPERATIONS = (
+    APPEND,
+    FETCH,
+    SETTLE,
+    PEEK,
+    FOLLOW,
+    UNFOLLOW,
+    HISTORY,
+    LIST,
+    ACCEPT_LOSS,
+    RETRY,
+    PURGE,
+    DELETE,
+    ERASE,
+    BACKUP,
+    REMOVE,
+)

@@ -51,7 +51,8 @@ class LogScanner:
 
     def scan(self, scan: Scan) -> ScanAnswer:
         """Read one page. Raises InvalidRequest if the cursor is malformed."""
-        return self._forward(scan) if scan.how == "forward" else self._backward(scan)
+        answer = self._forward(scan) if scan.how == "forward" else self._backward(scan)
+        return msgspec.structs.replace(answer, erasures=self._totals.erasures)
 
     def _forward(self, scan: Scan) -> ScanAnswer:
         after, has_gap = self._locate(read_cursor(scan.cursor))

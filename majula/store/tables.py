@@ -9,7 +9,7 @@ from __future__ import annotations
 import secrets
 import sqlite3
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from math import inf
 from typing import Any, Final
@@ -32,17 +32,19 @@ from majula.store.engine import (
     Record,
     Settling,
     Work,
+    spans,
 )
+from majula.store.erasure import IS_ERASED, TOMBSTONE, Erasure
 from majula.store.file import MESSAGES, TOTALS, UNDELAYED_INDEX, Damaged, StoreFile, Totals, about_row, checked_row
 from majula.store.job_states import JobStates
 from majula.store.log_pages import ScanAnswer
 from majula.store.operations import (
     DEAD,
-    DUPLICATES_S,
     MOST_CONSUMERS,
     MOST_UNSETTLED,
     ConsumerLine,
     DeleteAnswer,
+    EraseRequest,
     Return,
     Scan,
     Selection,
@@ -50,6 +52,7 @@ from majula.store.operations import (
 )
 from majula.store.progress import IN_PLACE, MAX_LEASES, Lease, Progress
 from majula.store.receipts import Claim, read_receipts, receipt_head, receipt_tail
+from majula.store.recent_ids import RecentIds
 from majula.store.records import has_id
 from majula.store.scans import LogScanner
 from majula.store.schedules import ScheduleState
@@ -71,7 +74,7 @@ _INDEX_BYTES: Final = 16  # of a message in `UNDELAYED_INDEX`
 _STEP_S: Final = 1.0  # the wall clock has been set if it has moved by so much against the store's
 _DOUBT_S: Final = 3_600.0  # a wall clock that is behind at the start, and is not set within this time, is taken to be right
 
-_ONWARDS: Final = f"{MESSAGES} WHERE sequence >= ? ORDER BY sequence LIMIT ?"
+_ONWARDS: Final = f"{MESSAGES} WHERE sequence >= ? AND NOT {IS_ERASED} ORDER BY sequence LIMIT ?"
 _UNDELAYED_ONWARDS: Final = (
     f"{MESSAGES} INDEXED BY undelayed WHERE is_delayed IS NULL AND sequence >= ? ORDER BY sequence LIMIT ?"
 )
@@ -82,20 +85,6 @@ _decode_record = msgspec.msgpack.Decoder(Record).decode
 
 def _random() -> int:
     return secrets.randbits(32) or 1
-
-
-def _spans(sequences: Sequence[int]) -> Iterator[tuple[int, int]]:
-    """The first and the last of each run of consecutive numbers among these."""
-    if not sequences:
-        return
-    first, *others = sorted(sequences)
-    last = first
-    for sequence in others:
-        if sequence > last + 1:
-            yield first, last
-            first = sequence
-        last = sequence
-    yield first, last
 
 
 def _as_dead(delivery: Delivery, cause: str, lease: Lease) -> Delivery:
@@ -114,13 +103,14 @@ class Tables:
         self._changed: set[str] = set()
         self._extended: set[str] = set()  # saved with the next change, so that a disk that refuses writes can be read
         self._served_at: float | None = None
-        self._new_ids = 0
+        self._ids = RecentIds(connection)
         self._mark = 0
         """The mark of the messages of one commit; 0 before its first append."""
         rows = {name: checked_row(name, 0, data, crc) for name, data, crc in self._run("SELECT name, data, crc FROM about")}
         self.totals = msgspec.msgpack.decode(rows.pop(TOTALS, b""), type=Totals)
         self._consumers = {name: msgspec.msgpack.decode(data, type=Progress) for name, data in rows.items()}
         self._topics = TopicIndex(connection, self.totals)
+        self.erasure = Erasure(file, connection, self.totals, self._first())
         self._now = self.totals.clock
         self._offset_s = self.totals.offset_s
         self._started_at = inf
@@ -169,7 +159,7 @@ class Tables:
         size = 0
         for record in records:
             id = record.repeat_key or record.id
-            sequence = id and (ids.get(id) or self._sequence_of(id))
+            sequence = id and (ids.get(id) or self._ids.sequence_of(id, now))
             if not sequence:
                 sequence = totals.last + len(rows) + 1
                 data = _encode(replace(record, mark=mark))
@@ -187,20 +177,15 @@ class Tables:
                 self._undelayed_onwards = _UNDELAYED_ONWARDS
             self._make_space(size)
             self._connection.executemany("INSERT INTO messages VALUES (?, ?, ?, ?, ?)", rows)
-            self._connection.executemany("REPLACE INTO ids VALUES (?, ?, ?)", [(at, now, id) for id, at in ids.items()])
+            self._ids.add(ids, now)
             if delayed:
                 self._waiting.add(DELAYED, delayed)
-            self._new_ids += len(ids)
             totals.last += len(rows)
             totals.messages += len(rows)
             totals.delayed += len(delayed)
             totals.bytes += size
             self._changed.add(TOTALS)
         return sequences
-
-    def _sequence_of(self, id: str) -> int:
-        row = self._run("SELECT sequence FROM ids WHERE id = ? AND stored_at > ?", (id, self._now - DUPLICATES_S)).fetchone()
-        return int(row[0]) if row else 0
 
     def _make_space(self, size: int) -> None:
         settings = self._settings
@@ -370,7 +355,7 @@ class Tables:
         progress = self._consumers[consumer]
         head = receipt_head(self.totals.file_id, consumer)
         mark = None
-        with closing(self._run(self._undelayed_onwards, (progress.cursor + 1, count))) as rows:
+        with closing(self._run(self._undelayed_onwards, (self.erasure.skip(progress.cursor + 1), count))) as rows:
             for sequence, stored_at, data, crc in rows:
                 if not batch.reserve(len(checked_row(sequence, stored_at, data, crc))):
                     break
@@ -579,7 +564,7 @@ class Tables:
     # --- looking
 
     def peek(self, start: int, limit: int, limit_bytes: int) -> list[Delivery]:
-        with closing(self._run(_ONWARDS, (start, limit))) as rows:
+        with closing(self._run(_ONWARDS, (self.erasure.skip(start), limit))) as rows:
             return self._described(rows, limit_bytes)
 
     def find(self, only: Selection, start: int, limit: int, limit_bytes: int) -> tuple[list[Delivery], int]:
@@ -616,7 +601,8 @@ class Tables:
         for name, progress in sorted(self._consumers.items()):
             progress.drop_before(first)
             unsettled = len(progress.leases) + progress.retries
-            backlog = totals.messages if totals.kind == "queue" else unsettled + max(0, newest - progress.cursor)
+            unfetched = max(0, newest - progress.cursor) - self.erasure.count(after=progress.cursor)
+            backlog = totals.messages if totals.kind == "queue" else unsettled + unfetched
             oldest_s = max(self._age_s(self._undelayed_onwards, progress.cursor + 1), overdue_s)
             if unsettled:
                 oldest = min([*progress.leases, *self._waiting.sequences(name, totals.last, 1)])
@@ -626,7 +612,18 @@ class Tables:
         oldest_s = max(self._age_s(self._undelayed_onwards, first), overdue_s, *(line.oldest_s for line in lines))
         unread_s = self._now - totals.unread_at if totals.unread else inf
         work = self._work() if totals.kind == "queue" else Work()
-        figures = (totals.messages, totals.bytes, totals.last, oldest_s, tuple(lines), totals.unread, unread_s, totals.delayed)
+        erased = self.erasure.count()
+        size_bytes = totals.bytes - erased * len(TOMBSTONE)
+        figures = (
+            totals.messages - erased,
+            size_bytes,
+            totals.last,
+            oldest_s,
+            tuple(lines),
+            totals.unread,
+            unread_s,
+            totals.delayed,
+        )
         held_back = tuple(worker for name, workers in self._workers.items() for worker in workers.held_back(name, self._now))
         return Contents(*figures, work, held_back)
 
@@ -639,7 +636,7 @@ class Tables:
 
     def _age_s(self, query: str, sequence: int) -> float:
         """The age of the query's first message from this sequence on, since the end of its delay; 0: there is none."""
-        row = self._run(query, (sequence, 1)).fetchone()
+        row = self._run(query, (self.erasure.skip(sequence), 1)).fetchone()
         if row is None:
             return 0.0
         return round(float(self._now - _decode_record(checked_row(*row)).delay_s - row[1]), 3)
@@ -665,11 +662,25 @@ class Tables:
 
     def delete(self, sequences: Sequence[int]) -> None:
         self._delete(sequences)
-        for sequence in sequences:
-            self._stop_waiting(None, sequence, sequence)
-            for name, progress in self._consumers.items():
-                if progress.leases.pop(sequence, None):
-                    self._changed.add(name)
+        self._withdraw(sequences)
+
+    def erase(self, request: EraseRequest, start: int, last: int) -> tuple[int, int]:
+        """Erase some of the messages from `start` to `last`. Return their number, and the next `start`, or 0 at the end."""
+        rows, following = self.erasure.find(request, start, last)
+        if rows and not request.dry_run:
+            self.erasure.overwrite(rows)
+            self._withdraw([row[0] for row in rows])
+            self._changed.add(TOTALS)
+        return len(rows), following
+
+    def _withdraw(self, sequences: Sequence[int]) -> None:
+        """End the leases, retries and delays of these messages."""
+        for first, last in spans(sequences):
+            self._stop_waiting(None, first, last)
+        for name, progress in self._consumers.items():
+            for sequence in progress.leases.keys() & sequences:
+                del progress.leases[sequence]
+                self._changed.add(name)
 
     def delete_job(self, sequence: int, id: str | None) -> DeleteAnswer:
         found = self.peek(sequence, 1, 0)
@@ -679,13 +690,11 @@ class Tables:
         # A program that moves a job deletes it, and appends it again under the same id. That is no repetition.
         # A dead letter keeps its id, because its queue repeats the append if the confirmation was lost.
         if not self._settings.name.endswith(DEAD):
-            # The id may be noted with an earlier sequence, if the job has come back from the dead letters.
-            query = "DELETE FROM ids WHERE id = ? AND NOT EXISTS (SELECT 1 FROM messages WHERE sequence = ids.sequence)"
-            self._run(query, (found[0].record.id,))
+            self._ids.free(found[0].record.id)
         return DeleteAnswer(deleted=True, was_running=found[0].state == "running")
 
     def _delete(self, sequences: Sequence[int]) -> None:
-        for span in _spans(sequences):
+        for span in spans(sequences):
             (size,) = self._run("SELECT sum(length(data)) FROM messages WHERE sequence BETWEEN ? AND ?", span).fetchone()
             if size is not None:  # else they have expired
                 self.totals.messages -= self._run("DELETE FROM messages WHERE sequence BETWEEN ? AND ?", span).rowcount
@@ -693,7 +702,7 @@ class Tables:
                 self._changed.add(TOTALS)
 
     def purge(self, last: int) -> int:
-        """Delete some of the messages up to this sequence, and return their number; 0: none is left."""
+        """Delete some of the messages and tombstones up to this sequence, and return their number; 0: none is left."""
         return self._drop_oldest(lambda _, count, size: count < _PURGED and size < _PURGED_BYTES, last=last, is_loss=False)
 
     def expire(self) -> None:
@@ -702,13 +711,7 @@ class Tables:
             self._topics.trim(self._first())
         if max_age_s := self._settings.max_age_s:
             self._drop_oldest(lambda stored_at, count, _: stored_at <= self._now - max_age_s and count < _EXPIRED)
-        oldest = self._run("SELECT sequence, stored_at < ? FROM ids ORDER BY sequence LIMIT 1", (self._now - DUPLICATES_S,))
-        for sequence, is_expired in oldest.fetchall():
-            if is_expired:
-                # More than have come meanwhile, so that the table stays bounded at any rate of appends.
-                before = sequence + _EXPIRED + self._new_ids
-                self._run("DELETE FROM ids WHERE sequence < ? AND stored_at < ?", (before, self._now - DUPLICATES_S))
-        self._new_ids = 0
+        self._ids.expire(_EXPIRED, self._now)
 
     def _drop_oldest(self, goes: Callable[[float, int, int], bool], *, last: float = inf, is_loss: bool = True) -> int:
         """Delete the oldest messages, and return their number.
@@ -716,22 +719,27 @@ class Tables:
         goes: decides whether a message is deleted, by its time and by the number and bytes of those before it.
         """
         gone: list[int] = []
+        messages: list[int] = []  # those of them that are no tombstones
         size = 0
-        with closing(self._run("SELECT sequence, stored_at, length(data) FROM messages ORDER BY sequence")) as rows:
-            for sequence, stored_at, length in rows:
+        query = f"SELECT sequence, stored_at, length(data), {IS_ERASED} FROM messages ORDER BY sequence"  # noqa: S608 - a constant
+        with closing(self._run(query)) as rows:
+            for sequence, stored_at, length, is_erased in rows:
                 if not isinstance(stored_at, float) or not isinstance(length, int):
                     raise ValueError(f"message {sequence} is malformed")
                 if sequence > last or not goes(stored_at, len(gone), size):
                     break
                 gone.append(sequence)
+                if not is_erased:
+                    messages.append(sequence)
                 self.totals.dropped_at = stored_at
                 size += length
         if gone:
             self._run("DELETE FROM messages WHERE sequence <= ?", (gone[-1],))
             self.totals.messages -= len(gone)
             self.totals.bytes -= size
-            if is_loss:
-                self._count_unread(gone)
+            if is_loss and messages:
+                self._count_unread(messages)
+            self.erasure.drop_before(gone[-1] + 1)
             self._stop_waiting(None, 0, gone[-1])
             self._changed.add(TOTALS)
         return len(gone)

@@ -288,6 +288,21 @@ async def test_a_worker_and_appends_outlive_a_killed_gateway_and_store(js, nodes
     assert seen == [start + 1, "after"]
 
 
+async def test_a_message_and_a_topic_of_a_log_are_erased(js, brief):
+    await js.connect()
+    found = await js.run("""
+        const log = client.store("brief");
+        const sequence = await log.append(`${name}.a`, 1);
+        await log.append(`${name}.b`, 2);
+        const refusals = await Promise.all([undefined, {}, { topic: ">" }, { sequence }].map(
+            (what) => log.erase(what).catch((error) => error.code),
+        ));
+        const other = await log.erase(sequence, { id: "other" });
+        return [...refusals, other, await log.erase(sequence), await log.erase({ topic: `${name}.>` })];
+    """)
+    assert found == [*["invalid_request"] * 4, 0, 1, 1]
+
+
 async def test_one_job_is_deleted_and_a_queue_that_does_not_exist_is_named(js, jobs):
     await js.connect()
     found = await js.run("""

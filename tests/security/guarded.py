@@ -141,5 +141,5 @@ def shortest_request(operation: Operation) -> dict[str, Any]:
     for name in re.findall(r"{(\w+)}", operation.path):
         found.setdefault(name, "a")
     if operation.one_of:
-        found[operation.one_of[0]] = {}
+        found[operation.one_of[0]] = SHORTEST.get(operation.one_of[0], {})
     return found

@@ -10,7 +10,7 @@ from majula.store.tables import Tables
 from tests.stored.directories import unpack
 from tests.stored.write_log import INDEXED, UNINDEXED
 from tests.unit.store.conftest import open_store
-from tests.unit.store.rig import Opened
+from tests.unit.store.rig import Opened, stored_bytes
 
 __all__ = ["open_store"]  # a fixture
 
@@ -68,3 +68,10 @@ def test_a_follower_goes_on_after_a_saved_cursor(log: Opened, cursor: str) -> No
 @pytest.mark.parametrize(("cursor", "newest"), [(OF_MESSAGE_287, 277), (BEHIND_MESSAGE_287, 287), (OF_HISTORY_FROM_277, 267)])
 def test_a_history_ends_at_a_saved_cursor(log: Opened, cursor: str, newest: int) -> None:
     assert read(log, Scan("backward", "room.7", cursor, limit=1)) == [newest]
+
+
+def test_an_erased_topic_leaves_no_copy_in_the_first_page(log: Opened) -> None:
+    assert log.erase(topic="room.7") == [31]
+    assert log.wipe()
+    assert b"room.7" not in stored_bytes(log.path)
+    assert read(log, Scan("forward", "room.*", OF_MESSAGE_287, limit=10)) == [*range(288, 297), 298]

@@ -57,6 +57,7 @@ const CONSUME_OPTIONS = {
 };
 
 const DELETE_JOB_OPTIONS = { id: IS.text, node: IS.name, ...WAIT_OPTIONS };
+const ERASE_MS = 70_000; // the gateway waits so long for a request that works through a whole store
 
 /** @implements {api.Store} */
 export class Store extends Unproxied {
@@ -126,26 +127,45 @@ export class Store extends Unproxied {
     const { id, node = "", ...limits } = checkOptions(options, DELETE_JOB_OPTIONS);
     checkValue(sequence, "the sequence", IS.count);
     const request = { name: this.name, sequence, id };
-    try {
-      return await this.#deleteAt(node, request, limits);
-    } catch (error) {
-      const provider = error instanceof NotFound && !node && await this.#findNode(limits);
-      if (!provider) throw error;
-      return await this.#deleteAt(provider, request, limits);
-    }
+    /** @param {string} at */
+    const ask = (at) => this.#client.ask("stores.delete", request, { node: at, ...limits });
+    return (await this.#askAtItsNode(ask, "delete one job", node, limits)).deleted;
+  }
+
+  /** @type {api.Store["erase"]} */
+  async erase(what, options) {
+    const { id, node = "", ...limits } = checkOptions(options, DELETE_JOB_OPTIONS);
+    const isTopic = typeof what === "object" && what !== null;
+    if (!isTopic) checkValue(what, "the sequence", IS.count);
+    const chosen = isTopic ? checkOptions(what, { topic: IS.text }) : { sequence: what };
+    const request = { name: this.name, ...chosen, id };
+    const timeoutMs = limits.timeoutMs ?? ERASE_MS;
+    /** @param {string} at */
+    const ask = (at) => this.#client.ask("stores.erase", request, { ...limits, node: at, timeoutMs });
+    return (await this.#askAtItsNode(ask, "erase messages", node, limits)).messages;
   }
 
   /**
+   * Asks this node, and without one the client's own, and then the one that offers the store.
+   *
+   * @template T
+   * @param {(node: string) => Promise<T>} ask
+   * @param {string} action What an old node cannot do.
    * @param {string} node
-   * @param {{ name: string, sequence: number, id: string | undefined }} request
    * @param {api.WaitOptions} limits
+   * @returns {Promise<T>}
    */
-  async #deleteAt(node, request, limits) {
+  async #askAtItsNode(ask, action, node, limits) {
     try {
-      return (await this.#client.ask("stores.delete", request, { node, ...limits })).deleted;
+      return await ask(node);
     } catch (error) {
-      if (!(error instanceof NotFound && "operation" in error.detail)) throw error;
-      throw new InvalidRequest(`the node ${node || "of this client"} is too old to delete one job; upgrade it`);
+      if (!(error instanceof NotFound)) throw error;
+      if ("operation" in error.detail) {
+        throw new InvalidRequest(`the node ${node || "of this client"} is too old to ${action}; upgrade it`);
+      }
+      const provider = !node && await this.#findNode(limits);
+      if (!provider) throw error;
+      return await this.#askAtItsNode(ask, action, provider, limits);
     }
   }
 

@@ -48,6 +48,19 @@ export interface Store<T = any> {
   delete(sequence: number, options?: DeleteJobOptions): Promise<boolean>;
 
   /**
+   * Erases the message of a log that has this sequence, or all of a topic, and resolves to their number. The topic may be a
+   * pattern that does not begin with a wildcard. It needs the scope `admin:stores`. Followers get no gap.
+   *
+   * It resolves when the messages have left the log's file, so it waits for a running backup. After an error that is not listed
+   * here, the erasure may be unfinished: repeat it.
+   *
+   * @throws InvalidRequest: the store is not a log on SQLite, the arguments do not say what to erase, or a node is too old.
+   * @throws NotFound: the log does not exist, or is at another node that this client cannot see.
+   * @throws PermissionDenied: the token lacks the scope, or the log's node does not allow it to this client's node.
+   */
+  erase(what: number | { topic: string }, options?: EraseOptions): Promise<number>;
+
+  /**
    * The stored messages of a topic or pattern in a log, and then the new ones, each once and in order. Loop over the result, or
    * await it: it resolves when the store has found the beginning. From then on, the follower outlasts any outage.
    *
@@ -205,6 +218,15 @@ export interface DeleteJobOptions extends WaitOptions {
   /** The node that has the queue. Default: this client's, or else the one that `services` shows. */
   node?: string | undefined;
   /** Limit for each answer. Default: 10,000. */
+  timeoutMs?: number | undefined;
+}
+
+export interface EraseOptions extends WaitOptions {
+  /** Erase the message of the sequence only if it has this id. After a restore, another message may have its sequence. */
+  id?: string | undefined;
+  /** The node that has the log. Default: this client's, or else the one that `services` shows. */
+  node?: string | undefined;
+  /** Limit for each answer. Default: 70,000. */
   timeoutMs?: number | undefined;
 }
 

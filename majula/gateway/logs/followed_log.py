@@ -104,13 +104,14 @@ class FollowedLog:
         self._cursor = ""  # of the tail
         self._is_tail_open = False
         self._recent: dict[str, Page] = {}  # by the cursor before each
+        self._erasures = 0  # the newest `ScanAnswer.erasures`
 
         self._retry_at = self._unblock_at = self._progress_at = inf
         self._progress_sent_at = -inf
         self._progress_sequence = 0
 
     def add(self, reader: Reader) -> None:
-        """Add a reader. It begins at the store, because the kept pages may have messages that were purged since."""
+        """Add a reader. It begins at the store, because the kept pages may have messages that were purged or erased since."""
         self.readers[reader] = None
         self._followers += reader.is_follower
         self._enqueue(reader)
@@ -165,7 +166,8 @@ class FollowedLog:
         if not self._is_tail_open and (self._followers or self.problem):
             self._is_tail_open = True
             tail = Scan("forward", "", self._cursor) if self._cursor else Scan("seek", limit=0)
-            self._calls.scan(tail, partial(self._on_page, self._move_tail), now, wait_s=0.0 if self.problem else _WAIT_S)
+            move = partial(self._move_tail, self._erasures)
+            self._calls.scan(tail, partial(self._on_page, move), now, wait_s=0.0 if self.problem else _WAIT_S)
         elif not self._is_tail_open:  # The next follower must not make it read all that is appended until then.
             self._cursor = ""
             self._recent.clear()
@@ -195,11 +197,16 @@ class FollowedLog:
 
     # --- new messages
 
-    def _move_tail(self, page: Page) -> Job:
+    def _move_tail(self, known_erasures: int, page: Page) -> Job:
+        """Hand out the tail's page. known_erasures: `_erasures` when it was requested."""
         answer = page.answer
+        self._is_tail_open = False
+        is_overtaken = self._erasures > max(known_erasures, answer.erasures)
+        if is_overtaken:  # A follower may have begun after an erasure, and this page is from before it. It is read again.
+            return
+        self._note_erasures(answer.erasures)
         before = self._cursor
         self._cursor = answer.start or answer.cursor
-        self._is_tail_open = False
         if self.problem:
             yield from self._report("")
         if before and before != self._cursor and not answer.gap:
@@ -219,6 +226,11 @@ class FollowedLog:
         for reader in self._each(self._parked):
             del self._parked[reader]
             yield _READER_STEPS + self._advance(reader)
+
+    def _note_erasures(self, erasures: int) -> None:
+        if erasures != self._erasures:
+            self._erasures = erasures
+            self._recent.clear()
 
     def _keep(self, before: str, page: Page) -> None:
         recent = self._recent
@@ -269,6 +281,7 @@ class FollowedLog:
     def _serve(self, readers: _Readers, tail_cursor: str, page: Page) -> Job:
         """Hand a page to the readers that have asked for it. tail_cursor: the place of the tail when they did."""
         self._reading.remove(readers)
+        self._note_erasures(max(page.answer.erasures, self._erasures))  # Only the tail lowers it, as after a restore.
         for reader in self._each(readers):
             self._resuming.discard(reader.session)
             steps = _READER_STEPS + page.steps_for(reader.header)

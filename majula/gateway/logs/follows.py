@@ -18,8 +18,7 @@ from majula.gateway.permissions import check_follow
 from majula.gateway.session import Session
 from majula.store.cursors import read_cursor
 from majula.store.log_pages import FollowedBatch, FollowError
-from majula.store.operations import MAX_FOLLOWS, FollowRequest, HistoryRequest, Scan, UnfollowRequest
-from majula.topics.names import check_pattern
+from majula.store.operations import MAX_FOLLOWS, FollowRequest, HistoryRequest, Scan, UnfollowRequest, check_log_pattern
 from majula.wire.headers import JSON, MSGPACK, Followed, Request
 
 if TYPE_CHECKING:
@@ -171,9 +170,7 @@ def _check(session: Session, name: str, topic: str, cursor: str) -> None:
     """Check all that the store would refuse, because its refusal ends the other readers of the log too."""
     if session.node:  # It would read with the rights of this node.
         raise InvalidRequest("a client follows a log at its own node")
-    check_pattern(topic)
-    if any(level.split() != [level] for level in topic.split(".")):
-        raise InvalidRequest(f"no message of a log can match {topic!r}: its topics have no blank and no empty level")
+    check_log_pattern(topic)
     if cursor:
         read_cursor(cursor)
     if session.grants is not None:

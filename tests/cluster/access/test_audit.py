@@ -54,7 +54,7 @@ NEED_OTHER_NODES = {
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
 async def nodes() -> AsyncIterator[dict[str, Node]]:
     nodes = {
-        "n1": Node(extra=f"proxy: {{http: '127.0.0.1:{free_ports(1)[0]}'}}\nstores: [{{name: jobs}}]"),
+        "n1": Node(extra=f"proxy: {{http: '127.0.0.1:{free_ports(1)[0]}'}}\nstores: [{{name: jobs}}, {{name: chat, kind: log}}]"),
         "n2": Node(node_id="n2", module="tests.cluster.rigs.bad_disk_node"),
     }
     async with linked(*nodes.values()):
@@ -164,6 +164,8 @@ async def test_each_declared_change_gets_one_entry_that_names_it(nodes: dict[str
         await change(f"stores.{verb}", "jobs", name="jobs")
     job = await (await node.connect()).store("jobs").append("t", 1)
     await change("stores.delete", "jobs", name="jobs", sequence=job)
+    await (await node.connect()).store("chat").append("room.7", 1)
+    await change("stores.erase", "room.7", name="chat", topic="room.7")
     await change("stores.remove", "jobs", name="jobs")
     await change("log.level", "router", role="router", level="info")
     await change("debug.tap", "router", role="router", for_s=0.01)

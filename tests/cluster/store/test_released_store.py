@@ -55,6 +55,8 @@ async def test_a_queue_of_0_4_0_refuses_a_deletion_and_keeps_its_jobs_through_th
         await queue.append_many(NewMessage("t", at) for at in range(4))
         await queue.settle("c", await queue.fetch("c"), "retry", delay_s=600)
         assert (await command(mesh.nodes["b"], "allow", "a", "admin:stores")).exit_code == 0
+        with pytest.raises(InvalidRequest, match="the node b is too old to erase messages"):
+            await queue.erase(1)
         with pytest.raises(InvalidRequest, match="the node b is too old to delete one job"):
             await queue.delete(1)
         with pytest.raises(InvalidRequest, match="too old for `only`"):

@@ -49,6 +49,7 @@ NOT_OFFERED = {
     "send": "wait_s",
     "send --all": "wait_s",
     "store accept-loss": "wait_s",
+    "store erase": "dry_run",
     "store purge": "dry_run",
     "sub": "sync",
     "transfers list": "id wait_s",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from contextlib import closing
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 from majula.errors import MajulaError, Unavailable
 from majula.store.database import Database
 from majula.store.engine import Record
+from majula.store.operations import EraseRequest
 from majula.store.tables import Tables
 
 
@@ -59,6 +61,20 @@ class Opened:
         while self.ask(lambda tables: tables.purge(tables.totals.last)):
             pass
 
+    def erase(self, sequence=None, **fields):
+        """Erase as the engine does, and return the number of messages of each step."""
+        request = EraseRequest(self.settings.name, sequence, **fields)
+        start = sequence or 1
+        last = sequence or self.contents().last_sequence
+        counts = []
+        while start:
+            count, start = self.ask(partial(Tables.erase, request=request, start=start, last=last))
+            counts.append(count)
+        return counts
+
+    def wipe(self):
+        return self.database.wipe(*self.clocks)
+
     def restore(self, content):
         self.restart()
         self.path.write_bytes(content)
@@ -103,6 +119,11 @@ def rows_of(store, query):
     store.database.close()
     with closing(sqlite3.connect(store.path)) as file:
         return file.execute(query).fetchall()
+
+
+def stored_bytes(path):
+    """Return the bytes of a store's file and of its write-ahead log."""
+    return b"".join(part.read_bytes() for part in (path, Path(f"{path}-wal")) if part.exists())
 
 
 def unread(store):

@@ -135,6 +135,39 @@ def test_purged_messages_are_a_gap_although_the_gateway_has_them(chat):
     assert live.news() == [1]
 
 
+def test_a_new_follower_gets_no_erased_message_although_the_gateway_has_it(chat):
+    live = chat.follow()
+    for _ in range(3):
+        chat.post("a")
+    chat.log.erase(2)
+    assert chat.follow(last=9).news() == [1, 3]
+    chat.post("a")
+    assert live.news() == [1, 2, 3, 4]
+
+
+def test_a_page_from_before_an_erasure_does_not_reach_a_follower_that_has_overtaken_it(chat):
+    live = chat.follow()
+    chat.log.post("a", "a")
+    (tail,) = chat.calls()
+    late_page = chat.read(tail)
+    chat.log.erase(1)
+    live.news()
+    newcomer = chat.follow(after=live.cursor)
+    chat.store.send_bytes(late_page)
+    chat.serve()
+    assert newcomer.news() == live.news() == [2]
+
+
+def test_followers_go_on_after_a_restore_to_a_time_before_an_erasure(chat):
+    chat.post("a")
+    content = backup(chat.log)
+    chat.log.erase(1)
+    live = chat.follow()
+    chat.log.restore(content)
+    chat.post("a")
+    assert live.news() == ["gap", 2]
+
+
 def test_all_followers_are_told_of_a_restore(chat):
     tabs = [chat.follow(), chat.follow("quiet")]
     chat.post("a")
