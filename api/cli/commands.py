@@ -74,6 +74,7 @@ DECLARED = {
     "store accept-loss": "store:ACCEPT_LOSS",
     "store backup": "store:BACKUP",
     "store delete": "store:DELETE",
+    "store erase": "store:ERASE",
     "store list": "store:LIST",
     "store purge": "store:PURGE",
     "store remove": "store:REMOVE",

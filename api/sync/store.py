@@ -15,6 +15,7 @@ from majula.api.sdk.store import PATIENCE_S
 from majula.api.sync.consumer import Consumer
 from majula.api.sync.follower import Follower
 from majula.api.sync.session import Wrapper
+from majula.store import operations as declared
 from majula.store.operations import How, NewMessage, Selection, Start
 
 
@@ -207,6 +208,34 @@ class Store(Wrapper[asynchronous.Store]):
             Unavailable, DeadlineExceeded, ConnectionLost: the job may be deleted.
         """
         return self._thread.wait(self._async.delete(sequence, id=id, node=node, timeout_s=timeout_s))
+
+    def erase(
+        self,
+        sequence: int | None = None,
+        *,
+        topic: str | None = None,
+        id: str | None = None,
+        node: str = "",
+        timeout_s: float = ASK_S + declared.WHOLE_STORE_S,
+    ) -> int:
+        """Erase one message of a log, or all of a topic, and return their number. It needs the scope `admin:stores`.
+
+        It returns when they have left the log's file, so it waits for a running backup. Followers get no gap.
+        docs/reference/follow.md says where copies remain.
+
+        Args:
+            sequence: The number of one message.
+            topic: Instead of `sequence`, a topic, or a pattern that does not begin with a wildcard.
+            id: Erase the message of `sequence` only if it has this id. After a restore, another message may have its number.
+            node: The node that has the log. By default, this client's node, or else the one that `services` shows.
+            timeout_s: The seconds to wait for each answer.
+        Raises:
+            InvalidRequest: the store is not a log on SQLite, the arguments do not say what to erase, or a node is too old.
+            NotFound: the log does not exist, or is at another node that this client cannot see.
+            PermissionDenied: the token lacks the scope, or the log's node does not allow it to this client's node.
+            Unavailable, DiskFull, DeadlineExceeded, ConnectionLost: the erasure may be unfinished. Repeat it until it returns.
+        """
+        return self._thread.wait(self._async.erase(sequence, topic=topic, id=id, node=node, timeout_s=timeout_s))
 
     def follow(
         self,

@@ -106,6 +106,7 @@ export const REQUEST_FIELDS = {
   "stores.retry": ["name", "sequences", "start", "last"],
   "stores.purge": ["name", "dry_run"],
   "stores.delete": ["name", "sequence", "id"],
+  "stores.erase": ["name", "sequence", "topic", "id", "dry_run"],
   "stores.backup": ["name", "copy", "position", "damaged"],
   "stores.remove": ["name", "delete", "force"],
   "nats.show": [],

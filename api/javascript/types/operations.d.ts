@@ -1364,6 +1364,25 @@ interface Operations {
     };
     readonly answer: DeleteAnswer;
   };
+  /**
+   * Erase one message of a log, or all of a topic. The answer comes when they have left the log's file. Needs the
+   * scope `admin:stores`.
+   */
+  readonly "stores.erase": {
+    readonly request: {
+      /** The name of a log on SQLite. */
+      readonly name: string;
+      /** The number of one message. */
+      readonly sequence?: number | null;
+      /** A topic, or a pattern that does not begin with a wildcard. All its messages are erased. */
+      readonly topic?: string | null;
+      /** Erase the message of `sequence` only if it has this id. After a restore, another message may have its number. */
+      readonly id?: string | null;
+      /** Count the messages, and erase none. */
+      readonly dry_run?: boolean;
+    };
+    readonly answer: EraseAnswer;
+  };
   /** Read a copy of the SQLite file of a store in parts, as it was at one moment. Needs the scope `admin:stores`. */
   readonly "stores.backup": {
     readonly request: {
@@ -1807,6 +1826,11 @@ interface Ending {
   readonly ago_s: number;
   readonly reason: string;
   readonly incarnation: number;
+}
+/** The result of an erasure. */
+interface EraseAnswer {
+  /** The number of messages that this request has erased, or would erase without `dry_run`. */
+  readonly messages: number;
 }
 /** One event. It is also published on the topic `$SYS.<name>`. */
 interface EventLine {
