@@ -3,7 +3,7 @@
 Read in the order of a request:
 
 - `majula.wire.http_head`: where a request begins and ends. `rules`: hosts, origins and tokens. `connection`: deadlines, limits,
-upgrade. `mapped_request`: a request that goes on to a service instead.
+upgrade. `visitors`: a request from the node's own proxy. `mapped_request`: a request that goes on to a service instead.
 - `parameters`: path, query and body become an operation's typed request. `routes`: the paths of all operations.
 - `messages`, `rpc`, `calls` (results that are fetched later), `streams` (streamed results), `sessions` (a whole client over
 HTTP), `stores` (jobs), `follow` (a log as events), `webhooks` (a whole body as the message): the handlers.
