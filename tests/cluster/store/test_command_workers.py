@@ -21,6 +21,7 @@ import pytest_asyncio
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+import majula
 from majula.testing import Mesh
 from tests.cluster.rigs.findings_rig import start_again
 from tests.cluster.rigs.mesh_rig import PATIENT
@@ -245,6 +246,21 @@ async def test_time_of_a_job_is_that_of_its_first_store_and_a_retry_renews_that_
     output, _ = await ended(await scene.shell(script, "--count", 2), 1)
     forwarded, retried = sorted(map(float, output.split()))
     assert forwarded == 1000.5 and retried > direct.stored_at
+
+
+async def test_forwarded_job_has_the_time_of_its_first_store_also_after_a_retry(scene):
+    async with majula.connect(scene.home.address()) as home:
+        await home.create_store("outbox", local=True, forward=scene.name)
+        await home.store("outbox").append("t", "")
+    await scene.fill()
+    (job,) = await until(scene.store.peek)
+    assert 0 < job.source_stored_at < job.stored_at
+    script = 'echo "$MAJULA_STORED_AT"; exit 1'
+    forwarded, _ = await ended(await scene.shell(script, "--count", 1), 1)
+    await until(scene.client.store(f"{scene.name}-dead").peek)
+    await scene.client.retry_dead_letters(scene.name)
+    retried, _ = await ended(await scene.shell(script, "--count", 1), 1)
+    assert forwarded == retried == b"%.3f\n" % job.source_stored_at
 
 
 async def test_check_of_the_guide_takes_a_webhook_that_has_waited_but_none_that_came_late(scene):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 import pytest
@@ -12,7 +13,7 @@ from majula import NewMessage
 from majula.errors import InvalidRequest, PermissionDenied
 from majula.testing import Node
 from tests.cluster.rigs.pair import linked
-from tests.cluster.rigs.store_rig import command, post
+from tests.cluster.rigs.store_rig import command, post, take
 from tests.nats_servers import NatsServers
 from tests.patience import PATIENCE_S
 from tests.unit.store.rig import stored_bytes
@@ -25,6 +26,8 @@ async def nodes(tmp_path_factory):
     """n1 has the stores, and lets n2 administer them. n2 asks for tokens."""
     stream = {"name": "stream", "kind": "log", "engine": "nats", "replicas": 1, "max_bytes": 1 << 24}
     stores = [{"name": "chat", "kind": "log"}, {"name": "jobs"}, stream]
+    # `SlowStore` plays the other store of each pair: `orders`, and `news-dead`.
+    stores += [{"name": "orders-dead", "kind": "log"}, {"name": "news", "kind": "log", "attempts": 0}]
     with NatsServers(tmp_path_factory.mktemp("nats"), jetstream=True) as servers:
         own = f"processes: single\nnats: {{servers: {servers.urls}, site: test}}\nstores: {json.dumps(stores)}"
         pair = Node(extra=own), Node(node_id="n2", extra="processes: single", entry="auth: token")
@@ -39,6 +42,21 @@ async def client(nodes):
     async with majula.connect(nodes[0].address()) as connected:
         yield connected
         await connected.purge_store("chat")
+
+
+class SlowStore:
+    """The function `append` of a store, which confirms nothing until `may_confirm` is set."""
+
+    def __init__(self):
+        self.messages = []
+        self.is_called = asyncio.Event()
+        self.may_confirm = asyncio.Event()
+
+    async def append(self, messages):
+        self.messages += messages
+        self.is_called.set()
+        await self.may_confirm.wait()
+        return {"sequences": [1] * len(messages)}
 
 
 async def payloads(log):
@@ -103,3 +121,36 @@ async def test_erasure_needs_admin_stores_and_heeds_a_denial_of_the_store(nodes,
             await erase(*scopes)
     assert await payloads(client.store("chat")) == ["kept"]
     assert await erase("admin:stores") == 1
+
+
+async def test_erasure_of_a_dead_letter_waits_for_a_retry_and_claims_none_that_has_gone_back(client):
+    orders = SlowStore()
+    await client.register("@store.orders.append", orders.append)
+    letters = client.store("orders-dead")
+    sequence = await letters.append("t", "hunter2", headers={"Majula-Consumer": "c"})
+    retry = asyncio.create_task(client.retry_dead_letters("orders"))
+    await orders.is_called.wait()
+    erasure = asyncio.create_task(letters.erase(sequence))
+    for _ in range(3):  # Each takes a commit, as an erasure does that passes the retry.
+        assert await payloads(letters) == ["hunter2"]
+    orders.may_confirm.set()
+    assert ((await retry).moved, await erasure) == (1, 0)
+
+
+async def test_message_that_is_erased_while_it_waits_for_its_burial_gets_no_dead_letter(client):
+    letters = SlowStore()
+    await client.register("@store.news-dead.append", letters.append)
+    news = client.store("news")
+    sequence = await news.append("t", "hunter2")
+    of_first = await take(news, 1, "first")
+    of_second = await take(news, 1, "second")
+    first = asyncio.create_task(news.settle("first", of_first, "give_up"))
+    await letters.is_called.wait()
+    # The burials of one message take turns, so this one waits.
+    second = asyncio.create_task(news.settle("second", of_second, "give_up"))
+    for _ in range(3):  # The verdict is committed meanwhile.
+        assert await payloads(news) == ["hunter2"]
+    assert await news.erase(sequence) == 1
+    letters.may_confirm.set()
+    await asyncio.gather(first, second)
+    assert [letter["headers"]["Majula-Consumer"] for letter in letters.messages] == ["first"]

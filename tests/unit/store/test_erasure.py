@@ -7,6 +7,7 @@ import pytest
 from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.sqlite import SqliteEngine
 from majula.errors import DiskFull, InvalidRequest
+from majula.sqlite_file import log_of
 from majula.store import erasure
 from majula.store.backup import verify_store
 from majula.store.engine import Record
@@ -60,6 +61,12 @@ def test_a_sequence_is_erased_once_and_only_with_its_id(log):
     assert kept(log) == [1, 3]
 
 
+async def test_a_sequence_takes_no_later_message_with_it(engine):
+    await engine.append([Record("a", 0, b"")] * 3)
+    assert [count async for count in engine.erase(EraseRequest("chat", 2))] == [1]
+    assert sequences(await engine.peek(1, limit=3, limit_bytes=1 << 20)) == [1, 3]
+
+
 def test_a_tombstone_within_a_search_is_not_erased_again(log):
     log.post("a", "a")
     log.erase(2)
@@ -97,6 +104,16 @@ def test_on_a_full_disk_a_step_fits_the_reserve(log, disk):
     with pytest.raises(DiskFull):
         log.post("a")
     assert log.erase(topic="a") == [128, 72]
+
+
+def test_on_a_full_disk_a_small_log_is_not_written_anew(log, disk):
+    log.post(*["a"] * 200, data=bytes(8_000))
+    log.wipe()
+    disk.free_bytes = 0
+    with pytest.raises(DiskFull):
+        log.post("a")
+    assert log.erase(1) == [1]
+    assert log_of(log.path).stat().st_size < 100_000
 
 
 # --- readers
