@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from majula.api.sdk import renewal, session_core
-from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, PermissionDenied, Unauthorized, Unavailable
+from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, NotFound, PermissionDenied, Unauthorized, Unavailable
 from majula.wire.headers import Error, Reply, Request
 from tests.unit.sdk.gateway import presented
 
@@ -177,6 +177,14 @@ async def test_a_token_is_repeated_while_the_gateway_limits_renewals(scene):
     scene.refuse(await scene.request("mjl_2"), "overloaded")
     scene.accept(await scene.request("mjl_2"))
     await call
+
+
+async def test_a_gateway_without_renewals_fails_the_call_and_says_why(scene):
+    await scene.connect()
+    call = await scene.start_renew()
+    scene.refuse(await scene.request("mjl_2"), "not_found")
+    with pytest.raises(NotFound, match="too old to renew"):
+        await call
 
 
 async def test_closing_fails_a_call_and_each_later_one(scene):
