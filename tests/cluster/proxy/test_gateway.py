@@ -128,6 +128,16 @@ async def test_ip_allow_sees_each_visitor_and_no_forged_name(site):
                 pass
 
 
+async def test_connection_of_nginx_serves_one_request_so_that_visitors_share_none(site):
+    connector = aiohttp.UnixConnector(f"{site.node.run_dir}/visitors-{site.port}.sock")
+    headers = {"Authorization": f"Bearer {site.token}", "X-Real-IP": "127.0.0.9"}
+    async with (
+        aiohttp.ClientSession(connector=connector) as web,
+        web.get("http://api.test/majula/info", headers=headers) as answer,
+    ):
+        assert (answer.status, answer.headers.get("Connection")) == (200, "close")
+
+
 async def test_webhook_that_ip_allow_refuses_leaves_an_event_with_its_sender(site):
     async with site.allowing("[127.0.0.9]"):
         assert await site.status(f"{APPEND}?raw=true", method="POST", data=b"x", source="127.0.0.7") == 403
@@ -220,6 +230,12 @@ async def test_health_check_reaches_only_the_probes_and_passes_ip_allow(site):
 )
 async def test_option_that_does_not_suit_a_gateway_is_refused(site, options, words):
     assert words in await site.run(f"proxies set odd --host odd.test {options.replace('PORT', str(site.port))}", code=2)
+
+
+async def test_same_port_at_another_node_does_not_lead_to_this_gateway(site):
+    await site.run(f"proxies set far --host hooks.test --path /majula/health --to {site.target},node=n2")
+    assert await site.status("/majula/health", host="hooks.test") == 502
+    await site.run("proxies remove far")
 
 
 async def test_no_tunnel_reaches_the_exposed_gateway_or_its_proxy(site):
