@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from urllib.parse import parse_qsl, unquote, unquote_plus
 
@@ -205,6 +206,7 @@ def may_be_browser(headers: Mapping[str, str]) -> bool:
     return "origin" in headers or "sec-fetch-site" in headers or _is_browser(headers)
 
 
+@lru_cache(maxsize=1)  # Several checks of one request ask, also before its sender is known.
 def split_query(query: str) -> tuple[str, str]:
     """Split the query of a raw request after `query=true`, into our part and the sender's. Both keep their spelling."""
     for field in _QUERY_FIELD.finditer(query):
@@ -213,6 +215,7 @@ def split_query(query: str) -> tuple[str, str]:
     return query, ""
 
 
+@lru_cache(maxsize=1)
 def asks_for_raw(query: str) -> bool:
     """Whether our part of a query has a `raw` that is not false. A malformed value counts, and the route refuses it."""
     if not query:

@@ -73,5 +73,6 @@ async def _call(
     if fault is None:
         return msgspec.Raw(result)
     if fault.code == NoProvider.code:
-        raise NoProvider(f"{fault.message}; GET /majula/v1/stores?node=NODE shows the stores of a node", store=store.name)
+        advice = "GET /majula/v1/stores shows the stores of a node, also of another one with the parameter `node`"
+        raise NoProvider(f"{fault.message}; {advice}", store=store.name)
     raise fault_error(fault, JSON, result)

@@ -180,8 +180,10 @@ def note_early_refusal(context: GatewayContext, error: MajulaError, address: str
 
 def note_refusal(context: GatewayContext, error: MajulaError, *, address: str, path: str, query: str) -> None:
     """Tell the operator of a refused webhook. Of its query, the event has at most the names of parameters."""
-    # A text without a value may itself be a secret, and base64 ends in `=`.
-    names = {name for name, value in parse_qsl(query) if value.strip("=")}
+    names = set()
+    if _QUOTED.search(error.message):  # The refusal of a stranger quotes nothing, and must stay cheap.
+        # A text without a value may itself be a secret, and base64 ends in `=`.
+        names = {name for name, value in parse_qsl(query) if value.strip("=")}
 
     def hide(quoted: re.Match[str]) -> str:
         is_name = quoted[2] in names or quoted[2].startswith(STORE_PREFIX)

@@ -138,8 +138,9 @@ class Renewal:
         """Return at this time, or as soon as a call of `renew` waits."""
         while all(waiter.done() for waiter in self._waiters) and (left_s := due_at - clock.now()) > 0:
             self._has_new_waiter.clear()
+            timeout_s = None if due_at == inf else min(left_s, CLOCK_CHECK_S)
             with suppress(TimeoutError):
-                async with asyncio.timeout(min(left_s, CLOCK_CHECK_S)):
+                async with asyncio.timeout(timeout_s):
                     await self._has_new_waiter.wait()
 
 

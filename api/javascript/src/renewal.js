@@ -123,7 +123,7 @@ export class Renewal {
       const before = Date.now();
       /** @type {Wait<void>} */
       const step = new Wait({ signal });
-      const timer = setTimeout(() => step.resolve(), stepMs);
+      const timer = ms === Infinity ? undefined : setTimeout(() => step.resolve(), stepMs);
       this.#pauseStep = step;
       await step.promise.finally(() => clearTimeout(timer));
       leftMs -= Math.max(stepMs, Date.now() - before);

@@ -47,7 +47,7 @@ def left_open(config: NodeConfig, node: str, rights: Sequence[Grants], lost: Seq
 
     readable = [store.name for store in secret if store.name in offered and is_allowed("call", function_of(store.name, "fetch"))]
     if readable:
-        what = f"read the messages of any topic in {_listed(readable)}, as by history, follow or peek"
+        what = f"read the messages of any topic in {_listed(readable)}, as its followers and workers do"
         yield warning(what, _denials("call", readable, "fetch"))
 
     copyable = [store.name for store in secret if any(_may_copy(grants, store) for grants in rights)]

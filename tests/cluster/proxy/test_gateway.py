@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 import shutil
 import signal
 import ssl
@@ -126,6 +127,11 @@ async def test_ip_allow_sees_each_visitor_and_no_forged_name(site):
         with pytest.raises(aiohttp.WSServerHandshakeError, match="403"):
             async with site.websocket(source="127.0.0.8"):
                 pass
+
+    async def is_counted():
+        return re.search(r"http_turned_away_total\S* [1-9]", (await site.ask("/metrics"))[1])
+
+    await until(is_counted)
 
 
 async def test_connection_of_nginx_serves_one_request_so_that_visitors_share_none(site):

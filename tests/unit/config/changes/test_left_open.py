@@ -33,7 +33,7 @@ def advice_of(*arguments, **more):
 
 def test_the_warning_names_the_stores_the_command_and_its_node():
     assert warnings_of(DenyRequest("partner", ("subscribe:room.staff",)), [CHAT]) == [
-        "partner can still read the messages of any topic in the stores chat, chat-dead, as by history, follow or peek:"
+        "partner can still read the messages of any topic in the stores chat, chat-dead, as its followers and workers do:"
         f" to stop that, run `majula deny partner {READ_CHAT}` at office"
     ]
 
