@@ -35,7 +35,7 @@ ENTRANCES = frozenset({"/", *API_ROOTS})
 """Paths that lead to a page: `/` leads a browser to the console. None of them can be a mapped path."""
 
 _TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
-_COMMENT_LINE = re.compile(rb"^ *//.*$", re.MULTILINE)
+_INDENT_AND_COMMENT = re.compile(rb"^ *(//.*)?", re.MULTILINE)
 
 
 class PageFile(NamedTuple):
@@ -53,7 +53,7 @@ def _read() -> Iterator[tuple[str, PageFile]]:
             if file.suffix in _TYPES:
                 body = file.read_bytes()
                 if file.suffix == ".js" and file.parent == folder:  # the lines keep their numbers, and `vendor` its credits
-                    body = _COMMENT_LINE.sub(b"", body)
+                    body = _INDENT_AND_COMMENT.sub(b"", body)
                 served = PageFile(_TYPES[file.suffix], body)
                 if file.name == "page.html":
                     yield page, served
