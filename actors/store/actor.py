@@ -318,7 +318,7 @@ class StoreActor(MajulaActor):
     @serves(declared.DELETE, bound=_DELETIONS)
     async def delete(self, request: declared.DeleteRequest, caller: Caller) -> declared.DeleteAnswer:
         if self._store.kind == "log":
-            raise InvalidRequest(f"the store {request.name} is a log: `majula store erase` removes its messages")
+            raise InvalidRequest(f"the store {request.name} is a log: on SQLite, `majula store erase` removes its messages")
         # A retry that has read a letter would move it back after its deletion.
         async with self._retrying if request.name.endswith(declared.DEAD) else nullcontext():
             answer = await self._functions.delete_job(request.sequence, request.id)
@@ -332,7 +332,7 @@ class StoreActor(MajulaActor):
         if self._store.kind != "log":
             raise InvalidRequest(f"the store {request.name} is a queue: `majula store delete` removes one of its jobs")
         if not isinstance(self._engine, SqliteEngine):
-            raise InvalidRequest(f"the log {request.name} is on JetStream: only a log on SQLite can erase messages")
+            raise InvalidRequest(f"the log {request.name} is on JetStream, so only `nats stream rmm` erases its messages")
         self._functions.expect_erasure()
         messages = 0
         try:

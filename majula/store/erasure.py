@@ -32,6 +32,9 @@ IS_ERASED: Final = f"(length(data) IS {len(TOMBSTONE)} AND data IS x'{TOMBSTONE.
 With `=` instead of `IS`, its negation would hide a damaged row whose data is NULL.
 """
 
+_CLEAR_FREED_PAGES: Final = "PRAGMA secure_delete=ON"
+# Clearing writes each deleted byte once more, so a large deletion does it only at its end.
+_CLEARED_BYTES: Final = 128 << 10
 # On a full disk, the pages of a step must fit into the reserve.
 _FULL_DISK_STEP_BYTES: Final = 512 << 10
 # A page has fewer rows. In a larger log, SQLite has filled the first page with pointers to the others.
@@ -73,10 +76,23 @@ class Erasure:
         lowest_zero = ~bits & (bits + 1)
         return sequence + lowest_zero.bit_length() - 1
 
-    def drop_before(self, first: int) -> None:
-        """Note that the store has dropped all rows before this sequence."""
-        self._bits = self._bits_from(first)
-        self._first = first
+    def drop_oldest(self, rows: list[tuple[int, int]]) -> None:
+        """Delete the oldest rows, given by their sequences and sizes, and leave no copy of the others for an erasure to miss."""
+        delete = "DELETE FROM messages WHERE sequence <= ?"
+        last = rows[-1][0]
+        if self._totals.kind == "log":
+            # Near the end of a deletion, SQLite moves rows that stay, and frees the pages that they leave. Only those are cleared.
+            cleared_bytes = 0
+            for sequence, size_bytes in reversed(rows):
+                cleared_bytes += size_bytes
+                if cleared_bytes > _CLEARED_BYTES:
+                    self._run(delete, (sequence,))
+                    break
+            self._run(_CLEAR_FREED_PAGES)
+        self._run(delete, (last,))
+        self._run(CLEAR_WRITTEN_PAGES)
+        self._bits = self._bits_from(last + 1)
+        self._first = last + 1
 
     def _bits_from(self, sequence: int) -> int:
         return self._bits >> max(sequence - self._first, 0)
@@ -114,7 +130,7 @@ class Erasure:
         updates = [(TOMBSTONE, placed_crc(sequence, int(stored_at), TOMBSTONE), sequence) for sequence, stored_at, _, _ in rows]
         sequences = [sequence for sequence, _, _, _ in rows]
         is_small = self._totals.bytes <= _SMALL_LOG_BYTES
-        self._run("PRAGMA secure_delete=ON")  # It also clears the pages that a large message leaves.
+        self._run(_CLEAR_FREED_PAGES)  # A large message leaves whole pages.
         self._connection.executemany("UPDATE messages SET data = ?, crc = ? WHERE sequence = ?", updates)
         if is_small and sequences[0] < self._first + _FIRST_PAGE_ROWS and not self._file.is_full:
             self._rewrite_table()

@@ -718,7 +718,7 @@ class Tables:
 
         goes: decides whether a message is deleted, by its time and by the number and bytes of those before it.
         """
-        gone: list[int] = []
+        gone: list[tuple[int, int]] = []
         messages: list[int] = []  # those of them that are no tombstones
         size = 0
         query = f"SELECT sequence, stored_at, length(data), {IS_ERASED} FROM messages ORDER BY sequence"  # noqa: S608 - a constant
@@ -728,19 +728,18 @@ class Tables:
                     raise ValueError(f"message {sequence} is malformed")
                 if sequence > last or not goes(stored_at, len(gone), size):
                     break
-                gone.append(sequence)
+                gone.append((sequence, length))
                 if not is_erased:
                     messages.append(sequence)
                 self.totals.dropped_at = stored_at
                 size += length
         if gone:
-            self._run("DELETE FROM messages WHERE sequence <= ?", (gone[-1],))
             self.totals.messages -= len(gone)
             self.totals.bytes -= size
             if is_loss and messages:
                 self._count_unread(messages)
-            self.erasure.drop_before(gone[-1] + 1)
-            self._stop_waiting(None, 0, gone[-1])
+            self.erasure.drop_oldest(gone)
+            self._stop_waiting(None, 0, gone[-1][0])
             self._changed.add(TOTALS)
         return len(gone)
 

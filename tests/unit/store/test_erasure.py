@@ -243,6 +243,21 @@ def test_payload_headers_and_topic_leave_the_file_and_its_log(log, repeats):
     assert SECRET not in content and b"private" not in content
 
 
+@pytest.mark.parametrize("size_bytes", [30, 300, 3_000])
+@pytest.mark.parametrize("expired", [70, 300, 1_000])
+def test_retention_leaves_no_copy_of_the_messages_that_it_keeps(open_store, expired, size_bytes):
+    log = open_store(kind="log", max_age_s=60)
+    log.post(*["old"] * expired, data=bytes(size_bytes))
+    log.now += 40
+    log.post(*["private"] * 30, data=SECRET.ljust(size_bytes))
+    log.post("other", data=bytes(3 << 20))  # So the log is too large to be written anew.
+    log.now += 40
+    log.ask(Tables.expire)
+    assert log.erase(topic="private") == [30]
+    assert log.wipe()
+    assert SECRET not in stored_bytes(log.path)
+
+
 async def test_an_erasure_waits_for_a_running_backup_which_stays_whole(engine, tmp_path):
     await engine.append([Record("a", 0, bytes(100_000) + SECRET)] * 9)
     answer = await engine.backup(0, 0)
