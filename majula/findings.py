@@ -406,6 +406,12 @@ PROXY_DOWN: Final = _declare(
     "All targets of a proxy fail their checks, so its visitors get 502.",
     "Start the service; `majula proxies list` shows each target.",
 )
+PROXY_WITHOUT_HTTPS: Final = _declare(
+    "proxy_without_https",
+    "warning",
+    "A proxy leads to a gateway by plain HTTP, so the gateway refuses its visitors from other machines.",
+    "Give the host a certificate, as by `majula proxies enable --acme EMAIL`. In an encrypted network, set `insecure: true`.",
+)
 PROXY_AUTHORITIES_UNUSABLE: Final = _declare(
     "proxy_authorities_unusable",
     "problem",

@@ -30,7 +30,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.auth.withdrawal import Withdrawals
 from majula.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
-from majula.findings import Finding
+from majula.findings import PROXY_WITHOUT_HTTPS, Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.link import ServersChanged
 from majula.messages.operations import Caller, SessionEnded, SessionRenewed
@@ -301,7 +301,21 @@ class ProxyManagerActor(MajulaActor):
             traffic=self._traffic.get(proxy.name, ProxyTraffic()),
             certificate_expires=rfc3339(self._earliest_expiry(schemes)),
             entry=proxy,
+            warning=self._lack_of_https(proxy),
         )
+
+    def _lack_of_https(self, proxy: Proxy) -> str:
+        """Return a warning if the proxy leads to a gateway that refuses its visitors for coming by plain HTTP."""
+        gateways = filter(None, map(self._targets.gateway_of, proxy.targets))
+        if not any(gateway.needs_https for gateway in gateways):
+            return ""
+        if self._settings.trusted_networks:  # A server in front may have ended TLS.
+            return ""
+        certificates = self._certificates.usable.values()
+        for host in proxy.hosts:
+            if not (self._settings.https and covering(host, certificates)):
+                return f"until {host} has a certificate, the gateway refuses its visitors from other machines"
+        return ""
 
     def _schemes(self, proxy: Proxy) -> dict[str, str]:
         """Return the scheme by which each host is served. A host that waits for its certificate is left out."""
@@ -361,7 +375,7 @@ class ProxyManagerActor(MajulaActor):
             user=proxy.user,
             service_error=service_error,
             certificate=certificate_state,
-            certificate_error=certificate_error,
+            certificate_error=certificate_error or self._lack_of_https(proxy),
             problem=self._why_unserved(proxy),
             other_servers=self._other_servers,
         )
@@ -459,6 +473,11 @@ class ProxyManagerActor(MajulaActor):
         yield from self._visitor_log.findings()
         if self._settings.sockets:  # Without ports no visitor comes, so an outage harms nobody.
             yield from outages(self._targets.health)
+        # The first order of a certificate takes only seconds, and its failure has a finding of its own.
+        if self._nginx.text and self._settings.acme is None:
+            for proxy in self._store.entries.proxies.values():
+                if warning := self._lack_of_https(proxy):
+                    yield PROXY_WITHOUT_HTTPS(warning, subject=proxy.name)
 
     async def _follow_access_log(self) -> None:
         while True:

@@ -160,6 +160,8 @@ def set_proxy(options: NodeOptions, idle_timeout: float, asks_password: bool, **
         for url in line.urls:
             click.echo(printable(url))
         tell_user(line.entry.user, line.urls)
+        if line.warning:
+            click.echo(printable(f"warning: {line.warning}"), err=True)
         if line.entry.rewrite_host and not line.entry.user:
             click.echo(UNGUARDED, err=True)
         if line.entry.grpc and any(url.startswith("http:") for url in line.urls):

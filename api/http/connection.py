@@ -319,6 +319,8 @@ class HttpConnection(asyncio.Protocol):
 
     def _has_no_limit(self, head: Head) -> bool:
         self._checked_path = head.path
+        if self._visitors is not None:  # The reader may refuse this request before it begins.
+            self.address = visitor_address(head)
         return mapped_target(self._owner.context, head) is not None
 
     def _count_if_call(self, path: str, error: MajulaError) -> None:

@@ -185,7 +185,8 @@ def basic_token(headers: Mapping[str, str], *, is_raw: bool) -> str:
     """
     if not is_raw or may_be_browser(headers):
         raise Unauthorized(
-            "a Basic password counts only when a program that is no browser publishes or appends with ?raw=true; send a token of"
+            "a Basic password counts only when a program that is no browser sends a POST to exactly /majula/v1/stores/NAME/append"
+            " or /majula/v1/topics/TOPIC/messages, and begins the query with ?raw=true; otherwise send a token of"
             " `majula token create` in the header Authorization: Bearer"
         )
     try:

@@ -373,7 +373,8 @@ def proxied_gateway(config: NodeConfig, entry: Gateway) -> OwnGateway:
     """A gateway as the proxies of its node see it."""
     exposure = TunnelSettings(node_id=config.node_id, boot_epoch=0, expose=_exposed(config))
     path = f"{config.run_dir}/{visitor_socket(entry)}"
-    return own_gateway(entry.bind, entry.port, path, exposure, needs_token=entry.auth == "token")
+    gateway = own_gateway(entry.bind, entry.port, path, exposure, needs_token=entry.auth == "token")
+    return msgspec.structs.replace(gateway, needs_https=not entry.insecure)
 
 
 def _limits(entry: Gateway, gateways: int) -> GatewayLimits:

@@ -20,6 +20,7 @@ from majula.tunnel.settings import TunnelSettings
 from majula.wire.addresses import join_address
 
 _LOOPBACK: Final = {4: "127.0.0.1", 6: "::1"}
+_HEALTH_PATHS: Final = ("/majula/health", "/majula/ready")
 
 
 class OwnGateway(Struct, frozen=True):
@@ -28,11 +29,13 @@ class OwnGateway(Struct, frozen=True):
     addresses: The spellings of `host:port` by which a target names it.
     socket: The path of its socket for visitors.
     refusal: Why no proxy may lead to it. It is empty if proxies may.
+    needs_https: It refuses visitors of other machines who come by plain HTTP.
     """
 
     addresses: tuple[str, ...]
     socket: str
     refusal: str
+    needs_https: bool = True
 
 
 def own_gateway(bind: str, port: int, socket: str, tunnel: TunnelSettings, *, needs_token: bool) -> OwnGateway:
@@ -76,6 +79,8 @@ def why_refused(gateway: OwnGateway, proxy: Proxy) -> str:
         return f"the gateway at {address} speaks no gRPC"
     if proxy.rewrite_host:
         return f"the gateway at {address} recognizes its own pages by the visitor's Host: leave out rewrite_host"
+    if proxy.check and proxy.check not in _HEALTH_PATHS:
+        return f"the gateway at {address} answers a check only at {' or '.join(_HEALTH_PATHS)}"
     if proxy.user:
         return f"the gateway at {address} needs the header Authorization for its tokens, so its proxy can have no password"
     return ""

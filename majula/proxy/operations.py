@@ -135,6 +135,7 @@ class ProxyLine(msgspec.Struct, frozen=True):
 
     urls: The URLs at which the proxy is served.
     certificate_expires: The earliest time at which a certificate of its hosts expires, in RFC 3339 format.
+    warning: Why a gateway behind it refuses some visitors.
     """
 
     name: str
@@ -143,6 +144,7 @@ class ProxyLine(msgspec.Struct, frozen=True):
     traffic: ProxyTraffic
     certificate_expires: str
     entry: Proxy
+    warning: str = ""
 
 
 def require_password(tried: ProxyLine) -> None:

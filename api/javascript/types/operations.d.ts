@@ -2411,6 +2411,8 @@ interface ProxyLine {
   /** The earliest time at which a certificate of its hosts expires, in RFC 3339 format. */
   readonly certificate_expires: string;
   readonly entry: Proxy;
+  /** Why a gateway behind it refuses some visitors. */
+  readonly warning: string;
 }
 /** A service behind a proxy. */
 interface ProxyTarget {

@@ -74,6 +74,12 @@ class Site:
             base, connector=aiohttp.TCPConnector(local_addr=(source, 0), ssl=self.trust), headers=headers
         )
 
+    def as_nginx(self, visitor=""):
+        """A client of the socket for visitors, which has a token."""
+        headers = {"Authorization": f"Bearer {self.token}"} | ({"X-Real-IP": visitor} if visitor else {})
+        connector = aiohttp.UnixConnector(f"{self.node.run_dir}/visitors-{self.port}.sock")
+        return aiohttp.ClientSession("http://api.test", connector=connector, headers=headers)
+
     async def ask(self, path="/majula/info", *, method="GET", data=None, **visitor):
         """The status and the body of one request."""
         name = None if visitor.get("host") == "plain.test" else visitor.get("host", "api.test")
@@ -135,12 +141,7 @@ async def test_ip_allow_sees_each_visitor_and_no_forged_name(site):
 
 
 async def test_connection_of_nginx_serves_one_request_so_that_visitors_share_none(site):
-    connector = aiohttp.UnixConnector(f"{site.node.run_dir}/visitors-{site.port}.sock")
-    headers = {"Authorization": f"Bearer {site.token}", "X-Real-IP": "127.0.0.9"}
-    async with (
-        aiohttp.ClientSession(connector=connector) as web,
-        web.get("http://api.test/majula/info", headers=headers) as answer,
-    ):
+    async with site.as_nginx("127.0.0.9") as web, web.get("/majula/info") as answer:
         assert (answer.status, answer.headers.get("Connection")) == (200, "close")
 
 
@@ -149,6 +150,11 @@ async def test_webhook_that_ip_allow_refuses_leaves_an_event_with_its_sender(sit
         assert await site.status(f"{APPEND}?raw=true", method="POST", data=b"x", source="127.0.0.7") == 403
     event = await site.node.until_said("webhook.refused")
     assert event["address"] == "127.0.0.7" and "ip_allow" in event["reason"]
+
+
+async def test_webhook_that_is_too_large_leaves_an_event_with_its_sender(site):
+    assert await site.status(f"{APPEND}?raw=true", method="POST", data=bytes(2_000_000), source="127.0.0.6") == 413
+    await site.node.until(lambda: "127.0.0.6" in {event["address"] for event in site.node.said("webhook.refused")})
 
 
 async def test_loopback_in_ip_allow_admits_no_visitor_of_another_machine(site):
@@ -204,24 +210,17 @@ async def test_single_path_passes_and_nothing_else(site):
         assert await site.status(path, host="hooks.test") == 404
 
 
-async def test_health_check_reaches_only_the_probes_and_passes_ip_allow(site):
-    async def target():
-        (line,) = (line for line in (await site.owner.proxies()).proxies if line.name == "checked")
-        return line.targets[0]
-
+async def test_health_check_passes_ip_allow_and_can_reach_only_the_probes(site):
     async def has_passed():
-        return (await target()).has_passed
+        (line,) = (line for line in (await site.owner.proxies()).proxies if line.name == "checked")
+        return line.targets[0].has_passed
 
-    async def error():
-        return (await target()).error
-
-    line = f"proxies set checked --host checked.test --to http://localhost:{site.port} --check-interval 0.1 --check"
     async with site.allowing("[203.0.113.9]"):
-        await site.run(f"{line} /majula/ready")
+        await site.run(f"proxies set checked --host checked.test --to http://localhost:{site.port} --check /majula/ready")
         await until(has_passed)
-    await site.run(f"{line} /majula/console")
-    assert "403" in await until(error)
     await site.run("proxies remove checked")
+    async with site.as_nginx() as web, web.get("/majula/info") as answer:
+        assert answer.status == 403
 
 
 @pytest.mark.parametrize(
@@ -230,6 +229,7 @@ async def test_health_check_reaches_only_the_probes_and_passes_ip_allow(site):
         ("--to http://127.0.0.1:PORT --rewrite-host", "leave out rewrite_host"),
         ("--to http://127.0.0.1:PORT --grpc", "no gRPC"),
         ("--to http://127.0.0.1:PORT --user ann", "can have no password"),
+        ("--to http://127.0.0.1:PORT --check /health", "only at /majula/health or /majula/ready"),
         ("--to https://localhost:PORT", "write http://127.0.0.1:"),
         ("--to http://0.0.0.0:PORT", "tunnels never reach"),
     ],
@@ -276,16 +276,22 @@ async def test_withdrawal_ends_the_visitors_connections_and_refuses_new_proxies(
     )
 
     # So a former worker of nginx would be answered.
-    connector = aiohttp.UnixConnector(f"{site.node.run_dir}/visitors-{site.port}.sock")
-    headers = {"Authorization": f"Bearer {site.token}", "X-Real-IP": "127.0.0.1"}
-    async with (
-        aiohttp.ClientSession(connector=connector) as web,
-        web.get("http://api.test/majula/info", headers=headers) as answer,
-    ):
+    async with site.as_nginx("127.0.0.1") as web, web.get("/majula/info") as answer:
         assert answer.status == 403
 
     await site.run(f"expose {site.port} --to n1")
     assert await site.status() == 200
+
+
+async def test_commands_warn_of_a_host_without_a_certificate_unless_plain_http_is_served(site):
+    line = f"proxies set plain --host plain.test --to {site.target}"
+    warning = "the gateway refuses its visitors from other machines"
+    assert warning not in await site.run(line)
+    await site.run("config apply --set proxy.trusted_networks='[]'")
+    assert warning in await site.run(line)
+    assert warning in await site.run(f"serve {site.port} --host bare.test")
+    assert warning not in await site.run(f"serve {site.port} --host api.test")
+    await site.run(f"config apply --set proxy.trusted_networks='[{BALANCER}]'")
 
 
 async def test_running_call_is_answered_while_the_node_stops(tmp_path):
@@ -309,6 +315,8 @@ async def test_running_call_is_answered_while_the_node_stops(tmp_path):
 async def test_insecure_gateway_takes_plain_http_and_one_that_loses_its_tokens_takes_nothing(tmp_path):
     async with Site(tmp_path, "auth: token, insecure: true").published() as site:
         assert await site.status(host="plain.test", source=BALANCER, headers={"X-Forwarded-For": "203.0.113.9"}) == 200
+        await site.run("config apply --set proxy.trusted_networks='[]'")
+        assert "warning" not in await site.run(f"proxies set plain --host plain.test --to {site.target}")
 
         await site.node.stop()
         text = site.node.config.read_text()

@@ -78,6 +78,7 @@ class Stage(AsyncExitStack):
     Attributes:
         watched: the node that gets the findings; the first one that was made.
         observer: a client of another node, whose `nodes` must name all problems; None: there is none.
+        headers: those of each request to the watched node, such as a token.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -85,14 +86,15 @@ class Stage(AsyncExitStack):
         self.folder = folder
         self.watched: Node | None = None
         self.observer = None
+        self.headers = {}
         self._disks: list[Path] = []
 
-    def node(self, name="a", *, parent=None, environment=None, prefix=(), **settings) -> Node:
+    def node(self, name="a", *, parent=None, environment=None, prefix=(), entry="", **settings) -> Node:
         """A node that is not started yet. settings: the keys of its file."""
         settings = {"processes": "compact", **settings, "mesh": {"dead_after_s": 600, **settings.get("mesh", {})}}
         extra = "\n".join(f"{key}: {json.dumps(value, default=str)}" for key, value in settings.items())
         options = {"environment": environment, "prefix": prefix, "module": "tests.cluster.rigs.findings_node"}
-        node = Node((parent or self.folder) / name, node_id=name, extra=extra, **options)
+        node = Node((parent or self.folder) / name, node_id=name, extra=extra, entry=entry, **options)
         self.watched = self.watched or node
         return node
 
@@ -221,7 +223,7 @@ class Channels:
         return msgspec.json.decode(text, type=EventsAnswer).events
 
     async def _get(self, path: str) -> str:
-        async with aiohttp.request("GET", self._node.url() + path, raise_for_status=True) as answer:
+        async with aiohttp.request("GET", self._node.url() + path, headers=self._stage.headers, raise_for_status=True) as answer:
             return await answer.text()
 
 

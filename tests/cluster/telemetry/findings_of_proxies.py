@@ -24,12 +24,12 @@ def nginx():
     return shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin") or pytest.skip("needs nginx")
 
 
-async def start(stage, *, environment=None, **proxy):
+async def start(stage, *, environment=None, entry="", **proxy):
     """A client of a node with a proxy."""
     nginx()
     http, https = (f"127.0.0.1:{port}" for port in free_ports(2))
     tunnel = {"expose": [{"address": "127.0.0.1", "ports": ["1024-65535"]}]}
-    node = stage.node(proxy={"http": http, "https": https, **proxy}, tunnel=tunnel, environment=environment)
+    node = stage.node(proxy={"http": http, "https": https, **proxy}, tunnel=tunnel, environment=environment, entry=entry)
     return await (await stage.start(node)).connect()
 
 
@@ -142,3 +142,13 @@ async def folder_of_the_access_log_is_a_file(stage):
     await client.ask(CHANGE, ConfigChangeRequest({"access_log": {"dir": str(folder)}}))
     yield
     folder.unlink()
+
+
+@scene(Expected(findings.PROXY_WITHOUT_HTTPS, ROLE, "until api.localhost has a certificate"))
+async def gateway_is_published_without_a_certificate(stage):
+    client = await start(stage, entry="auth: token")
+    stage.headers["Authorization"] = f"Bearer {(await client.create_token(['observe:*'])).secret}"
+    yield
+    await client.set_proxy("api", "api.localhost", f"http://127.0.0.1:{stage.watched.ports[0]}")
+    yield
+    await client.remove_proxy("api")
