@@ -81,7 +81,7 @@ class Erasure:
         delete = "DELETE FROM messages WHERE sequence <= ?"
         last = rows[-1][0]
         if self._totals.kind == "log":
-            # Near the end of a deletion, SQLite moves rows that stay, and frees the pages that they leave. Only those are cleared.
+            # Near the end of a deletion, SQLite moves rows that stay, and frees the pages that they leave.
             cleared_bytes = 0
             for sequence, size_bytes in reversed(rows):
                 cleared_bytes += size_bytes
