@@ -56,7 +56,8 @@ async def test_node_is_a_watchdog_and_one_process_without_sockets_between_roles(
     assert status["pid"] == node.process.pid
     assert {role["pid"] for role in status["roles"]} == descendants(node.process.pid) != set()
     assert len(descendants(node.process.pid)) == 1
-    assert {path.name for path in node.run_dir.iterdir() if path.is_socket()} == {"control.sock", f"native-{node.ports[0]}.sock"}
+    sockets = {path.name for path in node.run_dir.iterdir() if path.is_socket()}
+    assert sockets == {"control.sock", f"native-{node.ports[0]}.sock", f"visitors-{node.ports[0]}.sock"}
     assert f"(pid {node.process.pid}," in node.out[0]
 
 
