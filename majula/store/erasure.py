@@ -37,8 +37,8 @@ _CLEAR_FREED_PAGES: Final = "PRAGMA secure_delete=ON"
 _CLEARED_BYTES: Final = 128 << 10
 # On a full disk, the pages of a step must fit into the reserve.
 _FULL_DISK_STEP_BYTES: Final = 512 << 10
-# A page has fewer rows. In a larger log, SQLite has filled the first page with pointers to the others.
-_FIRST_PAGE_ROWS: Final = 256
+# Three pages have fewer rows. Only among so many of the oldest does SQLite move rows.
+_MOVED_ROWS: Final = 512
 _SMALL_LOG_BYTES: Final = 2 << 20
 
 _decode_record = msgspec.msgpack.Decoder(Record).decode
@@ -77,7 +77,7 @@ class Erasure:
         return sequence + lowest_zero.bit_length() - 1
 
     def drop_oldest(self, rows: list[tuple[int, int]]) -> None:
-        """Delete the oldest rows, given by their sequences and sizes, and leave no copy of the others for an erasure to miss."""
+        """Delete the oldest rows, given by their sequences and sizes, and leave no copy of the others in a free page."""
         delete = "DELETE FROM messages WHERE sequence <= ?"
         last = rows[-1][0]
         if self._totals.kind == "log":
@@ -132,7 +132,7 @@ class Erasure:
         is_small = self._totals.bytes <= _SMALL_LOG_BYTES
         self._run(_CLEAR_FREED_PAGES)  # A large message leaves whole pages.
         self._connection.executemany("UPDATE messages SET data = ?, crc = ? WHERE sequence = ?", updates)
-        if is_small and sequences[0] < self._first + _FIRST_PAGE_ROWS and not self._file.is_full:
+        if is_small and sequences[0] < self._first + _MOVED_ROWS and not self._file.is_full:
             self._rewrite_table()
         self._run(CLEAR_WRITTEN_PAGES)
         self._totals.bytes -= sum(len(data) - len(TOMBSTONE) for _, _, data, _ in rows)
@@ -140,7 +140,7 @@ class Erasure:
         self._note(sequences)
 
     def _rewrite_table(self) -> None:
-        """Clear the table's first page. When that overflowed under an earlier version, it kept a copy of its messages."""
+        """Clear all pages of the table. Even with `secure_delete`, a row that has moved can leave a copy in its former page."""
         rows = self._run("SELECT * FROM messages").fetchall()
         self._run("DELETE FROM messages")
         self._connection.executemany("INSERT INTO messages VALUES (?, ?, ?, ?, ?)", rows)

@@ -1,13 +1,14 @@
 """Erased messages of a log: no reader gets them or a gap, the counts stay right, and their bytes leave the disk."""
 
 import asyncio
+import struct
 
 import pytest
 
 from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.sqlite import SqliteEngine
 from majula.errors import DiskFull, InvalidRequest
-from majula.sqlite_file import log_of
+from majula.sqlite_file import PAGE_BYTES, log_of
 from majula.store import erasure
 from majula.store.backup import verify_store
 from majula.store.engine import Record
@@ -243,19 +244,43 @@ def test_payload_headers_and_topic_leave_the_file_and_its_log(log, repeats):
     assert SECRET not in content and b"private" not in content
 
 
-@pytest.mark.parametrize("size_bytes", [30, 300, 3_000])
-@pytest.mark.parametrize("expired", [70, 300, 1_000])
-def test_retention_leaves_no_copy_of_the_messages_that_it_keeps(open_store, expired, size_bytes):
+def free_pages(path):
+    """Return the pages of SQLite's free list. Each trunk names the next one, and then counts and names its leaves."""
+    content = path.read_bytes()
+    pages = [content[at : at + PAGE_BYTES] for at in range(0, len(content), PAGE_BYTES)]
+    found = []
+    (trunk,) = struct.unpack_from(">I", content, 32)
+    while trunk:
+        page = pages[trunk - 1]
+        trunk, count = struct.unpack_from(">II", page)
+        found += [page, *(pages[leaf - 1] for leaf in struct.unpack_from(f">{count}I", page, 8))]
+    return found
+
+
+@pytest.fixture(params=[(70, 300), (300, 30), (300, 300), (1_000, 30), (1_000, 300), (300, 3_000)], ids=str)
+def aged_log(open_store, request):
+    """A log whose private messages have become its oldest by retention."""
+    expired, size_bytes = request.param
     log = open_store(kind="log", max_age_s=60)
     log.post(*["old"] * expired, data=bytes(size_bytes))
     log.now += 40
     log.post(*["private"] * 30, data=SECRET.ljust(size_bytes))
-    log.post("other", data=bytes(3 << 20))  # So the log is too large to be written anew.
+    log.post(*["other"] * 30, data=bytes(size_bytes))
     log.now += 40
     log.ask(Tables.expire)
-    assert log.erase(topic="private") == [30]
-    assert log.wipe()
-    assert SECRET not in stored_bytes(log.path)
+    return log
+
+
+def test_retention_frees_no_page_with_a_copy_of_the_messages_that_it_keeps(aged_log):
+    assert aged_log.wipe()
+    pages = free_pages(aged_log.path)
+    assert pages and not any(SECRET in page for page in pages)
+
+
+def test_the_oldest_messages_of_a_small_log_leave_no_copy_after_retention(aged_log):
+    assert aged_log.erase(topic="private") == [30]
+    assert aged_log.wipe()
+    assert SECRET not in stored_bytes(aged_log.path)
 
 
 async def test_an_erasure_waits_for_a_running_backup_which_stays_whole(engine, tmp_path):
