@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import re
 import shutil
-import socket
 import ssl
 
 import aiohttp
@@ -12,6 +11,7 @@ import pytest
 import trustme
 
 from majula.testing import Node, free_ports
+from tests.cluster.rigs.proxy_rig import web_server
 from tests.documents.blocks import replaced
 from tests.documents.walking import section
 from tests.patience import PATIENCE_S, until
@@ -36,11 +36,6 @@ class GuideNode(Node):
         await super().start()
 
 
-def listens(port):
-    with socket.socket() as sock:
-        return sock.connect_ex(("127.0.0.1", port)) == 0
-
-
 @contextlib.asynccontextmanager
 async def nginx_before(node, folder, port, authority):
     certificate = authority.issue_cert("127.0.0.1")
@@ -50,13 +45,8 @@ async def nginx_before(node, folder, port, authority):
     private = {"listen 443": f"listen 127.0.0.1:{port}", "/etc/ssl/": "", "http {": f"http {{ access_log off; {paths}"}
     (folder / "nginx.conf").write_text(replaced(configuration("nginx", node), private))
     options = ["-p", folder, "-c", "nginx.conf", "-e", "stderr", "-g", "daemon off; master_process off; pid pid;"]
-    process = await asyncio.create_subprocess_exec("nginx", *options)
-    try:
-        await until(lambda: listens(port))
+    async with web_server([shutil.which("nginx"), *options], folder, port):
         yield
-    finally:
-        process.kill()
-        await process.wait()
 
 
 async def until_line(stream, text):
