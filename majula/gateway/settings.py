@@ -91,7 +91,7 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     catch_up_s: the longest outage after which another node still gets the publications that it has missed.
     has_links: the node is configured to link with other nodes.
     other_queue_bytes, other_queue_messages: these limits of the node's other gateways, which a catch-up must fit too.
-    visitor_socket: the name of the listening socket for the node's nginx; empty: none.
+    visitor_socket: the name of the listening socket for the node's nginx. It is empty if the gateway has none.
     takes_visitors: the node's proxies may lead to this gateway.
     is_insecure: clients of other machines may come without TLS.
     """

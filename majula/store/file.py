@@ -132,7 +132,7 @@ class Totals(msgspec.Struct, array_like=True):
     dropped_at: float = 0.0
     """When the message before the oldest one was stored; 0: unknown. A reader whose cursor has it has missed nothing."""
     indexed: int = 0
-    """The sequence up to which `TopicIndex` has the topics of the messages; 0: it may not exist."""
+    """The sequence up to which `TopicIndex` has the topics of the messages. While it is 0, the table may not exist."""
     prefixes_indexed: int = 0
     """The sequence up to which it also has their prefixes. Version 0.5.0 adds none, and drops this field."""
     erasures: int = 0

@@ -649,7 +649,7 @@ class Tables:
         return scanner.scan(scan)
 
     def needs_indexing(self, unindexed: int = MAX_UNINDEXED) -> bool:
-        """Whether the index lacks so many messages, and the disk has room for them."""
+        """Whether the index lacks so many messages, and the disk has space for them."""
         return self.totals.last - self.totals.prefixes_indexed >= unindexed and self._file.can_spare(BLOCK_BYTES)
 
     def index_topics(self) -> None:
@@ -702,7 +702,7 @@ class Tables:
                 self._changed.add(TOTALS)
 
     def purge(self, last: int) -> int:
-        """Delete some of the messages and tombstones up to this sequence, and return their number; 0: none is left."""
+        """Delete some of the messages and tombstones up to this sequence. Return their number, or 0 if none is left."""
         return self._drop_oldest(lambda _, count, size: count < _PURGED and size < _PURGED_BYTES, last=last, is_loss=False)
 
     def expire(self) -> None:

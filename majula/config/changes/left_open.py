@@ -20,7 +20,7 @@ from majula.system.terminal import command_line
 from majula.topics.names import SYSTEM_LEVEL
 from majula.wire.reserved import DEAD_SUFFIX, store_of
 
-# With more stores than these, the command has a wildcard: it must stay readable, and a rule has room for 128 scopes.
+# With more stores than these, the command has a wildcard: it must stay readable, and a rule holds at most 128 scopes.
 _MAX_NAMED_STORES: Final = 8
 # A denial of these functions says nothing about reading. Any other name does: also `follow`, `history` and `peek` are a `fetch`.
 _WRITING_VERBS: Final = ("append", "settle", "forget")
