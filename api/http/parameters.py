@@ -12,6 +12,7 @@ import asyncio
 import re
 import types
 import zlib
+from contextlib import suppress
 from functools import cache
 from typing import Annotated, Any, Union, get_args, get_origin
 from urllib.parse import parse_qsl, unquote
@@ -19,6 +20,7 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 from aiohttp import hdrs, web
 from aiohttp.multipart import BodyPartReader
+from msgspec import inspect
 
 from majula.errors import InvalidRequest, TooLarge, UnsupportedMedia
 from majula.gateway.settings import GatewayLimits
@@ -306,17 +308,38 @@ def typed_request(operation: Operation, parts: Parts, path: dict[str, str], *, n
     for name, text in path.items():
         texts[name] = [text]
     values = dict(parts.values)
-    for name, value in parts.values.items():
-        if type(value) is float and value.is_integer() and name in fields and fields[name].kinds == {int}:
-            values[name] = int(value)  # JSON has one type of number, so 7.0 is a whole number
     for name, found in texts.items():
         values[name] = _read(name, fields[name], found, nesting) if name in fields else found
-    if not values.keys() <= fields.keys():
-        raise InvalidRequest(f"{operation.name}: {_in_words(mistakes.explain(values, operation.request))}")
+    if values.keys() <= fields.keys():
+        # The usual request fits as it is, and is spared the search for whole numbers.
+        with suppress(msgspec.ValidationError):
+            return msgspec.convert(values, operation.request)
+    values = _with_whole_numbers(values, _type_info(operation.request))
     try:
-        return mistakes.convert(values, operation.request)
+        return mistakes.convert(values, operation.request, forbid_unknown=True)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"{operation.name}: {_in_words(str(error))}") from None
+
+
+def _with_whole_numbers(value: Any, wanted: inspect.Type) -> Any:
+    """Return the value with 7 for each 7.0 that stands where a whole number is wanted. JSON has only one type of number."""
+    match wanted, value:
+        case inspect.IntType(), float() if value.is_integer():
+            return int(value)
+        case inspect.Metadata(type=inner) | inspect.UnionType(types=(inner, inspect.NoneType())), _:
+            return _with_whole_numbers(value, inner)
+        # The caller chooses the length of a list, so the work needs a bound.
+        case inspect.VarTupleType(item_type=inner, max_length=limit), list() if len(value) <= (limit or _MAX_FIELDS):
+            return [_with_whole_numbers(item, inner) for item in value]
+        case inspect.StructType(fields=fields), dict():
+            given = {field.encode_name: field.type for field in fields if field.encode_name in value}
+            return value | {name: _with_whole_numbers(value[name], inner) for name, inner in given.items()}
+    return value
+
+
+@cache
+def _type_info(request: type[msgspec.Struct]) -> inspect.Type:
+    return inspect.type_info(request)
 
 
 def _in_words(text: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 import pytest
@@ -26,6 +26,8 @@ class Request(msgspec.Struct, frozen=True):
     anything: Any = None
     headers: dict[str, str] | None = None
     inner: Inner | None = None
+    revision: Annotated[int, msgspec.Meta(ge=0, description="It is described, as many real fields are.")] | None = None
+    inners: Annotated[tuple[Inner, ...], msgspec.Meta(max_length=1_024)] = ()
 
 
 OPERATION = Operation(
@@ -78,6 +80,17 @@ def test_the_path_wins_over_the_query_and_the_query_over_the_body() -> None:
 def test_a_whole_number_may_be_written_with_a_point() -> None:
     found = read({"count": 7.0, "seconds": 7, "anything": 7.0})
     assert (found.count, type(found.count), found.seconds, type(found.anything)) == (7, int, 7.0, float)
+
+
+def test_a_point_is_also_allowed_where_the_number_is_optional_or_inside_a_list_or_an_object() -> None:
+    found = read({"revision": 1.0, "numbers": [2.0, 3], "inner": {"a": 4.0}, "inners": [{}] + [{"a": 5.0}] * 1_023})
+    assert found == Request("n", revision=1, numbers=(2, 3), inner=Inner(4), inners=(Inner(),) + (Inner(5),) * 1_023)
+
+
+def test_beside_a_whole_number_with_a_point_only_the_real_mistake_is_named() -> None:
+    with pytest.raises(InvalidRequest) as refused:
+        read({"revision": 1.0, "numbers": [2.0, 2.5]})
+    assert refused.value.message == "test.ask: numbers[1]: Expected `int`, got `float`"
 
 
 @pytest.mark.parametrize(
