@@ -26,6 +26,7 @@ from majula.api.http.paths import ANSWERS, GO_PATHS, PRINTABLE
 from majula.api.http.portable_schemas import portable
 from majula.api.http.webhooks import RAW_FORMS
 from majula.errors import (
+    Conflict,
     CrossSite,
     DeadlineExceeded,
     Draining,
@@ -278,6 +279,9 @@ class _Document:
         for path in paths.go_paths(operation):
             is_labelled = path.endswith("/{client}")
             label = [_parameter("client", "path", _LABEL)] if is_labelled else []
+            errors = [*_ANY, *taken.errors]
+            if is_labelled:
+                errors.append(Conflict)  # The label may be the id of a client that has another token.
             alias = "" if path.removesuffix("/{client}") == f"/majula{operation.go_path}" else ".alias"
             for method in ("GET", "POST"):
                 name = f"inner.{operation.name}{alias}.{method.lower()}{'.labelled' if is_labelled else ''}"
@@ -292,7 +296,7 @@ class _Document:
                 if parameters:
                     found["parameters"] = parameters
                 ok = _stream(_STREAMED[operation.name]) if taken.answer is None else self._answer(taken.answer, made=False)
-                found["responses"] = {"200": ok} | self._errors([*_ANY, *taken.errors])
+                found["responses"] = {"200": ok} | self._errors(errors)
                 self._add(path, method, found, go_example(method, path, streams=operation.streams))
 
     def _start(self, operation: Operation, operation_id: str) -> dict[str, Any]:

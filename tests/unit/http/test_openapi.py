@@ -79,6 +79,11 @@ def test_every_path_of_the_go_api_has_get_and_post_with_and_without_a_label() ->
             assert set(DOCUMENT["paths"][f"/majula{path}{ending}"]) == {"get", "post"}
 
 
+def test_path_with_a_label_may_be_refused_because_another_client_has_that_id() -> None:
+    assert "`conflict`" in resolved(BY_ID["inner.transfers.start.get.labelled"]["responses"]["409"])["description"]
+    assert "409" not in BY_ID["inner.transfers.start.get"]["responses"]
+
+
 def test_every_refusal_names_codes_that_there_are() -> None:
     for name, response in DOCUMENT["components"]["responses"].items():
         codes = response["description"].removeprefix("Refused: ").removesuffix(".").replace("`", "").split(", ")
