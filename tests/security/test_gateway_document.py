@@ -19,7 +19,7 @@ from majula.testing import SyncNode, free_ports
 FOLDER = Path(__file__).parent / "schemathesis"
 TOOL = Path(sys.executable).with_name("schemathesis")
 NOTE = "of the generated requests"
-STREAMS = r"^(inner\.)?(topics\.subscribe|messages\.receive|sessions\.events)"
+STREAMS = r"^(inner\.)?(topics\.subscribe|messages\.receive|sessions\.events|stores\.follow)"
 """They stay open: what they answer is looked at below."""
 
 
