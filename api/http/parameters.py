@@ -326,8 +326,11 @@ def _with_whole_numbers(value: Any, wanted: inspect.Type) -> Any:
     match wanted, value:
         case inspect.IntType(), float() if value.is_integer():
             return int(value)
-        case inspect.Metadata(type=inner) | inspect.UnionType(types=(inner, inspect.NoneType())), _:
+        case inspect.Metadata(type=inner), _:
             return _with_whole_numbers(value, inner)
+        case inspect.UnionType(types=members), _:
+            for member in members:
+                value = _with_whole_numbers(value, member)
         # The caller chooses the length of a list, so the work needs a bound.
         case inspect.VarTupleType(item_type=inner, max_length=limit), list() if len(value) <= (limit or _MAX_FIELDS):
             return [_with_whole_numbers(item, inner) for item in value]

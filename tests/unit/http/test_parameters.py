@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 import pytest
@@ -27,6 +27,7 @@ class Request(msgspec.Struct, frozen=True):
     headers: dict[str, str] | None = None
     inner: Inner | None = None
     revision: Annotated[int, msgspec.Meta(ge=0, description="It is described, as many real fields are.")] | None = None
+    start: Literal["new"] | int = "new"
     inners: Annotated[tuple[Inner, ...], msgspec.Meta(max_length=1_024)] = ()
 
 
@@ -85,6 +86,11 @@ def test_a_whole_number_may_be_written_with_a_point() -> None:
 def test_a_point_is_also_allowed_where_the_number_is_optional_or_inside_a_list_or_an_object() -> None:
     found = read({"revision": 1.0, "numbers": [2.0, 3], "inner": {"a": 4.0}, "inners": [{}] + [{"a": 5.0}] * 1_023})
     assert found == Request("n", revision=1, numbers=(2, 3), inner=Inner(4), inners=(Inner(),) + (Inner(5),) * 1_023)
+
+
+def test_a_point_is_also_allowed_where_a_word_may_stand_for_the_number() -> None:
+    assert read({"start": 7.0}) == Request("n", start=7)
+    assert read({"start": "new", "count": 7.0}) == Request("n", count=7)
 
 
 def test_beside_a_whole_number_with_a_point_only_the_real_mistake_is_named() -> None:
