@@ -24,7 +24,8 @@ def before_call(context: Any, case: Any, kwargs: dict[str, Any]) -> None:
         # Unknown parameters need a message beside them. The document cannot say so, as its name has many spellings.
         if case.path.startswith(("/majula/pub", "/majula/send")):
             carried.setdefault("msg", "")
-    is_change = "/config" in case.path or "/channels" in case.path
+    # A learner of members that do not exist would rightly answer 503 to all later requests for its group.
+    is_change = "/config" in case.path or "/channels" in case.path or case.path.endswith("/learner")
     is_change = is_change or ("/tunnels" in case.path and not case.path.endswith(("/open", "/check")))
     if is_change and isinstance(case.body, dict) and isinstance(case.body.get("dry_run", False), bool):
         case.body["dry_run"] = True
