@@ -43,8 +43,12 @@ class Installation:
         self._variables = {"PYTHONPATH": str(folder / "site"), "MAJULA_ADDRESS": address}
         self._started = []
 
-    def install(self, tree):
+    async def install(self, tree):
         """Replace all files, as pip does."""
+        # A blocked loop would lose the test's duties, and a standby would begin its job among half of the files.
+        await asyncio.to_thread(self._replace_files, tree)
+
+    def _replace_files(self, tree):
         package = self._folder / "site/majula"
         if package.exists():
             shutil.rmtree(package)
@@ -94,7 +98,7 @@ async def ending(process):
 async def test_running_programs_of_a_release_do_their_next_jobs_after_an_update(release, node, machine, tmp_path):
     client = await node.connect()
     jobs = client.store("jobs")
-    machine.install(release_tree(release))
+    await machine.install(release_tree(release))
     (tmp_path / "worker.py").write_text(WORKER)
     worker = await machine.start("worker.py")
     has_command_workers = release != "0.4.0"  # There, only `reply` runs a command for each request.
@@ -113,7 +117,7 @@ async def test_running_programs_of_a_release_do_their_next_jobs_after_an_update(
             await client.store("scripts").append("t", "before", timeout_s=60)
             assert await next_line(commands) == "before"
         assert (await replier.stderr.readline()).startswith(b"offering")
-        machine.install(REPOSITORY)
+        await machine.install(REPOSITORY)
 
     code, output, last_line = await ending(once)
     assert (code, output, last_line.split()[0]) == (0, "done\n", "on_duty")
@@ -140,10 +144,10 @@ async def test_running_programs_of_a_release_do_their_next_jobs_after_an_update(
 @pytest.mark.parametrize("release", SURVIVING_UPDATES)
 async def test_node_of_one_process_that_crashes_after_an_update_ends_and_names_the_update(release, tmp_path):
     machine = Installation(tmp_path, "")
-    machine.install(release_tree(release))
+    await machine.install(release_tree(release))
     async with Node(extra="processes: single", environment={"PYTHONPATH": str(tmp_path / "site")}) as node:
         pid = await node.pid("router")
-        machine.install(REPOSITORY)
+        await machine.install(REPOSITORY)
         os.kill(pid, signal.SIGKILL)
         assert await node.ended() == CRASHED  # a service manager then starts the new version
         assert "another version is installed by now: start the node again" in node.log_text()
