@@ -39,6 +39,19 @@ def before_call(context: Any, case: Any, kwargs: dict[str, Any]) -> None:
 
     if case.media_type == "application/json" and isinstance(case.body, dict | list):
         case.body = within_64_bits(case.body)
+    if case.media_type == "application/json" and isinstance(case.body, dict):
+        write_numbers_as_text(case)
+
+
+def write_numbers_as_text(case: Any) -> None:
+    """The Go API takes a number for its text. The document asks for text, so that generated clients have one type."""
+    operation = case.operation.definition.raw
+    if not operation["operationId"].startswith("inner."):
+        return
+    fields = operation["requestBody"]["content"]["application/json"]["schema"]["properties"]
+    for name, value in case.body.items():
+        if isinstance(value, int | float) and fields.get(name, {}).get("type") == "string":
+            case.body[name] = str(value)
 
 
 def within_64_bits(value: Any) -> Any:
