@@ -21,7 +21,7 @@ from majula.wire.values import Encoded
 
 HEADER: Final = STREAM
 
-LONGEST_S: Final = 3_600.0
+MAX_STREAM_S: Final = 3_600.0
 """The longest time that a stream may take, as any call."""
 
 _PAUSE_S: Final = 0.05

@@ -99,8 +99,8 @@ async def _append_beside_follower_us(address: str, part: str, pids: list[int]) -
             if part == "followed":
                 await append_all(lambda _: log.append(topic(), _PAYLOAD), range(_SLICE_APPENDS))
             else:
-                for _ in range(_SLICE_APPENDS // operations.MOST_MESSAGES):
-                    await log.append_many(majula.NewMessage(topic(), _PAYLOAD) for _ in range(operations.MOST_MESSAGES))
+                for _ in range(_SLICE_APPENDS // operations.MAX_MESSAGES):
+                    await log.append_many(majula.NewMessage(topic(), _PAYLOAD) for _ in range(operations.MAX_MESSAGES))
             await log.append("end", _PAYLOAD)
             await follower.receive(timeout_s=_PATIENCE_S)
             return (machine.cpu_s(pids) - before_s) / _SLICE_APPENDS * 1e6
@@ -140,7 +140,7 @@ class _Log:
             while not indexing.done():
                 self.figures.append_ms = max(self.figures.append_ms, await self._append_ms())
         # Each read scans the newest messages while they are too few to index. Their number must not decide the ratio.
-        await self._store.append_many([majula.NewMessage("other", _PAYLOAD)] * operations.MOST_MESSAGES)
+        await self._store.append_many([majula.NewMessage("other", _PAYLOAD)] * operations.MAX_MESSAGES)
         await self.history(0)
 
     async def history(self, room: int, *, by_pattern: bool = False) -> tuple[list[int], float]:

@@ -77,8 +77,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> None:
     from tests.nats_servers import NatsServers  # noqa: PLC0415 - only this benchmark needs it
 
-    most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     record = NatsRun(machine=machine.describe(), began=report.now())
     with Scope(pinned_cores=arguments.pin) as scope, NatsServers(scope.directory, 3) as servers:
         sections = {

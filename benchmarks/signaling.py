@@ -63,7 +63,7 @@ class _Node:
 
     async def run(self, server: SignalingRig) -> None:
         trust = server.trust(self.name)
-        backoff = Backoff(Random(self.name), most_s=_RECONNECT_S)
+        backoff = Backoff(Random(self.name), max_s=_RECONNECT_S)
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(local_addr=(self._host, 0))) as session:
             while True:
                 try:

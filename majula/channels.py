@@ -40,7 +40,7 @@ except ModuleNotFoundError as missing:
 __all__ = ["ChannelLayer"]
 
 
-_MOST_CHANNELS = 200_000
+_MAX_CHANNELS = 200_000
 _GROUP_TOPICS = 8_000  # A client has at most 10,000 subscriptions. Further groups share one to the topics of all groups.
 _AT_ONCE = 512  # A client has at most 4,096 open requests, and a subscription with `sync` must be confirmed within 5 s.
 _SWEEP_S = 5.0
@@ -210,7 +210,7 @@ class _Session:
         self._entries: dict[str, asyncio.Task[Any]] = {}  # by function or topic: the task that makes it known
         self._warned_at: dict[str, float] = {}
         self._publishing, self._announcing = asyncio.Semaphore(_AT_ONCE), asyncio.Semaphore(_AT_ONCE)
-        self.client = connect(on_state=self._note_state, concurrency=_MOST_CHANNELS)
+        self.client = connect(on_state=self._note_state, concurrency=_MAX_CHANNELS)
         self.connecting = asyncio.ensure_future(self.client)
         self._sweeping = asyncio.create_task(self._sweep())
         atexit.register(self._close_at_exit, os.getpid())
@@ -265,8 +265,8 @@ class _Session:
 
     def _buffer(self, channel: str) -> _Buffer:
         if channel not in self.buffers:
-            if len(self.buffers) >= _MOST_CHANNELS:
-                raise LimitReached(f"{channel} is refused: a process has at most {_MOST_CHANNELS} channels")
+            if len(self.buffers) >= _MAX_CHANNELS:
+                raise LimitReached(f"{channel} is refused: a process has at most {_MAX_CHANNELS} channels")
             self.buffers[channel] = _Buffer(partial(self._warn, "message.expired", channel, "nobody has read it in time"))
         return self.buffers[channel]
 

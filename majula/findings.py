@@ -22,7 +22,7 @@ from majula import roles
 
 Level = Literal["problem", "warning"]
 
-MOST_OF_A_CODE: Final = 20
+MAX_OF_A_CODE: Final = 20
 """Findings of one role with one code. They travel with each answer to the supervisor."""
 _TEXT_CHARACTERS: Final = 2_000
 _SHORTEST_SHARE: Final = 50  # a sentence that is cut shorter names nothing
@@ -620,8 +620,8 @@ def of_role(role: str, found: Iterable[Finding]) -> tuple[Finding, ...]:
     kept: list[Finding] = []
     for _, group in groupby(sorted(dict.fromkeys(found), key=rank), key=lambda one: one.code):
         same = list(group)
-        kept += same[:MOST_OF_A_CODE]
-        if more := same[MOST_OF_A_CODE:]:
+        kept += same[:MAX_OF_A_CODE]
+        if more := same[MAX_OF_A_CODE:]:
             kept.append(replace(more[0], text=f"{len(more)} more with the code {more[0].code}", subject=""))
     return tuple(
         replace(one, role=one.role or role, text=_cut(_encodable(one.text), _TEXT_CHARACTERS), subject=_encodable(one.subject))

@@ -39,7 +39,7 @@ KEPT: Final = (
 
 _STORE, _GROUP = "store-", "raft-"
 _LOST: Final = b"lost"
-_MOST_MARKS: Final = 100
+_MAX_MARKS: Final = 100
 
 
 class Entry:
@@ -125,7 +125,7 @@ class FileEntry(Entry):
     def note_writing(self, data: bytes) -> None:
         """The node is about to store these bytes. The present ones stay noted, as the write may fail."""
         marks = self._marks()
-        if len(marks) >= _MOST_MARKS:
+        if len(marks) >= _MAX_MARKS:
             present = {_mark_of(read_file(self._file))}.intersection(marks)
             self._write(b" ".join([_LOST, *present]))
         if marks:

@@ -120,7 +120,7 @@ KINDS: Final = {
 The children of a supervisor start in this order, and stop in reverse. Optional ones are last, so clients do not wait for links.
 """
 
-MOST_RAFT_GROUPS: Final = 100
+MAX_RAFT_GROUPS: Final = 100
 """Raft groups of one node. The registry of all roles goes to each actor at each change, so the costs grow with their square."""
 
 WITH_STREAMS: Final = (TUNNEL, TRANSFER, RAFT_GROUPS)

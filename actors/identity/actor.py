@@ -353,8 +353,8 @@ class IdentityActor(MajulaActor):
 
     async def _start_renewing(self, config: IdentityRoleSettings, *, is_authority: bool) -> None:
         trust = self._identity.trust
-        longest_s = config.certificate_s if is_authority else inf
-        schedule = RenewalSchedule(trust.certificate, trust.authority, longest_s=longest_s, is_metered=config.is_metered)
+        max_life_s = config.certificate_s if is_authority else inf
+        schedule = RenewalSchedule(trust.certificate, trust.authority, max_life_s=max_life_s, is_metered=config.is_metered)
         self._schedule = schedule
         issuer = "" if is_authority else issuer_node_of(trust.certificate)
         self._clocks = PeerClocks(issuer, is_authority=is_authority, now=clock.now())

@@ -34,7 +34,7 @@ from majula.storage import not_stored, reason_of
 
 # Pauses between a member's attempts. They double: a DNS record or a firewall rule may come in a minute, or never.
 _FIRST_PAUSE_S: Final = 0.5
-_LONGEST_PAUSE_S: Final = 60.0
+_MAX_PAUSE_S: Final = 60.0
 _LISTED: Final = 1_000
 
 
@@ -183,7 +183,7 @@ class Addresses:
                 async with asyncio.timeout(None if is_done else pause_s):
                     await self._has_notice.wait()
             except TimeoutError:
-                pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+                pause_s = min(2 * pause_s, _MAX_PAUSE_S)
             else:
                 pause_s = _FIRST_PAUSE_S
 

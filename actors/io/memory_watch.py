@@ -67,7 +67,7 @@ class MemoryWatch:
         self._other_bytes = 0
         self._others_at = -inf  # when the other processes are measured next
         self._last_connections = 0
-        self._most_connections = 0  # since the last collection
+        self._max_connections = 0  # since the last collection
 
     async def start(self, limit_bytes: int) -> None:
         """Begin to watch. `limit_bytes` is the key `limits.memory_bytes`."""
@@ -156,8 +156,8 @@ class MemoryWatch:
         connections = self._connections()
         are_leaving = connections < self._last_connections
         self._last_connections = connections
-        self._most_connections = max(self._most_connections, connections)
-        ended = self._most_connections - connections
+        self._max_connections = max(self._max_connections, connections)
+        ended = self._max_connections - connections
         is_peak_over = ended >= connections and not are_leaving
         if ended >= _ENDED_CONNECTIONS and (is_peak_over or self._shedding.is_above(SHORT)) and HEAP.try_collect(now):
-            self._most_connections = connections
+            self._max_connections = connections

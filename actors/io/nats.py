@@ -42,7 +42,7 @@ REFUSAL_SHOWN_S = 60.0
 
 _CONNECT_S = 2  # for each step of the handshake
 _SETUP_S = 10.0
-_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.05, 2.0
+_FIRST_PAUSE_S, _MAX_PAUSE_S = 0.05, 2.0
 _STABLE_S = 5.0  # a connection that lasts so long resets the pause
 
 
@@ -124,7 +124,7 @@ class NatsConnection:
                     await self._until(client.is_ending)
                 # Jitter, because all sites lose a server at the same moment.
                 await asyncio.sleep(self._pause_s * random.uniform(0.5, 1) / len(servers))  # noqa: S311
-                self._pause_s = min(self._pause_s * 1.5, _LONGEST_PAUSE_S)
+                self._pause_s = min(self._pause_s * 1.5, _MAX_PAUSE_S)
 
     async def _until(self, end: asyncio.Event) -> None:
         """Wait for the end of a new connection, or for its announcement. A stable connection resets the pause."""

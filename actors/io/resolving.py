@@ -37,9 +37,9 @@ RECHECK_S = 10.0
 """The pause between the lookups of a name that DNS does not resolve. They end the finding."""
 MOVE_CHECK_S = 1.0
 """The pause between the lookups of a name whose address does not answer."""
-MOST_ADDRESSES: Final = 4
+MAX_ADDRESSES: Final = 4
 """The most addresses of one name that are tried or remembered."""
-MOST_LOOKUPS: Final = 32
+MAX_LOOKUPS: Final = 32
 """The most lookups that run at a time in one process. Other nodes choose the names that they advertise."""
 
 _BLOCKED: Final = ("0.0.0.0", "::")  # noqa: S104 - what filters such as Pi-hole answer
@@ -89,8 +89,8 @@ def _lookup_of(name: str) -> Future[Addresses]:
     for ended in [one for one, lookup in _lookups.items() if lookup.done()]:
         del _lookups[ended]
     if name not in _lookups:
-        if len(_lookups) >= MOST_LOOKUPS:
-            raise NotResolved(name, f"{MOST_LOOKUPS} other lookups wait for an answer")
+        if len(_lookups) >= MAX_LOOKUPS:
+            raise NotResolved(name, f"{MAX_LOOKUPS} other lookups wait for an answer")
         lookup: Future[Addresses] = Future()
         lookup.set_running_or_notify_cancel()  # a caller that gives up cannot cancel it
         Thread(target=_ask_resolver, args=(name, lookup), name="resolve", daemon=True).start()
@@ -206,7 +206,7 @@ class ServerName:
             return
         former = self._proven
         others = [one for one in former if one != address and (one in self._answer or not self._answer)]
-        self._proven = (address, *others)[:MOST_ADDRESSES]
+        self._proven = (address, *others)[:MAX_ADDRESSES]
         if set(self._proven) != set(former):
             self._disk.begin()
 
@@ -295,4 +295,4 @@ def _read(file: Path, name: str) -> Addresses:
         return ()
     if content is None or content.name != name:
         return ()
-    return tuple(filter(_is_address, content.addresses))[:MOST_ADDRESSES]
+    return tuple(filter(_is_address, content.addresses))[:MAX_ADDRESSES]

@@ -118,8 +118,8 @@ class BatchSocket(UdpSocket):
     def send_all(self, datagrams: list[bytes], to: Any = None, ancillary: Ancillary | None = None) -> None:
         """Send datagrams in order. None of them is empty."""
         for size, equal in groupby(datagrams, len):
-            most = max(1, min(_BATCH, _BATCH_BYTES // size))
-            while batch := list(islice(equal, most)):
+            maximum = max(1, min(_BATCH, _BATCH_BYTES // size))
+            while batch := list(islice(equal, maximum)):
                 if len(batch) == 1 or not (self.has_offload and self._send_batch(batch, to, ancillary or [])):
                     for datagram in batch:
                         self.send(datagram, to, ancillary)

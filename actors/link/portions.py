@@ -33,7 +33,7 @@ PACKET_BYTES = 1_150
 """The shortest portion. With the headers of a piece and of TLS it fits into one packet, also of KCP."""
 _FIXED_BYTES = 64 << 10
 _RECENT_S = 0.02
-_LONGEST_S, _SHORTEST_S = 0.005, 0.0005  # of a portion, at the rate of the path
+_MAX_PORTION_S, _SHORTEST_S = 0.005, 0.0005  # of a portion, at the rate of the path
 _SLOW_S = 1.0  # how long a path counts as slow after a wait
 _RETURN_PAUSE_S = 30.0  # between two returns to BBR
 _MAX_RETURN_PAUSE_S = 600.0
@@ -119,9 +119,9 @@ class Portions:
         self.unsent_bytes = progress.unsent_bytes
         is_slow = now < self._slow_until
         if is_slow:
-            least_bytes, portion_s = min(first_bytes, PACKET_BYTES), min(max(_SHORTEST_S, rtt_us / 8e6), _LONGEST_S)
+            least_bytes, portion_s = min(first_bytes, PACKET_BYTES), min(max(_SHORTEST_S, rtt_us / 8e6), _MAX_PORTION_S)
         else:
-            least_bytes, portion_s = first_bytes, _LONGEST_S
+            least_bytes, portion_s = first_bytes, _MAX_PORTION_S
         if self._overruns.is_lasting(progress, now):
             self._leave_bbr()
         portion_bytes = max(least_bytes, min(int(rate * portion_s), TAKE_BYTES))

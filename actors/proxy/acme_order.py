@@ -32,7 +32,7 @@ from majula.system.linux import signal_at_end_of_parent
 
 _REQUEST_S = 20
 _POLL_S = 1.0
-_LONGEST_SLEEP_S = 10.0  # a longer pause ends the process: it must outlast a restart, and other hosts wait for their turn
+_MAX_SLEEP_S = 10.0  # a longer pause ends the process: it must outlast a restart, and other hosts wait for their turn
 
 
 class _VerifyingAdapter(HTTPAdapter):
@@ -112,7 +112,7 @@ class _Ordering:
 
     def _pause(self) -> None:
         """Sleep between two polls. Raises _ComeBackLater, and the library's TimeoutError."""
-        if self._retry_after_s > _LONGEST_SLEEP_S:
+        if self._retry_after_s > _MAX_SLEEP_S:
             raise _ComeBackLater
         time.sleep(max(self._retry_after_s, _POLL_S))
         if time.monotonic() > self._deadline:

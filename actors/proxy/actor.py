@@ -71,7 +71,7 @@ _CHECKING = Bound(64, "too many checks of sites are under way")
 
 _LOG_INTERVAL_S = 1.0
 # The series of metrics are limited because they travel with each answer to the supervisor.
-_MOST_SERIES = 2_000
+_MAX_SERIES = 2_000
 
 
 def _problem_of_new(outcome: Outcome) -> str:
@@ -464,8 +464,8 @@ class ProxyManagerActor(MajulaActor):
             metrics[f"target_healthy|{labels}"] = int(health.is_up)
             metrics.update(series(health.traffic, labels, "target_"))
 
-        reported = dict(islice(metrics.items(), _MOST_SERIES))
-        reported["series_left_out"] = max(0, len(metrics) - _MOST_SERIES)
+        reported = dict(islice(metrics.items(), _MAX_SERIES))
+        reported["series_left_out"] = max(0, len(metrics) - _MAX_SERIES)
         return reported
 
     def findings(self) -> Iterator[Finding]:

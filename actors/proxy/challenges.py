@@ -21,7 +21,7 @@ from majula.proxy.settings import ProxySettings
 from majula.system.sockets import bind_local, remove_stale, serve_local
 
 _BACKLOG: Final = 128
-_MOST_ASKING: Final = 128
+_MAX_ASKING: Final = 128
 _READING: Final = Bound(64, "too many challenges are being looked up")
 _OK: Final = "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\n\r\n"
 
@@ -76,7 +76,7 @@ class Challenges:
 
     async def _first_proof(self, token: str) -> str:
         """Ask all other servers at once, so that a dead one delays no proof. Empty: none has it."""
-        if len(self._asking) >= _MOST_ASKING:  # any stranger can cause these requests
+        if len(self._asking) >= _MAX_ASKING:  # any stranger can cause these requests
             return ""
         asking = {self._actor.spawn(self._ask(node, token), name="proxy.challenge") for node in self._others}
         self._asking |= asking

@@ -20,7 +20,7 @@ from majula.system import linux
 from majula.system.sockets import is_own_address
 from majula.tunnel.settings import TunnelSettings
 
-_MOST_GIVEN = 16_384  # further addresses are left to the tunnel actor
+_MAX_GIVEN = 16_384  # further addresses are left to the tunnel actor
 _LOOK_S = 0.25
 
 
@@ -48,7 +48,7 @@ class DirectDials:
 
     def address_for_nginx(self, service: Service) -> Endpoint | None:
         """Where nginx may dial a service of this node from now on; None: the tunnel actor dials it."""
-        if service not in self._given and len(self._given) < _MOST_GIVEN:
+        if service not in self._given and len(self._given) < _MAX_GIVEN:
             found = direct_address(service, self._tunnel, is_own_address)
             if found is not None:
                 self._given[service] = found

@@ -21,7 +21,7 @@ from majula.errors import DeadlineExceeded, PermissionDenied, Unavailable
 from majula.messages.base import Message
 from majula.messages.proxy import CheckService, DialFailed, OpenSockets, Outcome, ProxySocket
 from majula.proxy.directives import Machine, Route
-from majula.proxy.entries import MOST_TARGETS, Entries, Mapping, service_of, target_socket
+from majula.proxy.entries import MAX_TARGETS, Entries, Mapping, service_of, target_socket
 from majula.proxy.gateways import OwnGateway, find_gateway, why_refused
 from majula.proxy.health import (
     Health,
@@ -140,7 +140,7 @@ class Targets:
                 wanted.update({target_socket(proxy, target): (proxy, target) for target in proxy.targets})
         for name in self.health.keys() - wanted:
             old = self.health.pop(name)
-            if old.is_up and len(self._retired) < MOST_TARGETS:
+            if old.is_up and len(self._retired) < MAX_TARGETS:
                 self._retired[name] = old, self._actor.spawn(self._close_later(name), name="proxy.retire")
             self._checking.pop(name).cancel()
             del self._suspected[name]

@@ -16,7 +16,7 @@ from majula.proxy.host_rewrite import local_host
 from majula.proxy.operations import Proxy, SiteCheck
 
 _WITHIN_S = 5.0
-_MOST_PATHS = 5
+_MAX_PATHS = 5
 _NO_ANSWER = 0
 _REFUSALS = (_NO_ANSWER, 403, 421)
 _OTHER_REFUSALS = (400, 404)  # Django and virtual hosts refuse a name so, but these are usual answers to any name too
@@ -47,7 +47,7 @@ async def _compare_names(endpoint: Endpoint, proxy: Proxy, url: str) -> SiteChec
     visitor = rewritten if proxy.rewrite_host else public
     alternatives = [local, public] if proxy.rewrite_host else [local]
     paths = ["/"]
-    for _ in range(_MOST_PATHS):
+    for _ in range(_MAX_PATHS):
         path = paths.pop(0)
         answer = await _request(endpoint, path, visitor)
         if answer.status in _REFUSALS + _OTHER_REFUSALS:

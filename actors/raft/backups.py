@@ -17,7 +17,7 @@ from majula.raft import requests
 from majula.raft.operations import BackupAnswer, BackupRequest
 from majula.raft.state import Snapshot
 
-_MOST_BACKUPS = 4
+_MAX_BACKUPS = 4
 # A snapshot is kept for this time after its last use.
 _IDLE_TIMEOUT_S = 60.0
 
@@ -42,7 +42,7 @@ class RaftBackups:
             if error is not None:
                 later.answer(error)
                 return
-            if len(self.running) >= _MOST_BACKUPS:
+            if len(self.running) >= _MAX_BACKUPS:
                 self.running.popitem(last=False)
             number = 1 + secrets.randbits(52)  # In a request, 0 asks for a new backup.
             snapshot = member.state.copy()

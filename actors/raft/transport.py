@@ -12,7 +12,7 @@ from typing import assert_never
 from majula.actors.io.streams import LinkedStreams
 from majula.actorsystem.actor import MajulaActor
 from majula.errors import ProtocolError
-from majula.raft.messages import MEMBERS_MAX
+from majula.raft.messages import MAX_MEMBERS
 from majula.stream import Closed, Event, Opened, PeerEnded, Received, Requested, Stream, StreamLimits, Writable
 from majula.wire.frames import PREFIX_BYTES, encode_header, find_frames, pack_frame
 from majula.wire.mesh import BULK, INTERACTIVE, RAFT_TYPE, SNAPSHOT_TYPE, Raft, Snapshot
@@ -54,7 +54,7 @@ class RaftTransport(LinkedStreams):
         on_turn: Callable[[], None],
         deadline: Callable[[], float],
     ) -> None:
-        limits = StreamLimits(streams=2 * _LARGE_MESSAGES * MEMBERS_MAX, total_bytes=64 << 20, is_bulk=True)
+        limits = StreamLimits(streams=2 * _LARGE_MESSAGES * MAX_MEMBERS, total_bytes=64 << 20, is_bulk=True)
         super().__init__(
             actor,
             boot_epoch=boot_epoch,

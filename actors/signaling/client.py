@@ -58,7 +58,7 @@ from majula.system.sockets import Ancillary, bind_port, open_local, tell_destina
 _RECONNECT_S = 5.0  # at most: relayed links are down meanwhile
 _CHECK_S = 20.0  # NATs forget a mapping after 30 s and more
 _CHECK_WAITS_S = (0.25, 0.25, 0.5, 0.5)
-_MOST_RTT_S = 4.0  # a longer one comes from a stall
+_MAX_RTT_S = 4.0  # a longer one comes from a stall
 _ROUTINE_CHECKS = 15  # in a row; they ask only those addresses of the server that have answered
 _PING_S = 5.0
 _METERED_PING_S = METERED_S + 10.0  # of silence: the server's ping comes first
@@ -116,7 +116,7 @@ class SignalingClient:
         self._must_leave = asyncio.Event()
         self._has_woken = asyncio.Event()
         self._may_be_back = asyncio.Event()
-        self._backoff = Backoff(Random(), most_s=min(settings.reconnect_s, _RECONNECT_S))  # noqa: S311 - jitter, no secret
+        self._backoff = Backoff(Random(), max_s=min(settings.reconnect_s, _RECONNECT_S))  # noqa: S311 - jitter, no secret
         self._message_bytes = 0
         self._server = ServerAddresses()
         self._servers: set[Endpoint] = set()  # its endpoints
@@ -157,8 +157,8 @@ class SignalingClient:
         """Send datagrams through the server, or lose them."""
         if self._sock is not None:
             # A message arrives as a whole. KCP would take one long message for a pause of its peer, and widen its window.
-            most_bytes = min(self._message_bytes, max(2_600, sum(map(len, datagrams)) // 8))
-            for message in packets(node, datagrams, most_bytes):
+            max_bytes = min(self._message_bytes, max(2_600, sum(map(len, datagrams)) // 8))
+            for message in packets(node, datagrams, max_bytes):
                 if not self._sock.send(message):
                     return
 
@@ -238,7 +238,7 @@ class SignalingClient:
             check = self._check = Netcheck(servers or self._server.endpoints, must_answer=self._server.must_answer)
             self._is_answered.clear()
             if self._sock is not None:
-                await self._ask_until_answered(check, min(self._sock.rtt_s, _MOST_RTT_S))
+                await self._ask_until_answered(check, min(self._sock.rtt_s, _MAX_RTT_S))
         if self._sock is None:
             raise Unavailable(f"the signaling server {self.url} cannot be used: {self.problem}", retry_after_s=1.0)
         measured = check.result(local)
@@ -347,7 +347,7 @@ class SignalingClient:
     async def _stay_at_own_server(self) -> None:
         """Stay registered at this node's own server. The server believes its Unix socket, so there is no handshake."""
         loop = self._actor.loop
-        backoff = Backoff(Random(), most_s=1.0)  # noqa: S311 - jitter, no secret
+        backoff = Backoff(Random(), max_s=1.0)  # noqa: S311 - jitter, no secret
         lost_at = loop.time()
         while True:
             try:
@@ -403,7 +403,7 @@ class SignalingClient:
         Then the old one has lost its address or its server, or waits in the backoff of TCP. Behind a full queue it answers first.
         """
         while self._dialer.opened is None:
-            await sock.until_silent(_STALLED_S + min(sock.rtt_s, _MOST_RTT_S))
+            await sock.until_silent(_STALLED_S + min(sock.rtt_s, _MAX_RTT_S))
             await until_first(sock.until_pong(), self._keep_dialing())
         sock.reset_on_close()
 

@@ -18,7 +18,7 @@ from majula.api.sdk.state import State
 from majula.errors import LimitReached, MajulaError, NotNow, TooLarge
 from majula.store import records
 from majula.store.engine import Record
-from majula.store.operations import MOST_MESSAGES, PREFIX
+from majula.store.operations import MAX_MESSAGES, PREFIX
 from majula.store.settings import StoreSettings
 
 _WAITING_BYTES: Final = 16 << 20
@@ -140,7 +140,7 @@ class Capture:
     def _next_batch(self) -> list[Record]:
         batch: list[Record] = []
         size = 0
-        while self._waiting and len(batch) < MOST_MESSAGES and size < _BATCH_BYTES:
+        while self._waiting and len(batch) < MAX_MESSAGES and size < _BATCH_BYTES:
             batch.append(self._waiting.popleft())
             size += _size(batch[-1])
         self._waiting_bytes -= size

@@ -27,13 +27,13 @@ OUTAGE_S: Final = 300.0
 
 _BATCH: Final = 100
 # The line of such a site is often slow, and answers and pings wait behind a batch. So batches grow only while they are quick.
-_FIRST_BYTES, _MOST_BYTES = 8 << 10, 256 << 10
+_FIRST_BYTES, _MAX_BYTES = 8 << 10, 256 << 10
 _QUICK_S: Final = 0.5
 
 
 def next_batch_bytes(confirmed_bytes: int, took_s: float) -> int:
     """The size of the next batch: what the line has carried in `_QUICK_S`, but at most twice the last batch and a first one."""
-    return min(_FIRST_BYTES + int(confirmed_bytes * min(2.0, _QUICK_S / max(took_s, 1e-3))), _MOST_BYTES)
+    return min(_FIRST_BYTES + int(confirmed_bytes * min(2.0, _QUICK_S / max(took_s, 1e-3))), _MAX_BYTES)
 
 
 class Target(Protocol):

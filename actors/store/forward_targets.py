@@ -39,9 +39,9 @@ _IDLE_LOOK_S: Final = 5.0
 _RESTART_S: Final = 10.0  # a store that restarts, or a queue that is read, takes messages again within this time
 _ANSWER_S: Final = 30.0
 _SLOWEST_BYTES_PER_S: Final = 2_000  # a quarter of a line of 64 kbit/s
-_LONGEST_S: Final = 3_600.0  # of a call, and of a pause
+_MAX_WAIT_S: Final = 3_600.0  # of a call, and of a pause
 # A refused message is repeated after at most a minute, or later if it would cost more than this rate.
-_LONGEST_SMALL_PAUSE_S: Final = 60.0
+_MAX_SMALL_PAUSE_S: Final = 60.0
 _REFUSED_BYTES_PER_S: Final = 100
 _TOO_DEEP: Final = re.compile("recursion depth|serializing an object")  # the words of a RecursionError, in Python and in msgspec
 
@@ -144,14 +144,14 @@ class MeshTarget:
 
     def _timeout_s(self, size_bytes: int) -> float:
         """It doubles with each timeout, so that a message passes a line of any speed in the end. A broken link ends it early."""
-        return min((_ANSWER_S + size_bytes // _SLOWEST_BYTES_PER_S) * 2.0 ** min(self._timeouts, 8), _LONGEST_S)
+        return min((_ANSWER_S + size_bytes // _SLOWEST_BYTES_PER_S) * 2.0 ** min(self._timeouts, 8), _MAX_WAIT_S)
 
     def pause_s(self, error: MajulaError) -> float:
         if not self._failed_bytes or "is_away" in error.detail:
             return _LOOK_S
-        longest_s = min(max(_LONGEST_SMALL_PAUSE_S, self._failed_bytes / _REFUSED_BYTES_PER_S), _LONGEST_S)
+        max_pause_s = min(max(_MAX_SMALL_PAUSE_S, self._failed_bytes / _REFUSED_BYTES_PER_S), _MAX_WAIT_S)
         # A part is random, so that the devices of a fleet do not return together.
-        return min(_PAUSE_S * 2.0 ** min(self._failures - 1, 16), longest_s) * _random.uniform(0.75, 1.0)
+        return min(_PAUSE_S * 2.0 ** min(self._failures - 1, 16), max_pause_s) * _random.uniform(0.75, 1.0)
 
     def patience_s(self, error: MajulaError) -> float:
         if isinstance(error, NoRoute) or not isinstance(error, CallerError | DiskFull):

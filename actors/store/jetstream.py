@@ -26,7 +26,7 @@ from majula.store import nats_messages, streams
 from majula.store.attempts import WAITING, Attempts
 from majula.store.engine import BURY_AGAIN_S, DEAD_BYTES, Contents, Delivery, Record, Settling
 from majula.store.nats_attempts import ConsumerAttempts, Receipt
-from majula.store.operations import MOST_CONSUMERS, BackupAnswer, DeleteAnswer, Return, Start
+from majula.store.operations import MAX_CONSUMERS, BackupAnswer, DeleteAnswer, Return, Start
 from majula.store.records import has_id
 from majula.store.settings import StoreSettings
 from majula.store.worker_ids import UNKNOWN, WorkerId
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from nats.aio.msg import Msg
 
 _SHORTEST_PULL_S: Final = 0.25  # a pull that expires before a busy server has looked at it is empty although messages wait
-_LONGEST_PULL_S: Final = 3.0  # a pull is lost with its leader, and nothing tells its sender
+_MAX_PULL_S: Final = 3.0  # a pull is lost with its leader, and nothing tells its sender
 _IDLE_PULL_S: Final = 10.0  # each costs some 450 bytes
 _GRACE_S: Final = 0.25
 """A pull may end by itself for so long before it is given up. Giving up delays what is between two servers by `ack_s`."""
@@ -139,7 +139,7 @@ class JetStreamEngine:
         crashed_mark = self._started_mark if self._stream.memory.has_crashed else 0
         table = self._attempts.pop(consumer, None) or ConsumerAttempts(self._settings.attempts, crashed_mark)
         self._attempts[consumer] = table
-        if len(self._attempts) > MOST_CONSUMERS:  # some were forgotten at other nodes
+        if len(self._attempts) > MAX_CONSUMERS:  # some were forgotten at other nodes
             del self._attempts[next(iter(self._attempts))]
         return table
 
@@ -164,15 +164,15 @@ class JetStreamEngine:
             if not is_assumed:
                 info = await self._stream.consumer(consumer, start)
                 self._table_of(consumer).finished_up_to(info["ack_floor"]["stream_seq"])
-                longest_s = _LONGEST_PULL_S if self._stream.is_busy() else _IDLE_PULL_S
-                pull_s = min(max(deadline - time.monotonic(), pull_s), longest_s)
+                max_pull_s = _MAX_PULL_S if self._stream.is_busy() else _IDLE_PULL_S
+                pull_s = min(max(deadline - time.monotonic(), pull_s), max_pull_s)
             if worker_calls is not None and worker_calls.is_set():
                 return []
             table = self._table_of(consumer)
             batch = table.batch(limit, limit_bytes, time.monotonic())
             messages, status = await self._pull(consumer, batch, limit_bytes, pull_s, worker_calls)
             if not messages and "MaxBytes" in status:
-                table.expect_large(time.monotonic() + 2 * self._settings.ack_s + _LONGEST_PULL_S)
+                table.expect_large(time.monotonic() + 2 * self._settings.ack_s + _MAX_PULL_S)
                 messages, status = await self._pull(consumer, 1, limit_bytes, _SHORTEST_PULL_S, worker_calls)
             if messages:
                 self._flowing.add(consumer)

@@ -13,7 +13,7 @@ from typing import Final
 from majula.errors import InvalidRequest, LimitReached, MajulaError, TooLarge
 from majula.store import records
 from majula.store.engine import Delivery, Engine, spans
-from majula.store.operations import MOST_MESSAGES, NewMessage, RefusedLetter, RetryAnswer, RetryRequest
+from majula.store.operations import MAX_MESSAGES, NewMessage, RefusedLetter, RetryAnswer, RetryRequest
 
 _WORK_S: Final = 3.0  # then the request is answered, and the client asks for the rest
 _REASON_CHARACTERS: Final = 300
@@ -32,7 +32,7 @@ class Retry:
         self, letters: Engine, append: Callable[[list[NewMessage]], Awaitable[object]], *, is_log: bool, message_bytes: int
     ) -> None:
         self._letters, self._append, self._is_log = letters, append, is_log
-        self._limit, self._limit_bytes = records.fetch_limits(MOST_MESSAGES, message_bytes)
+        self._limit, self._limit_bytes = records.fetch_limits(MAX_MESSAGES, message_bytes)
         self.moved = 0
         """How many letters are back, also after an error."""
         self._refused: list[RefusedLetter] = []
@@ -58,7 +58,7 @@ class Retry:
             start = run.start
             while start < run.stop:
                 has_advanced = start > request.start
-                if has_advanced and (loop.time() >= ends_at or len(self._refused) >= MOST_MESSAGES):
+                if has_advanced and (loop.time() >= ends_at or len(self._refused) >= MAX_MESSAGES):
                     return start
                 limit = min(self._limit, run.stop - start)
                 letters = await self._letters.peek(start, limit=limit, limit_bytes=self._limit_bytes)

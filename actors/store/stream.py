@@ -331,8 +331,8 @@ class Stream:
                 raise Conflict(f"the queue {self._name} has the consumer {names}; use that name, or forget it") from None
             if refusal.number == _TOO_MANY_CONSUMERS:
                 message = f"{refusal.message}; forget a consumer, or raise `max_consumers` of the stream or the account"
-                most = (await self._api.ask("STREAM.INFO"))["state"]["consumer_count"]
-                raise LimitReached(message, limit="consumers", most=most) from None
+                maximum = (await self._api.ask("STREAM.INFO"))["state"]["consumer_count"]
+                raise LimitReached(message, limit="consumers", most=maximum) from None
             raise
         self._unread.created(created)
         return created

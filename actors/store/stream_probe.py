@@ -27,7 +27,7 @@ _HEADERS: Final = {"Nats-Expected-Stream": "."}
 _REMEMBERED: Final = 256  # probes whose answers still count
 _TWIN_SHOWN_S: Final = 4.0  # after its last answer; probes are then sent each second
 _ACKNOWLEDGING_S: Final = 0.25  # between two probes while acknowledgements are sent
-_LONGEST_HOLD_S: Final = 0.2
+_MAX_HOLD_S: Final = 0.2
 _HOLD_SHARE: Final = 0.05
 
 
@@ -107,7 +107,7 @@ class StreamProbe:
     async def _send(self, client: Client) -> _Probe:
         now = self._clock()
         if now - self.sent_at > 2 * _ACKNOWLEDGING_S:
-            self._held_until = now + min((now - self.sent_at) * _HOLD_SHARE, _LONGEST_HOLD_S)
+            self._held_until = now + min((now - self.sent_at) * _HOLD_SHARE, _MAX_HOLD_S)
         self.sent_at = now
         if client is not self._client:
             self._client, self._inbox, self._probes, self._was_refused = client, client.new_inbox(), {}, False

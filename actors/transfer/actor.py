@@ -267,7 +267,7 @@ class TransferActor(MajulaActor):
     # --- transfers that this node was asked for
 
     async def _run(self, job: Job) -> None:
-        peer, backoff = job.request.peer, Backoff(Random(), most_s=_RETRY_S)  # noqa: S311 - jitter, no secret
+        peer, backoff = job.request.peer, Backoff(Random(), max_s=_RETRY_S)  # noqa: S311 - jitter, no secret
         if can_be_withdrawn(job.who):
             await self._rights_known.wait()  # its right may have been withdrawn while this actor was away
         await self._paths_known.wait()

@@ -129,8 +129,8 @@ class StreamPipe:
             count -= len(pieces[-1])
         return b"".join(pieces)
 
-    def _take(self, most_bytes: int) -> memoryview:
-        taken, self._unread = self._unread[:most_bytes], self._unread[most_bytes:]
+    def _take(self, max_bytes: int) -> memoryview:
+        taken, self._unread = self._unread[:max_bytes], self._unread[max_bytes:]
         self._read_bytes += len(taken)
         return taken
 

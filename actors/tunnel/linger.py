@@ -9,7 +9,7 @@ LINGER_S = 30.0
 """How long a reset waits for a reader that takes nothing; as `lingering_time` of nginx."""
 
 # The kernel has no event for "everything is acknowledged". Most waits last one round trip, so the first looks come soon.
-_FIRST_LOOK_S, _LONGEST_LOOK_S = 0.001, 0.25
+_FIRST_LOOK_S, _MAX_LOOK_S = 0.001, 0.25
 
 
 class Linger:
@@ -43,5 +43,5 @@ class Linger:
         if not left_bytes or self._stalled_s >= LINGER_S:
             self._done(not left_bytes)
             return
-        wait_s = min(2 * waited_s or _FIRST_LOOK_S, _LONGEST_LOOK_S)
+        wait_s = min(2 * waited_s or _FIRST_LOOK_S, _MAX_LOOK_S)
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._look, wait_s)

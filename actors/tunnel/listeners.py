@@ -14,7 +14,7 @@ from majula.actors.tunnel.acceptor import Acceptor
 from majula.actors.tunnel.table import TunnelTable
 from majula.actors.tunnel.udp import UdpTunnels
 from majula.actorsystem.actor import MajulaActor
-from majula.actorsystem.sockets import MOST_SOCKETS, RETRY_S, SocketsRefused, take_sockets
+from majula.actorsystem.sockets import MAX_SOCKETS, RETRY_S, SocketsRefused, take_sockets
 from majula.tunnel.settings import Rule, TunnelSettings
 
 _BACKLOG = 1_024
@@ -104,8 +104,8 @@ class TunnelListeners:
 
     async def _take_sockets(self, names: list[str]) -> None:
         """Ask the main process for these sockets, and serve them. A rule may be removed during each await."""
-        for start in range(0, len(names), MOST_SOCKETS):
-            sockets = await take_sockets(self._actor.run_dir, names[start : start + MOST_SOCKETS])
+        for start in range(0, len(names), MAX_SOCKETS):
+            sockets = await take_sockets(self._actor.run_dir, names[start : start + MAX_SOCKETS])
             for name, reason in sockets.closed.items():
                 if name in self._tunnels.by_socket:
                     self._why_closed[name] = reason

@@ -57,7 +57,7 @@ _WATCH_S = 1.0
 _SSH_GREETING = b"SSH-"
 
 # Addresses of a target that are tried, one after the other.
-_MOST_ADDRESSES = 4
+_MAX_ADDRESSES = 4
 # Not the loop's threads: links dial with those, and each connection of a stranger may ask a resolver that does not answer.
 _RESOLVERS = ThreadPoolExecutor(4, thread_name_prefix="tunnel.resolve")
 
@@ -470,7 +470,7 @@ def exposed_addresses(
     allowed = allowed_addresses(
         settings, node=node, target=target, port=port, addresses=found, own_addresses=own, protocol=protocol
     )
-    return allowed[:_MOST_ADDRESSES]
+    return allowed[:_MAX_ADDRESSES]
 
 
 async def find_exposed(settings: TunnelSettings, node: str, target: str, protocol: TunnelProtocol) -> list[str]:

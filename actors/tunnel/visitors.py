@@ -34,9 +34,9 @@ from majula.wire.draining import Draining
 
 _WAIT_S = 15.0
 _ANSWER_S = 1.0  # until a connection tries another node; a link stalls after as long
-_MOST_WAITING = 2_048  # each takes two of the 8,192 connections of an nginx worker
+_MAX_WAITING = 2_048  # each takes two of the 8,192 connections of an nginx worker
 # Connections of a group that dial at once after their wait. All of them would stall a small node, and flood the service's queue.
-_MOST_DIALS = 100
+_MAX_DIALS = 100
 _DIALS_S = 0.02  # between two looks at those dials
 _KEPT_BYTES = 32 << 10  # a waiting connection is read so far, to notice that its visitor has left
 _KEPT_READS = 64  # so that a trickling upload stays cheap
@@ -358,7 +358,7 @@ class Visitors:
         for sock, wait in list(self._waits.items()):
             if sock.tunnel not in servable:
                 self._wait(sock)
-            elif dials[wait.group] < _MOST_DIALS:
+            elif dials[wait.group] < _MAX_DIALS:
                 dials[wait.group] += 1
                 self._released.add(sock)
                 self.route(sock)
@@ -373,7 +373,7 @@ class Visitors:
             return
         if sock in self._waits:
             return
-        free = min(_MOST_WAITING, self.settings.connections // 4) - len(self._waits)
+        free = min(_MAX_WAITING, self.settings.connections // 4) - len(self._waits)
         if self._waiting_of_group[group] >= free:  # so a site takes at most half of the places that the others leave
             self._refuse(sock, f"too many visitors wait for node {tunnel.rule.node}")
         elif self.time() < self._refusing_until.get(group, -inf):

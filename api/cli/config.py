@@ -23,7 +23,7 @@ from majula.errors import ConfigError, InvalidRequest, NotFound
 DRY_RUN = click.option("--dry-run", is_flag=True, help="Print what would change, and change nothing.")
 """Option of every command that changes the configuration."""
 
-_MOST_BYTES = 1 << 20
+_MAX_BYTES = 1 << 20
 _SHOWN = 120
 
 
@@ -181,13 +181,13 @@ def print_warnings(warnings: tuple[str, ...]) -> None:
 def _text(file: Path) -> str:
     try:
         with file.open(encoding="utf-8") as opened:
-            text = opened.read(_MOST_BYTES + 1)
+            text = opened.read(_MAX_BYTES + 1)
     except OSError as error:
         raise NotFound(f"{file} cannot be read: {error.strerror or error}") from None
     except UnicodeDecodeError:
         raise ConfigError(f"{file} is not UTF-8: save it in that encoding") from None
     if not text:
         raise InvalidRequest(f"{file} is empty")
-    if len(text) > _MOST_BYTES:
+    if len(text) > _MAX_BYTES:
         raise InvalidRequest(f"{file} is larger than 1 MiB, the limit for a configuration")
     return text

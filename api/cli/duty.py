@@ -32,7 +32,7 @@ from majula.errors import Conflict, InvalidRequest
 from majula.system import programs
 
 _FIRST_PAUSE_S = 1.0
-_LONGEST_PAUSE_S = 30.0  # if all candidates are sick for one cause, the service returns this long after it at the latest
+_MAX_PAUSE_S = 30.0  # if all candidates are sick for one cause, the service returns this long after it at the latest
 _STABLE_S = 60.0
 
 
@@ -80,7 +80,7 @@ def next_pause_s(last_pause_s: float, *, worked_s: float) -> float:
     """
     if worked_s >= _STABLE_S:
         return _FIRST_PAUSE_S
-    return min(max(2 * last_pause_s, _FIRST_PAUSE_S), _LONGEST_PAUSE_S)
+    return min(max(2 * last_pause_s, _FIRST_PAUSE_S), _MAX_PAUSE_S)
 
 
 class _Candidacy:

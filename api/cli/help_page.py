@@ -53,7 +53,7 @@ def option_row(option: click.Option, context: click.Context) -> tuple[str, str]:
     meaning, _, default = (option.help or "").partition(" Default: ")
     sentences = [meaning]
     # That a count is not negative goes without saying.
-    if isinstance(option.type, Bounded) and option.type.most is not None:
+    if isinstance(option.type, Bounded) and option.type.maximum is not None:
         sentences.append(f"{option.type.describe_range().capitalize()}.")
     if default:
         sentences.append(f"Default: {default}")

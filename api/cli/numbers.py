@@ -17,15 +17,15 @@ class Bounded(click.ParamType):  # type: ignore[type-arg]  # not generic in clic
     _read: Callable[[Any], float]
     _noun: str
 
-    def __init__(self, least: float | None = None, most: float | None = None) -> None:
+    def __init__(self, least: float | None = None, maximum: float | None = None) -> None:
         self.least = least
-        self.most = most
+        self.maximum = maximum
 
     def describe_range(self) -> str:
         """The bounds in words, such as `from 1 to 65535`; empty for a number without bounds."""
         if self.least is None:
-            return "" if self.most is None else f"up to {self.most}"
-        return f"from {self.least} up" if self.most is None else f"from {self.least} to {self.most}"
+            return "" if self.maximum is None else f"up to {self.maximum}"
+        return f"from {self.least} up" if self.maximum is None else f"from {self.least} to {self.maximum}"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         unit = f" of {param.metavar.lower()}" if param and param.metavar in _UNITS else ""
@@ -39,7 +39,7 @@ class Bounded(click.ParamType):  # type: ignore[type-arg]  # not generic in clic
         return number
 
     def _includes(self, number: float) -> bool:
-        return (self.least is None or number >= self.least) and (self.most is None or number <= self.most)
+        return (self.least is None or number >= self.least) and (self.maximum is None or number <= self.maximum)
 
 
 class Integer(Bounded):

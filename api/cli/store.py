@@ -209,7 +209,7 @@ def _figures(line: stores.StoreLine) -> tuple[object, ...]:
 @click.option(
     "--delay",
     "delay_s",
-    type=Duration(at_most_s=stores.LONGEST_DELAY_S),
+    type=Duration(at_most_s=stores.MAX_DELAY_S),
     default=0.0,
     help="No consumer gets it before this time has passed, such as 10m. Only in a queue on SQLite.",
 )
@@ -281,7 +281,7 @@ def _read_start(context: click.Context, parameter: click.Parameter, text: str) -
 @click.option("--for", "for_s", type=Duration(lasts=True), help="End after this time, such as 30s.")
 @click.option(
     "--concurrency",
-    type=Integer(1, stores.MOST_UNSETTLED),
+    type=Integer(1, stores.MAX_UNSETTLED),
     default=1,
     show_default=True,
     help="How many commands may run at one time.",
@@ -295,7 +295,7 @@ def _read_start(context: click.Context, parameter: click.Parameter, text: str) -
 @click.option(
     "--backoff",
     "backoff_s",
-    type=Duration(at_most_s=stores.LONGEST_RETRY_S),
+    type=Duration(at_most_s=stores.MAX_RETRY_S),
     default=1.0,
     help="The pause after the first failure of a message. It doubles with each further one. Default: 1s.",
 )
@@ -431,7 +431,7 @@ def peek(options: NodeOptions, *, name: str, start: int, count: int, only: store
         async with connect(options) as client:
             read = partial(client.store(name).peek, only=only, timeout_s=options.timeout_s)
             # One more than is shown tells whether there are more.
-            while page := await read(at, limit=min(left + 1, stores.MOST_MESSAGES)):
+            while page := await read(at, limit=min(left + 1, stores.MAX_MESSAGES)):
                 for message in page[:left]:
                     if options.as_json:
                         state = {"due_at": message.due_at, "state": message.state, "failures": message.failures}

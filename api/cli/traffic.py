@@ -19,7 +19,7 @@ from majula.api.cli.numbers import Integer
 from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable
 from majula.api.cli.requests import Ending, NodeOptions, address_options, choose_connection, complete_node, connect, node_options
 from majula.api.cli.values import Duration, Messages, naming_line, read_arguments, read_messages, read_pairs, read_value
-from majula.api.streams import LONGEST_S
+from majula.api.streams import MAX_STREAM_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NoRoute, Overloaded, PermissionDenied
 from majula.system.terminal import command_line, is_terminal
 
@@ -184,7 +184,7 @@ def call(options: NodeOptions, *, function: str, arguments: tuple[str, ...], hea
     """
     options = choose_connection(options, more["node"])
     is_default = click.get_current_context().get_parameter_source("timeout_s") is ParameterSource.DEFAULT
-    more |= {"headers": read_pairs(headers), "timeout_s": LONGEST_S if is_default else options.timeout_s}
+    more |= {"headers": read_pairs(headers), "timeout_s": MAX_STREAM_S if is_default else options.timeout_s}
     asyncio.run(_call(options, function, read_arguments(arguments), more=more))
 
 

@@ -87,12 +87,12 @@ class StartedCalls:
         exchange.open(attach_for(self._context, http, exchange))
         who = exchange.session.who
         issuer = exchange.session.identity.issuer
-        most = _CALLS_OF_ONE if issuer is None else min(_CALLS_OF_ONE, issuer.connections)
-        own_surplus = len(self._of.get(who, ())) + 1 - most if who else 0
+        maximum = _CALLS_OF_ONE if issuer is None else min(_CALLS_OF_ONE, issuer.connections)
+        own_surplus = len(self._of.get(who, ())) + 1 - maximum if who else 0
         if not self._make_room(who, places=max(own_surplus, len(self._calls) + 1 - _CALLS)):
             self._end_session(exchange)
             if own_surplus > 0:
-                raise LimitReached(f"{most} started calls of this token or user are kept: fetch their results", limit="calls")
+                raise LimitReached(f"{maximum} started calls of this token or user are kept: fetch their results", limit="calls")
             raise Overloaded("this gateway keeps too many started calls", retry_after_s=KEPT_S / 2, limit="calls")
         call = StartedCall(secrets.token_urlsafe(16), who)
         call.exchange = exchange

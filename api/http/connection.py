@@ -47,7 +47,7 @@ LINGER_S = 2.0
 """Seconds of silence until a refused connection is closed. If the client still sends then, the kernel resets the connection, and
 most clients lose the refusal."""
 
-LONGEST_LINGER_S = 30.0
+MAX_LINGER_S = 30.0
 """Seconds for which the rest of a refused request is read at most. nginx allows as many."""
 
 PROBES = 3
@@ -475,7 +475,7 @@ class HttpConnection(asyncio.Protocol):
     def _linger(self) -> None:
         """Read the rest of what the client sends, and close the connection after it."""
         self._ends_at = self._now() + LINGER_S
-        self._lingers_until = self._now() + LONGEST_LINGER_S
+        self._lingers_until = self._now() + MAX_LINGER_S
         if self._transport is not None and self._transport.can_write_eof():
             with contextlib.suppress(OSError):  # the client has left already
                 self._transport.write_eof()

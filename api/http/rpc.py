@@ -14,7 +14,7 @@ from majula.api.http.request_session import RequestSession, attached, label_of, 
 from majula.api.http.responses import json_answer
 from majula.api.http.streams import stream_result
 from majula.api.packages.results import result_json
-from majula.api.streams import LONGEST_S
+from majula.api.streams import MAX_STREAM_S
 from majula.errors import InvalidRequest
 from majula.gateway.transport import GatewayContext
 from majula.rpc.operations import CALL, CallRequest, ServicesAnswer, ServicesRequest
@@ -37,7 +37,7 @@ async def call(context: GatewayContext, http: web.Request, request: CallRequest)
     )
     arguments = {} if request.arguments is None else request.arguments
     if request.wait and wants_events(http):
-        timeout_s = request.timeout_ms / 1e3 if http[GIVEN].has("timeout_ms") else LONGEST_S
+        timeout_s = request.timeout_ms / 1e3 if http[GIVEN].has("timeout_ms") else MAX_STREAM_S
         return await stream_result(context, http, head, _encode(arguments), timeout_s=timeout_s)
     if not request.wait:
         started = http.app[STARTED_CALLS].start(http, head, _encode(arguments))

@@ -8,7 +8,7 @@ import ssl
 
 from majula.system.sockets import is_shut, unacknowledged_bytes
 
-_LONGEST_LOOK_S = 0.25
+_MAX_LOOK_S = 0.25
 
 
 class ServiceReader(asyncio.StreamReader):
@@ -58,4 +58,4 @@ async def until_delivered(client: asyncio.Transport) -> None:
     wait_s = 0.001
     while not client.is_closing() and (client.get_write_buffer_size() or unacknowledged_bytes(client.get_extra_info("socket"))):
         await asyncio.sleep(wait_s)
-        wait_s = min(2 * wait_s, _LONGEST_LOOK_S)
+        wait_s = min(2 * wait_s, _MAX_LOOK_S)

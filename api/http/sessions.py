@@ -269,8 +269,8 @@ class Sessions:
             Overloaded: there are too many HTTP sessions.
             InvalidRequest, Draining: as `GatewayContext.admit`.
         """
-        most = self._context.settings.limits.connections // 2
-        if len(self._sessions) >= most:
+        maximum = self._context.settings.limits.connections // 2
+        if len(self._sessions) >= maximum:
             raise Overloaded("this gateway accepts no more HTTP sessions", retry_after_s=1.0, limit="http_sessions")
         session = HttpSession(self._context, idle_s=request.idle_s, speaks_flows=request.flows)
         connect = ConnectRequest(
@@ -329,7 +329,7 @@ async def open_session(context: GatewayContext, http: web.Request, request: Sess
         session.idle_s,
         msgpack=True,
         message_bytes=context.settings.limits.message_bytes,
-        pending_calls=context.switch.calls.users.most_calls(owner),
+        pending_calls=context.switch.calls.users.max_calls(owner),
     )
     return json_answer(answer, 201, location=f"/majula/v1/sessions/{session.name}")
 

@@ -22,7 +22,7 @@ STATUS = election.STATUS.websocket
 
 _OPERATIONS = {operation.websocket: operation for operation in election.OPERATIONS if operation.websocket}
 _STATES = {"busy": 0, "standby": 1, "on_duty": 2}
-_MOST_LINES = 1_024  # the most that one answer lists
+_MAX_LINES = 1_024  # the most that one answer lists
 
 _encode = msgspec.json.Encoder().encode
 
@@ -48,7 +48,7 @@ def request_of(operation: Operation, arguments: Arguments) -> tuple[Operation, m
     if not arguments.group:
         if operation is not election.STATUS:
             raise InvalidRequest("the parameter group is missing", parameter="group")
-        return election.LIST, election.ElectionsRequest(limit=_MOST_LINES)
+        return election.LIST, election.ElectionsRequest(limit=_MAX_LINES)
     if operation is election.JOIN:
         if arguments.backed_by:  # ignoring it would leave the caller with a promise that nobody keeps
             raise InvalidRequest("the Go API has plain groups only: use POST /majula/v1/elections/GROUP", parameter="backed_by")
@@ -88,7 +88,7 @@ def stats_of(answer: bytes, node_id: str) -> dict[str, Any]:
         return _stats(found, node_id) | {"heartbeat_count": found["heartbeats"], "state_changes": found["state_changes"]}
     lines = found["candidates"]
     if found["of"] > len(lines):
-        raise LimitReached(f"the mesh has over {_MOST_LINES:,} candidates; ask for one group", limit="candidates")
+        raise LimitReached(f"the mesh has over {_MAX_LINES:,} candidates; ask for one group", limit="candidates")
     return {line["group"]: _stats(line, node_id) for line in lines if (line["node"], line["candidate"]) == (node_id, "")}
 
 

@@ -30,8 +30,8 @@ from majula.api.sdk.jobs import PLAIN_ONLY, GiveUp, RetryLater, StoredMessage, c
 from majula.system.process import catch_interrupt, isolate_child, on_fork
 from majula.system.terminal import SHUTDOWN_SIGNALS
 
-_MOST_FRAMES = 100  # the innermost ones
-_MOST_CAUSES = 8
+_MAX_FRAMES = 100  # the innermost ones
+_MAX_CAUSES = 8
 _DUMPED_FRAME = re.compile(r'^  File "(.+)", line (\d+) in (.+)$', re.MULTILINE)
 _ESCAPE = re.compile(r"\\(x[0-9a-f]{2}|u[0-9a-f]{4}|U[0-9a-f]{8})")
 
@@ -54,7 +54,7 @@ class Failure(NamedTuple):
     """Whether the child got SIGTERM or SIGINT during the job."""
 
     @classmethod
-    def of(cls, error: BaseException, causes: int = _MOST_CAUSES) -> Failure:
+    def of(cls, error: BaseException, causes: int = _MAX_CAUSES) -> Failure:
         try:
             pickled = pickle.dumps(error)
         except Exception:  # its words will do
@@ -91,7 +91,7 @@ class Failure(NamedTuple):
 
 
 def _innermost(trace: TracebackType | None) -> TracebackType | None:
-    for _ in range(len(list(traceback.walk_tb(trace))) - _MOST_FRAMES):
+    for _ in range(len(list(traceback.walk_tb(trace))) - _MAX_FRAMES):
         assert trace is not None
         trace = trace.tb_next
     return trace

@@ -28,7 +28,7 @@ from majula.api.sdk.prefetch import Prefetch
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.verdicts import AFTER_ERROR_S, DONE, Owner, Source, Verdict, Verdicts, hand_back, is_final, verdict_on
 from majula.errors import ConnectionLost, DeadlineExceeded, MajulaError, Unavailable
-from majula.store.operations import LONGEST_RETRY_S, MOST_MESSAGES, How, Start
+from majula.store.operations import MAX_MESSAGES, MAX_RETRY_S, How, Start
 
 if TYPE_CHECKING:
     from majula.api.sdk.children import Children
@@ -46,7 +46,7 @@ _TURN_DOUBLINGS = 7  # `attempt` also counts postponements
 
 _BROKEN_AFTER = 3  # different jobs that the pool has refused, with no success between
 _REFUSED_S = 1.0  # the delay of such a job, so that others are tried first
-_MOST_EXCUSES = 10  # deliveries without a failure, after which a refusal counts against the job: it may break its own pool
+_MAX_EXCUSES = 10  # deliveries without a failure, after which a refusal counts against the job: it may break its own pool
 
 # How long the end of a worker waits.
 _LAST_FETCH_S = 1.0  # for its open fetch; the store may be away, or too old to end it
@@ -240,7 +240,7 @@ class Consumer:
             return
         has_unknown_threads = job.has_begun and not job.is_cut_off  # the program has cancelled it
         may_run = self._runs_in_thread(job) or has_unknown_threads or not job.task.done()
-        self._conclude(job, hand_back(job.message, min(self._ack_s, LONGEST_RETRY_S) if may_run else 0.0))
+        self._conclude(job, hand_back(job.message, min(self._ack_s, MAX_RETRY_S) if may_run else 0.0))
 
     # --- fetching
 
@@ -267,7 +267,7 @@ class Consumer:
                 await asyncio.sleep(_AFTER_EMPTY_S)
 
     async def _fetch_once(self) -> Fetched:
-        limit = min(self._free_slots(), MOST_MESSAGES)
+        limit = min(self._free_slots(), MAX_MESSAGES)
         self._is_fetch_open = True
         try:
             fetched = await self._store.fetch(self._name, limit=limit, wait_s=_WAIT_S, start=self._start, worker=self._worker)
@@ -415,7 +415,7 @@ class Consumer:
         if len(self._refused) >= _BROKEN_AFTER:
             self._end_as_broken(error)
             return True
-        return isinstance(error, NoChild) or (is_new and message.attempt - message.failures <= _MOST_EXCUSES)
+        return isinstance(error, NoChild) or (is_new and message.attempt - message.failures <= _MAX_EXCUSES)
 
     def _end_as_broken(self, cause: BaseException) -> None:
         reason = str(cause) if isinstance(cause, NoChild) else f"its pool is broken ({describe(cause)}); see `processes=True`"

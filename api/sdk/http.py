@@ -89,7 +89,7 @@ ANSWER_S = 15.0
 STREAM_ATTEMPTS = 4
 POST_ATTEMPTS = 10
 _PAUSE_S = 0.1
-_LONGEST_PAUSE_S = 5.0
+_MAX_PAUSE_S = 5.0
 _SLOWEST_BYTES_PER_S = 100_000  # a request has this much time for its body, beside `ANSWER_S`
 _DEFAULT_MESSAGE_BYTES = 1 << 20
 _BODY_SLACK_BYTES = 65_536
@@ -239,7 +239,7 @@ class HttpConnection:
                 is_limited = isinstance(error, NotNow) or error.code == "limit_reached"
                 if attempt == POST_ATTEMPTS or not is_limited or not isinstance(after_s, int | float):
                     raise
-                await asyncio.sleep(min(max(after_s, _PAUSE_S), _LONGEST_PAUSE_S))
+                await asyncio.sleep(min(max(after_s, _PAUSE_S), _MAX_PAUSE_S))
 
     async def _ask(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> bytes:
         """Send a request and return the body of the response.

@@ -13,7 +13,7 @@ import msgspec
 from majula.api.sdk.callbacks import is_generator
 from majula.api.sdk.payloads import PayloadType
 from majula.errors import InvalidRequest
-from majula.store.operations import LONGEST_RETRY_S, FetchAnswer
+from majula.store.operations import MAX_RETRY_S, FetchAnswer
 
 _NO_GENERATOR = "a generator is no handler of a store, because its body would not run: remove the `yield`"
 PLAIN_ONLY = "a child process runs plain functions; call `asyncio.run` within one, or leave out `processes=True`"
@@ -110,8 +110,8 @@ class RetryLater(Exception):
     """
 
     def __init__(self, delay_s: float) -> None:
-        if not (is_number(delay_s) and 0 <= delay_s <= LONGEST_RETRY_S):
-            raise InvalidRequest(f"delay_s of RetryLater is a number of seconds from 0 to {LONGEST_RETRY_S}, not {delay_s!r:.80}")
+        if not (is_number(delay_s) and 0 <= delay_s <= MAX_RETRY_S):
+            raise InvalidRequest(f"delay_s of RetryLater is a number of seconds from 0 to {MAX_RETRY_S}, not {delay_s!r:.80}")
         super().__init__(delay_s)  # so that it can come out of a process pool
         self.delay_s = float(delay_s)
 

@@ -10,7 +10,7 @@ import asyncio
 import time
 
 _AHEAD_S = 0.05
-_MOST_AHEAD = 64
+_MAX_AHEAD = 64
 _WAIT_S = 1.0
 _LONG_S = 2 * _AHEAD_S
 _DECAY = 0.8  # one long job ends the prefetching, and four short ones begin it again
@@ -32,7 +32,7 @@ class Prefetch:
         # A single slot keeps the order of the jobs. Later ones could pass those that are handed back.
         if self._concurrency == 1 or not self.has_backlog:
             return 0
-        return min(self._concurrency * int(_AHEAD_S / self._job_s), _MOST_AHEAD)
+        return min(self._concurrency * int(_AHEAD_S / self._job_s), _MAX_AHEAD)
 
     async def take_slot(self) -> float | None:
         """Wait for a free slot, and return the time for `free_slot`. None: the job should go to another worker."""
@@ -46,5 +46,5 @@ class Prefetch:
 
     def free_slot(self, taken_at: float) -> None:
         took_s = min(time.perf_counter() - taken_at, _LONG_S)
-        self._job_s = max(took_s, self._job_s * _DECAY, _AHEAD_S / _MOST_AHEAD)
+        self._job_s = max(took_s, self._job_s * _DECAY, _AHEAD_S / _MAX_AHEAD)
         self._slots.release()

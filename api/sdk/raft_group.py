@@ -33,7 +33,7 @@ _LOCK_LOST = "lock.lost group=%s key=%s reason=%s; another program may hold the 
 # How long one request waits for changes: at first, and at most. The time doubles while none come. A request that is lost
 # unnoticed delays the watch by its wait, and each answer moves the watch on to the group's present revision.
 _FIRST_WAIT_S = 1.0
-_LONGEST_WAIT_S = 10.0
+_MAX_WAIT_S = 10.0
 _AWAY_S = 0.5
 """The pause of a watch whose group is away."""
 _RETRY = Retry(attempts=1 << 30)
@@ -345,7 +345,7 @@ class RaftGroup:
                 continue
             has_begun = True
             attempt = 0
-            wait_s = _FIRST_WAIT_S if changes else min(2 * wait_s, _LONGEST_WAIT_S)
+            wait_s = _FIRST_WAIT_S if changes else min(2 * wait_s, _MAX_WAIT_S)
             for change in changes:
                 if after is not None or _note(change, known):
                     yield change if change.deleted else _typed(change, change.key, wanted)

@@ -24,7 +24,7 @@ from majula.wire.headers import Register, Subscribe
 _log = logging.getLogger("majula.sdk")
 
 SHORTEST_PAUSE_S = 1.0
-LONGEST_PAUSE_S = 30.0
+MAX_PAUSE_S = 30.0
 
 RENEW_S = 30.0
 """The default timeout of `Client.renew`. It may have to wait for two calls of the token function, of 10 s each."""
@@ -44,7 +44,7 @@ def renewal_pause_s(remaining_s: float, random: Random) -> float:
 
 def retry_pause_s(remaining_s: float, random: Random) -> float:
     """Seconds until the next try. The tries are densest around the expiry, which the session outlasts by a minute."""
-    return min(max(abs(remaining_s) / 4, 2 * SHORTEST_PAUSE_S), LONGEST_PAUSE_S) * random.uniform(0.5, 1.0)
+    return min(max(abs(remaining_s) / 4, 2 * SHORTEST_PAUSE_S), MAX_PAUSE_S) * random.uniform(0.5, 1.0)
 
 
 class Renewal:

@@ -19,7 +19,7 @@ from majula.api.sdk.session import Session
 from majula.api.sdk.session_core import Phase, desired_key
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.streams import HEADER as STREAM
-from majula.api.streams import LONGEST_S, Batch, read_parts
+from majula.api.streams import MAX_STREAM_S, Batch, read_parts
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, LimitReached, MajulaError, RemoteError
 from majula.wire import headers as wire
 from majula.wire.calls import HOLD
@@ -201,7 +201,7 @@ class Rpc(Session):
         function: str,
         arguments: object = None,
         *,
-        timeout_s: float = LONGEST_S,
+        timeout_s: float = MAX_STREAM_S,
         first_timeout_s: float | None = None,
         provider: str = "",
         node: str = "",
@@ -216,7 +216,7 @@ class Rpc(Session):
         function: str,
         arguments: object = None,
         *,
-        timeout_s: float = LONGEST_S,
+        timeout_s: float = MAX_STREAM_S,
         first_timeout_s: float | None = None,
         provider: str = "",
         node: str = "",
@@ -230,7 +230,7 @@ class Rpc(Session):
         function: str,
         arguments: object = None,
         *,
-        timeout_s: float = LONGEST_S,
+        timeout_s: float = MAX_STREAM_S,
         first_timeout_s: float | None = None,
         provider: str = "",
         node: str = "",

@@ -111,8 +111,8 @@ def _prepared(message: NewMessage) -> NewMessage:
         InvalidRequest: its delay is invalid.
     """
     if (delay_s := message.delay_s) is not _NO_DELAY:
-        if not (is_number(delay_s) and 0 <= delay_s <= declared.LONGEST_DELAY_S):
-            raise InvalidRequest(f"delay_s is a number of seconds from 0 to {declared.LONGEST_DELAY_S:.0f}, not {delay_s!r:.80}")
+        if not (is_number(delay_s) and 0 <= delay_s <= declared.MAX_DELAY_S):
+            raise InvalidRequest(f"delay_s is a number of seconds from 0 to {declared.MAX_DELAY_S:.0f}, not {delay_s!r:.80}")
         message = msgspec.structs.replace(message, delay_s=float(delay_s) or _NO_DELAY)
     if isinstance(message.payload, bytes | bytearray | memoryview) and message.data is None:
         message = msgspec.structs.replace(message, payload=None, data=bytes(message.payload))
@@ -272,8 +272,8 @@ class Store:
         """
         check_handler(handler)
         check_store_name(consumer, what="consumer")
-        if not 1 <= concurrency <= declared.MOST_UNSETTLED:
-            raise InvalidRequest(f"concurrency is 1 to {declared.MOST_UNSETTLED}, not {concurrency}")
+        if not 1 <= concurrency <= declared.MAX_UNSETTLED:
+            raise InvalidRequest(f"concurrency is 1 to {declared.MAX_UNSETTLED}, not {concurrency}")
         if not 0 <= backoff_s <= 86_400:
             raise InvalidRequest(f"backoff_s is 0 to 86400, not {backoff_s}")
         if handler_timeout_s is not None and not (is_number(handler_timeout_s) and 0 < handler_timeout_s <= _YEAR_S):
@@ -299,7 +299,7 @@ class Store:
             handler, handler_timeout_s = children.run, None
         handler = to_completion(handler, type)
         worker = secrets.token_urlsafe(12)
-        limit = min(concurrency, declared.MOST_MESSAGES)
+        limit = min(concurrency, declared.MAX_MESSAGES)
         with ExitStack() as on_failure:
             if children is not None:
                 on_failure.callback(children.kill)
@@ -501,7 +501,7 @@ class Store:
         reader = EntryReader(type, None)
         messages: list[LogMessage] = []
         while True:
-            wanted = min(limit - len(messages), declared.MOST_MESSAGES)
+            wanted = min(limit - len(messages), declared.MAX_MESSAGES)
             page = await self._read_page(declared.HistoryRequest(self._name, topic, cursor, wanted), timeout_s)
             messages += [message for entry in reversed(page.messages) if (message := reader.read(entry))]
             cursor = page.cursor

@@ -191,8 +191,8 @@ def _retry_requests(name: str, sequences: Iterable[int] | None) -> list[stores.R
         wanted = sorted(msgspec.convert(list(sequences), set[stores.SequenceNumber]))
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"a sequence is a whole number from 1: {error}") from None
-    most = stores.MOST_MESSAGES
-    return [stores.RetryRequest(name, tuple(wanted[at : at + most])) for at in range(0, len(wanted), most)]
+    maximum = stores.MAX_MESSAGES
+    return [stores.RetryRequest(name, tuple(wanted[at : at + maximum])) for at in range(0, len(wanted), maximum)]
 
 
 def _add(total: Retried, part: Retried | RetryAnswer) -> None:

@@ -12,7 +12,7 @@ from majula.api.sdk.failures import describe, leading
 from majula.api.sdk.jobs import Fetched, GiveUp, RetryLater, StoredMessage
 from majula.api.sdk.state import State
 from majula.errors import CallerError, Conflict, InvalidRequest, LimitReached, MajulaError, NoProvider
-from majula.store.operations import LONGEST_RETRY_S, How, Start
+from majula.store.operations import MAX_RETRY_S, How, Start
 
 _random = SystemRandom()
 _log = logging.getLogger("majula.sdk")
@@ -75,7 +75,7 @@ def verdict_on(error: BaseException, message: StoredMessage, backoff_s: float) -
         return Verdict("postpone", error.delay_s, instead=Verdict("retry", error.delay_s, text))
     # A quarter more at random, so that messages that failed together do not return together.
     delay_s = backoff_s * 2.0 ** min(message.failures, _DOUBLINGS) * _random.uniform(1.0, 1.25)
-    retry = Verdict("retry", min(delay_s, LONGEST_RETRY_S), text)
+    retry = Verdict("retry", min(delay_s, MAX_RETRY_S), text)
     return Verdict("give_up", error=text, instead=retry) if isinstance(error, GiveUp) else retry
 
 

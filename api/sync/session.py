@@ -13,7 +13,7 @@ from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.consumer import note_exit
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.transfer import Transfer
-from majula.api.streams import LONGEST_S
+from majula.api.streams import MAX_STREAM_S
 from majula.api.sync.election import Duty, on_duty
 from majula.api.sync.subscription import Subscription
 from majula.api.sync.thread import LoopThread, check_plain
@@ -329,7 +329,7 @@ class Session(Wrapper[AsyncClient]):
         function: str,
         arguments: object = None,
         *,
-        timeout_s: float = LONGEST_S,
+        timeout_s: float = MAX_STREAM_S,
         first_timeout_s: float | None = None,
         provider: str = "",
         node: str = "",
@@ -344,7 +344,7 @@ class Session(Wrapper[AsyncClient]):
         function: str,
         arguments: object = None,
         *,
-        timeout_s: float = LONGEST_S,
+        timeout_s: float = MAX_STREAM_S,
         first_timeout_s: float | None = None,
         provider: str = "",
         node: str = "",
@@ -358,7 +358,7 @@ class Session(Wrapper[AsyncClient]):
         function: str,
         arguments: object = None,
         *,
-        timeout_s: float = LONGEST_S,
+        timeout_s: float = MAX_STREAM_S,
         first_timeout_s: float | None = None,
         provider: str = "",
         node: str = "",

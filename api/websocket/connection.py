@@ -401,7 +401,7 @@ class WebSocketConnection(asyncio.Protocol):
             client_id=session.client_id,
             secret=session.secret,
             node_id=self._context.node_id,
-            pending_calls=self._context.switch.calls.users.most_calls(session),
+            pending_calls=self._context.switch.calls.users.max_calls(session),
         )
         if self._opening.dialect == "msgpack":
             self._write(self._dialect.render([self._context.switch.welcome(session)]))

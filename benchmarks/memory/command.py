@@ -35,8 +35,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Returns 1 if a must is missed, else 0."""
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     logging.getLogger("majula.sdk").setLevel(logging.CRITICAL)  # the table counts what the clients would complain of
     record = MemoryRun(machine=machine.describe(), began=report.now(), scale=arguments.scale)
     path = arguments.out or report.RESULTS / f"memory-{record.began}.json"

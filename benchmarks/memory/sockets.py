@@ -40,9 +40,9 @@ class SlowSocket:
     async def send(self, data: bytes | memoryview) -> None:
         await self._loop.sock_sendall(self._socket, data)
 
-    async def read(self, most_bytes: int = _READ_BYTES) -> None:
+    async def read(self, max_bytes: int = _READ_BYTES) -> None:
         """Add the next bytes to `received`. Raises ConnectionError at the end of the connection."""
-        data = await self._loop.sock_recv(self._socket, most_bytes)
+        data = await self._loop.sock_recv(self._socket, max_bytes)
         if not data:
             raise ConnectionResetError("the node has closed the connection")
         self.received += data

@@ -27,7 +27,7 @@ class ImportCounter:
 
     def __init__(self) -> None:
         self._counters = memoryview(mmap.mmap(-1, _COUNTERS * _COUNTER_BYTES)).cast("I")
-        self._most_modules = 0
+        self._max_modules = 0
         self._listeners: dict[int, Callable[[], None]] = {}  # by pid, so that a fork does not call its parent's
 
     def listen(self, on_import: Callable[[], None]) -> None:
@@ -40,9 +40,9 @@ class ImportCounter:
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> None:
         modules = len(sys.modules)
-        if modules <= self._most_modules:
+        if modules <= self._max_modules:
             return  # A loop that repeats a failing import makes no progress.
-        self._most_modules = modules
+        self._max_modules = modules
         pid = os.getpid()
         self._counters[pid % _COUNTERS] = modules
         if pid in self._listeners:

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 
 import msgspec
 
-MOST_SOCKETS = 64
+MAX_SOCKETS = 64
 """Maximum number of names in a request; the kernel passes up to 253 descriptors in a message."""
 RETRY_S = 1.0
 """The pause between two requests for a closed socket."""
@@ -54,8 +54,8 @@ def answer_to(
         sockets: all listening sockets, by name.
         prepare: opens and closes sockets by the obstacles. Returns why the closed ones are closed, by name.
     """
-    if not 0 < len(obstacles) <= MOST_SOCKETS:
-        return Answer(refusal=f"expected 1 to {MOST_SOCKETS} names"), []
+    if not 0 < len(obstacles) <= MAX_SOCKETS:
+        return Answer(refusal=f"expected 1 to {MAX_SOCKETS} names"), []
     closed = {name: fitted(reason) for name, reason in prepare(obstacles).items()}
     opened = [name for name in obstacles if name not in closed]
     if unknown := [name for name in opened if name not in sockets]:
@@ -86,8 +86,8 @@ async def take_sockets(
     """
     if not names:
         return Taken({}, {})
-    if len(names) > MOST_SOCKETS:
-        raise SocketsRefused(f"{len(names)} sockets requested, more than the limit of {MOST_SOCKETS}")
+    if len(names) > MAX_SOCKETS:
+        raise SocketsRefused(f"{len(names)} sockets requested, more than the limit of {MAX_SOCKETS}")
     request = {name: fitted((obstacles or {}).get(name, "")) for name in names}
     if lender := lenders.get(run_dir):
         answer, own = lender(request)

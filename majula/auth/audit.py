@@ -25,7 +25,7 @@ With 200 bytes for an entry, this is 160,000 entries: years of normal operation,
 
 DETAIL_BYTES = 4_096
 NAME_CHARACTERS = 256
-ENTRIES_MOST = 1_024
+MAX_ENTRIES = 1_024
 
 FORWARDED = "requests.forward"
 """The entry for a request by which a token starts something at another node."""

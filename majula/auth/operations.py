@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import msgspec
 
 from majula import roles
-from majula.auth.scopes import CLIENTS_MOST, SCOPES_MOST, VERBS
+from majula.auth.scopes import MAX_CLIENTS, MAX_SCOPES, VERBS
 from majula.errors import Conflict, DiskFull
 from majula.operations import NO_CONTROL, PATTERN, ListLimit, ListOffset, Operation, Rate
 
@@ -82,9 +82,9 @@ class TokenCreateRequest(msgspec.Struct, frozen=True):
     messages_per_s, bytes_per_s: The limit for all its sessions together. By default, the token has no limit of its own.
     """
 
-    scopes: Annotated[tuple[ScopeText, ...], msgspec.Meta(min_length=1, max_length=SCOPES_MOST)]
+    scopes: Annotated[tuple[ScopeText, ...], msgspec.Meta(min_length=1, max_length=MAX_SCOPES)]
     note: Annotated[str, msgspec.Meta(max_length=256, extra_json_schema={"pattern": f"^{NO_CONTROL}*$"})] = ""
-    clients: Annotated[tuple[ClientPattern, ...], msgspec.Meta(min_length=1, max_length=CLIENTS_MOST)] = ("*",)
+    clients: Annotated[tuple[ClientPattern, ...], msgspec.Meta(min_length=1, max_length=MAX_CLIENTS)] = ("*",)
     expires_in_s: Lifetime = 0.0
     single_use: bool = False
     messages_per_s: Rate = 0.0

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from majula.auth.book import LEEWAY_S, TokenEntry
 from majula.auth.operations import TokenCreateAnswer, TokenCreateRequest, TokenLine, TokensAnswer, TokensRequest
-from majula.auth.scopes import CLIENTS_MOST, parse_scopes
+from majula.auth.scopes import MAX_CLIENTS, parse_scopes
 from majula.auth.tokens import SECRET_BYTES, digest_of, has_token, make_token, make_token_id
 from majula.datadir import FORMAT, decode_stored
 from majula.errors import InvalidRequest, LimitReached, NotFound, Unauthorized
@@ -24,8 +24,8 @@ from majula.operations import rfc3339
 from majula.topics.names import check_pattern
 from majula.wire.headers import is_control
 
-TOKENS_MOST = 10_000
-LINES_MOST = 1_024
+MAX_TOKENS = 10_000
+MAX_LINES = 1_024
 NOTE_CHARACTERS = 256
 CLIENT_CHARACTERS = 128
 YEARS_10_S = 3_650 * 86_400.0
@@ -176,13 +176,13 @@ class TokenRegistry:
 
     Args:
         records: the records that were read from the disk.
-        most: maximum number, including revoked and expired tokens. A single-use token that has created the last one is extra.
+        max_tokens: the limit, which includes revoked and expired tokens. A single-use token that created the last one is extra.
     Raises:
         ValueError: a duplicate id or digest.
     """
 
-    def __init__(self, records: Iterable[TokenRecord] = (), *, most: int = TOKENS_MOST) -> None:
-        self._most = most
+    def __init__(self, records: Iterable[TokenRecord] = (), *, max_tokens: int = MAX_TOKENS) -> None:
+        self._max_tokens = max_tokens
         self._records: dict[str, TokenRecord] = {}
         digests = set()
         for record in records:
@@ -192,7 +192,7 @@ class TokenRegistry:
             digests.add(record.digest)
 
     def copy(self) -> TokenRegistry:
-        found = TokenRegistry(most=self._most)
+        found = TokenRegistry(max_tokens=self._max_tokens)
         found._records = dict(self._records)
         return found
 
@@ -224,7 +224,7 @@ class TokenRegistry:
         if request.offset < 0 or request.limit < 0:
             raise InvalidRequest("offset and limit are 0 or more")
         listed: list[TokenLine | TokenRecord] = [*first, *self]
-        page = listed[request.offset : request.offset + min(request.limit, LINES_MOST)]
+        page = listed[request.offset : request.offset + min(request.limit, MAX_LINES)]
         return TokensAnswer(tuple(one if isinstance(one, TokenLine) else one.line(wall) for one in page), of=len(listed))
 
     def entries(self, wall: float) -> dict[str, TokenEntry]:
@@ -238,7 +238,7 @@ class TokenRegistry:
 
     def is_full(self, wall: float) -> bool:
         """Whether a new token would be refused. Revoked, expired and used tokens make room for one."""
-        return len(self) >= self._most and sum(record.state(wall) == "active" for record in self) >= self._most
+        return len(self) >= self._max_tokens and sum(record.state(wall) == "active" for record in self) >= self._max_tokens
 
     # --- changes
 
@@ -273,7 +273,7 @@ class TokenRegistry:
     def _create(self, change: Create, wall: float, random: RandomBytes) -> ChangeResult:
         request = change.request
         check_request(request)
-        if len(self._records) >= self._most:
+        if len(self._records) >= self._max_tokens:
             self._make_room(change.who, wall)
         token_id = make_token_id(random(8))
         while token_id in self._records:
@@ -342,9 +342,9 @@ class TokenRegistry:
         ended = sorted((record for record in records if record.revoked_at or record.is_expired(wall)), key=_ended_at)
         used = sorted((record for record in records if record.state(wall) == "used"), key=lambda record: record.last_used_at)
         removable = ended + used
-        surplus = len(records) + 1 - self._most
+        surplus = len(records) + 1 - self._max_tokens
         if surplus > len(removable):
-            raise LimitReached(f"a node stores at most {self._most:,} tokens. {TOKENS_FULL.next_step}", limit="tokens")
+            raise LimitReached(f"a node stores at most {self._max_tokens:,} tokens. {TOKENS_FULL.next_step}", limit="tokens")
         for record in removable[:surplus]:
             del self._records[record.id]
 
@@ -359,8 +359,8 @@ def check_request(request: TokenCreateRequest) -> None:
     if not request.scopes:
         raise InvalidRequest("a token without scopes has no permissions: add one, such as `publish:sensors.>`")
     parse_scopes(request.scopes)
-    if not 0 < len(request.clients) <= CLIENTS_MOST:
-        raise InvalidRequest(f"`clients` must have 1 to {CLIENTS_MOST} patterns of client ids; `*` is all", limit=CLIENTS_MOST)
+    if not 0 < len(request.clients) <= MAX_CLIENTS:
+        raise InvalidRequest(f"`clients` must have 1 to {MAX_CLIENTS} patterns of client ids; `*` is all", limit=MAX_CLIENTS)
     for pattern in request.clients:
         if len(check_pattern(pattern)) > CLIENT_CHARACTERS:
             raise InvalidRequest(f"a pattern of client ids has at most {CLIENT_CHARACTERS} characters")

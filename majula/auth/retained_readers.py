@@ -36,7 +36,7 @@ _CAN_OPEN: Final = b"\x01"
 _SEALED: Final = b"\xc1"  # no MessagePack begins so
 _FOR_NODE: Final = HERE + HERE
 _SERIES_BYTES: Final = 8
-_MOST_NAMED: Final = 8
+_MAX_NAMED: Final = 8
 # Values that are sealed at a time, in 40 ms. When the first other node comes, all are due at once.
 _PORTION: Final = 1_000
 
@@ -124,8 +124,8 @@ class RetainedReaders:
         """
         self._due |= changes
         announced: Changes = {}
-        most_keys = _PORTION if self._policy.limits_reading else None
-        for key in list(islice(self._due, most_keys)):
+        max_keys = _PORTION if self._policy.limits_reading else None
+        for key in list(islice(self._due, max_keys)):
             value = self._due.pop(key)
             if key == HERE:
                 self._is_here = True
@@ -182,7 +182,7 @@ class RetainedReaders:
         if nodes:
             yield findings.RETAINED_NOT_SEALED(
                 "retained values that mesh.remote_policy keeps from some nodes are readable for all, because these nodes may read"
-                f" them and are older than 0.3.0: {', '.join(nodes[:_MOST_NAMED])}"
+                f" them and are older than 0.3.0: {', '.join(nodes[:_MAX_NAMED])}"
             )
 
     def statistics(self) -> dict[str, int]:

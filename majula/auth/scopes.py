@@ -35,12 +35,12 @@ VERBS = (
 
 EVERYTHING = "*"
 
-SCOPES_MOST = 128
+MAX_SCOPES = 128
 """Maximum for one token. A check that is not cached compares all scopes of its verb; 128 take 60 us."""
 
 SCOPE_CHARACTERS = 256
 
-CLIENTS_MOST = 32
+MAX_CLIENTS = 32
 """Maximum number of client id patterns for one token."""
 
 
@@ -88,8 +88,8 @@ def parse_scope(text: str) -> Scope:
 
 def parse_scopes(texts: tuple[str, ...]) -> tuple[Scope, ...]:
     """Parse all scopes of a token. Raises InvalidRequest as `parse_scope`, and for more than 128."""
-    if len(texts) > SCOPES_MOST:
-        raise InvalidRequest(f"a token has at most {SCOPES_MOST} scopes", limit=SCOPES_MOST)
+    if len(texts) > MAX_SCOPES:
+        raise InvalidRequest(f"a token has at most {MAX_SCOPES} scopes", limit=MAX_SCOPES)
     return tuple(parse_scope(text) for text in texts)
 
 

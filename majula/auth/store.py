@@ -211,7 +211,7 @@ class TokenStore:
         if request.before < 0 or request.limit < 0:
             raise InvalidRequest("before and limit are 0 or more")
         try:
-            found = self._audit.read(before=request.before, limit=min(request.limit, audit.ENTRIES_MOST))
+            found = self._audit.read(before=request.before, limit=min(request.limit, audit.MAX_ENTRIES))
         except OSError as error:
             raise Unavailable(f"the audit cannot be read: {error.strerror}") from error
         return AuditAnswer(entries=tuple(found))

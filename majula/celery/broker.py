@@ -30,7 +30,7 @@ _CONNECT_S = 5.0
 _PAUSE_S = 0.5  # between two attempts; nothing announces the end of an outage
 _PROBE_S = 1.0
 _ACK_S = 300  # a worker that is cut off for less keeps its tasks
-_LONGEST_DELAY_S = 366 * 86_400.0  # the worker waits for the rest
+_MAX_DELAY_S = 366 * 86_400.0  # the worker waits for the rest
 
 _log = logging.getLogger("majula.celery")
 _brokers: dict[tuple[int, BrokerUrl], Broker] = {}
@@ -243,4 +243,4 @@ def _delay_s(eta: object) -> float:
         due = datetime.fromisoformat(str(eta))
     except ValueError:  # the task has no `eta`, or a malformed one that the worker will report
         return 0.0
-    return min(max(due.replace(tzinfo=due.tzinfo or UTC).timestamp() - time.time(), 0.0), _LONGEST_DELAY_S)
+    return min(max(due.replace(tzinfo=due.tzinfo or UTC).timestamp() - time.time(), 0.0), _MAX_DELAY_S)

@@ -20,8 +20,8 @@ from majula.celery.broker import Broker, Envelope, unpack, warn_each_minute
 from majula.errors import MajulaError, PermissionDenied
 
 _CONSUMER = "celery"
-_MOST_FETCHED = 256  # by one call
-_MOST_SETTLED = 1_000
+_MAX_FETCHED = 256  # by one call
+_MAX_SETTLED = 1_000
 _FIND_S = 3.0
 _WAIT_S = 10.0
 _GATHER_S = 0.01  # the verdicts of this time share one call, and one write to the disk
@@ -98,8 +98,8 @@ class Leases:
                 renewed_at = time.monotonic()
             for verdict, jobs in batches.items():
                 # A consumer that kombu starts again is a new worker to the store, so the tasks may exceed one call.
-                for start in range(0, len(jobs), _MOST_SETTLED):
-                    self._send(verdict, jobs[start : start + _MOST_SETTLED])
+                for start in range(0, len(jobs), _MAX_SETTLED):
+                    self._send(verdict, jobs[start : start + _MAX_SETTLED])
 
     def _send(self, verdict: Verdict, jobs: list[StoredMessage]) -> None:
         try:
@@ -138,7 +138,7 @@ class Intake:
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
-        self._prefetch = _MOST_SETTLED
+        self._prefetch = _MAX_SETTLED
         self._held: dict[str, tuple[Leases, StoredMessage]] = {}  # by delivery tag
         self._leases: dict[str, Leases] = {}
         self._fetchers: list[Fetcher] = []
@@ -148,7 +148,7 @@ class Intake:
     def limit(self, prefetch: int) -> None:
         """Hold at most so many tasks. 0: as many as a store gives."""
         with self._changed:
-            self._prefetch = prefetch or _MOST_SETTLED
+            self._prefetch = prefetch or _MAX_SETTLED
             self._changed.notify_all()
 
     def start(self, queue: str, wake: Callable[[], None]) -> Fetcher:
@@ -236,7 +236,7 @@ class Intake:
             self._changed.wait_for(lambda: fetcher.is_cancelled or (self._turns[0] is fetcher and self._free_slots() > 0))
             self._turns.remove(fetcher)
             self._changed.notify_all()
-            slots = 0 if fetcher.is_cancelled else min(self._free_slots(), _MOST_FETCHED)
+            slots = 0 if fetcher.is_cancelled else min(self._free_slots(), _MAX_FETCHED)
             fetcher.reserved = slots if reserves and len(self._fetchers) > 1 else 0
             return slots
 

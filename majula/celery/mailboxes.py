@@ -17,8 +17,8 @@ from majula.celery.broker import Broker, Envelope, unpack, warn_each_minute
 from majula.celery.url import BrokerUrl
 from majula.errors import MajulaError, Unavailable
 
-_MOST_MESSAGES = 10_000
-_MOST_MAILBOXES = 2_000  # `rpc://` makes one for each thread that sends a task, and deletes none
+_MAX_MESSAGES = 10_000
+_MAX_MAILBOXES = 2_000  # `rpc://` makes one for each thread that sends a task, and deletes none
 
 _level = BrokerUrl().name_of
 
@@ -41,7 +41,7 @@ class Mailbox:
         self._broker = broker
         self._name = name
         self._subscriptions: dict[tuple[str, str], majula.sync.Subscription] = {}
-        self.messages: deque[Envelope] = deque(maxlen=_MOST_MESSAGES)
+        self.messages: deque[Envelope] = deque(maxlen=_MAX_MESSAGES)
         self.readers: list[WeakMethod[Callable[[], None]]] = []
         """Each is called after a message has arrived. They are weak, because `rpc://` never closes the connection of a thread."""
 
@@ -51,10 +51,10 @@ class Mailbox:
         mailboxes = broker.mailboxes
         mailbox: Mailbox = mailboxes.get(name) or mailboxes.setdefault(name, Mailbox(broker, name))
         mailbox.listen(queue_topic(broker.url, name))
-        if len(mailboxes) > _MOST_MAILBOXES:
+        if len(mailboxes) > _MAX_MAILBOXES:
             unread = (other for other in list(mailboxes.values()) if other is not mailbox and not other._living_readers())
             if oldest := next(unread, None):
-                warn_each_minute(f"mailbox.closed: this process has {_MOST_MAILBOXES} queues for replies, so the oldest one ends")
+                warn_each_minute(f"mailbox.closed: this process has {_MAX_MAILBOXES} queues for replies, so the oldest one ends")
                 oldest.close()
         return mailbox
 
@@ -72,8 +72,8 @@ class Mailbox:
 
     def put(self, envelope: Envelope) -> None:
         """Add a message. In a full mailbox, it pushes out the oldest."""
-        if len(self.messages) == _MOST_MESSAGES:
-            warn_each_minute(f"mailbox.full queue={self._name}: {_MOST_MESSAGES} messages are unread, so the oldest are dropped")
+        if len(self.messages) == _MAX_MESSAGES:
+            warn_each_minute(f"mailbox.full queue={self._name}: {_MAX_MESSAGES} messages are unread, so the oldest are dropped")
         self.messages.append(envelope)
         for reader in self._living_readers():
             reader()

@@ -25,7 +25,7 @@ AUTO = "auto"
 ChannelChange = ChannelAddRequest | ChannelChangeRequest | ChannelRemoveRequest
 
 _OTHER = re.compile(r"[^A-Za-z0-9._-]+")
-_LONGEST = 128
+_MAX_NAME_CHARACTERS = 128
 
 
 def default_name(*, kind: str, protocol: str, address: str) -> str:
@@ -33,7 +33,7 @@ def default_name(*, kind: str, protocol: str, address: str) -> str:
     host, _, port = address.rpartition(":")
     where = port if kind == "server" else f"{_OTHER.sub('.', host.strip('[]'))}-{port}"
     found = f"{kind}-{where}" if protocol == "tcp" else f"{protocol}-{kind}-{where}"
-    return found[:_LONGEST]
+    return found[:_MAX_NAME_CHARACTERS]
 
 
 def entry_channel_name(entry: Mapping[str, Any]) -> str:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from majula.auth.grants import grants_of
 from majula.auth.issuers import Algorithm, Issuer
-from majula.auth.scopes import SCOPES_MOST, Scope, covers, likely_slip, parse_scope
+from majula.auth.scopes import MAX_SCOPES, Scope, covers, likely_slip, parse_scope
 from majula.auth.tokens import Secret
 from majula.config.checks.rules import is_unfilled
 from majula.config.decode import Places
@@ -22,10 +22,10 @@ from majula.config.schema.node import NodeConfig
 from majula.store.operations import Verb
 from majula.wire.reserved import STORE_PREFIX
 
-MOST_ISSUERS = 64
+MAX_ISSUERS = 64
 
-MOST_OF_ONE_NAME = 4
-MOST_KEYS = 8
+MAX_OF_ONE_NAME = 4
+MAX_KEYS = 8
 """A false token costs one verification for each key of each entry of the issuer that it claims."""
 
 _URL = re.compile(r"https?://\S+")
@@ -38,7 +38,7 @@ def issuers_of(config: NodeConfig) -> tuple[Issuer, ...]:
         if entry.key:
             issuer = msgspec.convert(entry, Issuer, from_attributes=True)
             keys = _signing_keys(entry.algorithm, entry.key)
-            issuers += [replace(issuer, key=key) for key in keys[:MOST_KEYS]]
+            issuers += [replace(issuer, key=key) for key in keys[:MAX_KEYS]]
     return tuple(issuers)
 
 
@@ -48,20 +48,20 @@ def check_issuers(config: NodeConfig, places: Places, problems: Problems) -> Non
     urls = Counter[str]()
     for at, entry in enumerate(config.token_issuers):
         here = ("token_issuers", at)
-        if at == MOST_ISSUERS:
-            problems.add(places.mark(*here), f"'token_issuers' has at most {MOST_ISSUERS} entries")
+        if at == MAX_ISSUERS:
+            problems.add(places.mark(*here), f"'token_issuers' has at most {MAX_ISSUERS} entries")
         names[entry.name] += 1
-        if names[entry.name] > MOST_OF_ONE_NAME:
-            text = f"at most {MOST_OF_ONE_NAME} entries may be named {quote(entry.name)}: remove those with former keys"
+        if names[entry.name] > MAX_OF_ONE_NAME:
+            text = f"at most {MAX_OF_ONE_NAME} entries may be named {quote(entry.name)}: remove those with former keys"
             problems.add(places.mark(*here, "name"), text)
         urls[entry.issuer] += 1
         if entry.issuer and not _URL.fullmatch(entry.issuer):
             text = f"'issuer' is the URL in the claim `iss`, such as https://login.example.org/, got {quote(entry.issuer)}"
             problems.add(places.mark(*here, "issuer"), text)
-        elif entry.issuer and urls[entry.issuer] > MOST_OF_ONE_NAME:
-            problems.add(places.mark(*here, "issuer"), f"at most {MOST_OF_ONE_NAME} entries may have this 'issuer'")
-        if not 1 <= len(entry.scopes) <= SCOPES_MOST:
-            text = f'an issuer has 1 to {SCOPES_MOST} scopes, such as "subscribe:user.{{sub}}.>"'
+        elif entry.issuer and urls[entry.issuer] > MAX_OF_ONE_NAME:
+            problems.add(places.mark(*here, "issuer"), f"at most {MAX_OF_ONE_NAME} entries may have this 'issuer'")
+        if not 1 <= len(entry.scopes) <= MAX_SCOPES:
+            text = f'an issuer has 1 to {MAX_SCOPES} scopes, such as "subscribe:user.{{sub}}.>"'
             problems.add(places.mark(*here, "scopes"), text)
 
 
@@ -96,8 +96,8 @@ def warn_of_issuers(config: NodeConfig, places: Places, warned: Problems) -> Non
         if entry.key and Secret(entry.key) == Secret(config.token):
             text = f"the secret of {quote(entry.name)} is the token of the mesh, so that issuer can link as a node: make another"
             warned.add(places.mark(*here, "key"), text)
-        if entry.key and (keys := len(_signing_keys(entry.algorithm, entry.key))) > MOST_KEYS:
-            text = f"this JWK set has {keys} signing keys, and only the first {MOST_KEYS} count: remove those that are not in use"
+        if entry.key and (keys := len(_signing_keys(entry.algorithm, entry.key))) > MAX_KEYS:
+            text = f"this JWK set has {keys} signing keys, and only the first {MAX_KEYS} count: remove those that are not in use"
             warned.add(places.mark(*here, "key"), text)
         for earlier in config.token_issuers[:at]:
             if clash := _clash(earlier, entry):

@@ -13,7 +13,7 @@ from majula.config.schema.nats import Nats
 from majula.nats.settings import BridgeSettings, NatsSettings
 from majula.nats.subjects import is_reserved
 
-MOST_PATTERNS = 256
+MAX_PATTERNS = 256
 """The most patterns in one list. Each pair is compared."""
 
 
@@ -64,8 +64,8 @@ def check_nats(nats: Nats, places: Places, problems: Problems) -> None:
     if nats.user and nats.credentials_file:
         add("use either 'user' or 'credentials_file'", "credentials_file")
     for key, patterns in (("export", nats.exports), ("import", nats.imports), ("functions", nats.functions)):
-        if len(patterns) > MOST_PATTERNS:
-            add(f"'{key}' has at most {MOST_PATTERNS} entries: use wildcards", key)
+        if len(patterns) > MAX_PATTERNS:
+            add(f"'{key}' has at most {MAX_PATTERNS} entries: use wildcards", key)
             continue
         for at, pattern in enumerate(patterns):
             if problem := _pattern_problem(key, pattern, patterns[:at]):

@@ -16,11 +16,11 @@ from majula.system.folders import name_problem
 
 MAX_SOCKET_PATH_BYTES = files.MAX_SOCKET_PATH_BYTES
 
-_LONGEST_NAME_BYTES = 24
+_MAX_NAME_BYTES = 24
 """The longest name of a node's socket (`a1.12.1234`, `x4194304.12`, `native-65535.sock`), so that a run directory that is
 accepted at the start does not fail at the thousandth restart."""
 
-MAX_RUN_DIR_BYTES = MAX_SOCKET_PATH_BYTES - 1 - _LONGEST_NAME_BYTES
+MAX_RUN_DIR_BYTES = MAX_SOCKET_PATH_BYTES - 1 - _MAX_NAME_BYTES
 """Every socket in a run directory of this length can be bound."""
 
 

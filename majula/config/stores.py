@@ -9,24 +9,24 @@ import msgspec
 from majula.auth.scopes import overlaps
 from majula.config.decode import Path, Places
 from majula.config.document import SECRET_KEYS, Problems, quote
-from majula.config.nats import MOST_PATTERNS
+from majula.config.nats import MAX_PATTERNS
 from majula.config.plain import HIDDEN
 from majula.config.schema.node import NodeConfig
 from majula.config.schema.stores import Store, StoreSchedule
 from majula.errors import InvalidRequest
 from majula.store.operations import DEAD
-from majula.store.schedules import MOST_SCHEDULES, PAYLOAD_BYTES
+from majula.store.schedules import MAX_SCHEDULES, PAYLOAD_BYTES
 from majula.store.settings import StoreSettings
 from majula.wire.values import encode_value
 
-MOST_STORES = 50
-"""The most stores of one node, without those for dead letters. Each is a role; see `roles.MOST_RAFT_GROUPS`."""
+MAX_STORES = 50
+"""The most stores of one node, without those for dead letters. Each is a role; see `roles.MAX_RAFT_GROUPS`."""
 
 
 def check_stores(config: NodeConfig, places: Places, problems: Problems) -> None:
     """Report the problems of the section."""
-    if len(config.stores) > MOST_STORES:
-        problems.add(places.mark("stores", MOST_STORES), f"a node has at most {MOST_STORES} stores")
+    if len(config.stores) > MAX_STORES:
+        problems.add(places.mark("stores", MAX_STORES), f"a node has at most {MAX_STORES} stores")
         return
     if config.stores and all(entry.native.unix == "off" for entry in config.majula_servers):
         problems.add(places.mark("stores"), "stores need the Unix socket of a gateway: remove one 'unix: off'")
@@ -83,8 +83,8 @@ def _problems_of(store: Store, *, has_nats: bool) -> Iterator[tuple[str, str]]:
         yield "local", "only a store with engine: sqlite can be local"
     if 0 < store.max_age_s < 0.1:
         yield "max_age_s", "'max_age_s' is 0, or at least 0.1 s"
-    if len(store.capture) > MOST_PATTERNS:
-        yield "capture", f"'capture' has at most {MOST_PATTERNS} entries: use wildcards"
+    if len(store.capture) > MAX_PATTERNS:
+        yield "capture", f"'capture' has at most {MAX_PATTERNS} entries: use wildcards"
         return
     for at, pattern in enumerate(store.capture):
         levels = tuple(pattern.split("."))
@@ -104,8 +104,8 @@ def _problems_of_schedules(store: Store, *, has_nats: bool) -> Iterator[tuple[Pa
         yield (), "only a queue with engine: sqlite has schedules: give them to one that has `forward` to this store"
     elif store.name.endswith(DEAD):
         yield (), "a store of dead letters has no schedules"
-    if len(store.schedules) > MOST_SCHEDULES:
-        yield (MOST_SCHEDULES,), f"a store has at most {MOST_SCHEDULES} schedules"
+    if len(store.schedules) > MAX_SCHEDULES:
+        yield (MAX_SCHEDULES,), f"a store has at most {MAX_SCHEDULES} schedules"
         return
     for at, schedule in enumerate(store.schedules):
         if any(other.name == schedule.name for other in store.schedules[:at]):

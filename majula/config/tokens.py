@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 
 from majula.auth.declared import Declared
-from majula.auth.scopes import SCOPES_MOST, likely_slip, parse_scope
+from majula.auth.scopes import MAX_SCOPES, likely_slip, parse_scope
 from majula.auth.tokens import digest_of, is_token
 from majula.config.checks.rules import token_weakness
 from majula.config.decode import Places
 from majula.config.document import Problems, quote
 from majula.config.schema.node import NodeConfig
 
-MOST_TOKENS = 256
+MAX_TOKENS = 256
 """The config actor checks the file of each secret once a second."""
 
 _SECRET = re.compile(r"[A-Za-z0-9+/=_-]{22,512}")  # without dots, which mark a signed token
@@ -29,12 +29,12 @@ def check_tokens(config: NodeConfig, places: Places, problems: Problems) -> None
     names: dict[str, int] = {}
     for at, entry in enumerate(config.tokens):
         here = ("tokens", at)
-        if at == MOST_TOKENS:
-            problems.add(places.mark(*here), f"'tokens' has at most {MOST_TOKENS} entries")
+        if at == MAX_TOKENS:
+            problems.add(places.mark(*here), f"'tokens' has at most {MAX_TOKENS} entries")
         if names.setdefault(entry.name, at) != at:
             problems.add(places.mark(*here, "name"), f"tokens[{names[entry.name]}] is named {quote(entry.name)} too")
-        if not 1 <= len(entry.scopes) <= SCOPES_MOST:
-            problems.add(places.mark(*here, "scopes"), f'a token has 1 to {SCOPES_MOST} scopes, such as "publish:sensors.>"')
+        if not 1 <= len(entry.scopes) <= MAX_SCOPES:
+            problems.add(places.mark(*here, "scopes"), f'a token has 1 to {MAX_SCOPES} scopes, such as "publish:sensors.>"')
 
 
 def other_secrets(config: NodeConfig) -> dict[str, str]:

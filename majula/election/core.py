@@ -39,8 +39,8 @@ from majula.election.hidden import HiddenCandidates
 from majula.election.lease import Lease
 from majula.election.operations import (
     JOIN,
-    MOST_CANDIDATES,
-    MOST_GROUPS,
+    MAX_CANDIDATES,
+    MAX_GROUPS,
     CandidateAnswer,
     CandidateLine,
     ElectionEndRequest,
@@ -162,10 +162,10 @@ class Elections:
             if (request.base_overtime_ms, request.backed_by) != (first.overtime_ms, first.backed_by):
                 backing = f"backed_by {first.backed_by!r}" if first.backed_by else "no backed_by"
                 raise Conflict(f"the group {group.name!r} has base_overtime_ms {first.overtime_ms} and {backing}", **in_force)
-        if len(group.rows) >= MOST_CANDIDATES:
-            raise LimitReached(f"an election group has at most {MOST_CANDIDATES:,} candidates", limit="candidates")
-        if not group.own and len(self._joined) >= MOST_GROUPS:
-            raise LimitReached(f"a node has candidates in at most {MOST_GROUPS:,} election groups", limit="election_groups")
+        if len(group.rows) >= MAX_CANDIDATES:
+            raise LimitReached(f"an election group has at most {MAX_CANDIDATES:,} candidates", limit="candidates")
+        if not group.own and len(self._joined) >= MAX_GROUPS:
+            raise LimitReached(f"a node has candidates in at most {MAX_GROUPS:,} election groups", limit="election_groups")
         state: State = "standby" if request.backed_by else "busy"
         row = Row(state, self._tick(), 0, request.base_overtime_ms, request.backed_by, who=caller.who)
         if name and caller.session:

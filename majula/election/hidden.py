@@ -7,7 +7,7 @@ from typing import Final
 from majula.system.terminal import command_line
 from majula.wire.reserved import is_reserved
 
-_MOST_NAMED: Final = 8
+_MAX_NAMED: Final = 8
 
 
 class HiddenCandidates:
@@ -33,11 +33,11 @@ class HiddenCandidates:
         if group not in self._groups:
             return ""
         nodes = sorted({node for node, _ in self._groups[group]})
-        named = ", ".join(nodes[:_MOST_NAMED]) + (" and more" if len(nodes) > _MOST_NAMED else "")
+        named = ", ".join(nodes[:_MAX_NAMED]) + (" and more" if len(nodes) > _MAX_NAMED else "")
         scopes = [f"elect:{group}"]
         if is_reserved(group):
             scopes.append(f"register:{group}")
-        command = command_line(("majula", "allow", ",".join(nodes[:_MOST_NAMED]), *scopes))
+        command = command_line(("majula", "allow", ",".join(nodes[:_MAX_NAMED]), *scopes))
         return (
             f"mesh.remote_policy of node {own_node} hides the candidates of {named} in the group {group!r}."
             f" Without backed_by, two can be on duty: allow {' and '.join(scopes)} there, by `{command}`"

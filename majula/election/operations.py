@@ -11,9 +11,9 @@ from majula.errors import Conflict, LimitReached, NotFound
 from majula.operations import ClientName, FunctionName, ListLimit, ListOffset, Operation
 
 OVERTIME_MS: Final = 3_000
-MOST_GROUPS: Final = 1_000
+MAX_GROUPS: Final = 1_000
 """Groups in which one node has candidates."""
-MOST_CANDIDATES: Final = 1_000
+MAX_CANDIDATES: Final = 1_000
 """Candidates of one group, at all nodes together."""
 
 Overtime = Annotated[int, msgspec.Meta(ge=100, le=3_600_000)]
@@ -90,7 +90,7 @@ class HoldRequest(msgspec.Struct, frozen=True):
     """
 
     group: FunctionName
-    duties: Annotated[tuple[HeldDuty, ...], msgspec.Meta(max_length=MOST_GROUPS)] = ()
+    duties: Annotated[tuple[HeldDuty, ...], msgspec.Meta(max_length=MAX_GROUPS)] = ()
     wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
 
 
@@ -122,7 +122,7 @@ class ElectionEndRequest(msgspec.Struct, frozen=True):
 
 
 Counter = Annotated[int, msgspec.Meta(ge=0, lt=10**18)]
-Places = Annotated[dict[ClientName, Counter], msgspec.Meta(max_length=MOST_CANDIDATES)]
+Places = Annotated[dict[ClientName, Counter], msgspec.Meta(max_length=MAX_CANDIDATES)]
 
 
 class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -246,7 +246,7 @@ JOIN = Operation(
     role=roles.ELECTION_GROUP,
     also_scopes=(("raft", "backed_by"),),
     watches_session=True,
-    more_waiting=2 * MOST_GROUPS,  # for each group a heartbeat waits, and beside it the request to leave
+    more_waiting=2 * MAX_GROUPS,  # for each group a heartbeat waits, and beside it the request to leave
     outlasts_request=True,
 )
 

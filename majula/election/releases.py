@@ -20,14 +20,14 @@ from msgspec import Struct
 from majula.election.candidates import Candidate
 from majula.election.effects import Ask, Effect, Wake
 from majula.election.lease import REFUSALS, Lease
-from majula.election.operations import MOST_GROUPS, PASS, Line, PassRequest, duty_key
+from majula.election.operations import MAX_GROUPS, PASS, Line, PassRequest, duty_key
 from majula.errors import NotFound
 from majula.operations import Operation
 from majula.raft import operations as raft
 
-_MOST_RELEASES: Final = 4 * MOST_GROUPS
+_MAX_RELEASES: Final = 4 * MAX_GROUPS
 _AGAIN_S: Final = 0.25
-_MOST_TRIES: Final = 200
+_MAX_TRIES: Final = 200
 
 
 class _Release(Struct):
@@ -75,7 +75,7 @@ class Releases:
         self._take_over = take_over
         self._asked: dict[int, _Release] = {}  # by the number of their `Ask`
         self._under_way: Counter[tuple[str, str]] = Counter()  # how many of them each name has
-        self._postponed: deque[tuple[float, _Release]] = deque(maxlen=_MOST_RELEASES)  # with the time of their next try
+        self._postponed: deque[tuple[float, _Release]] = deque(maxlen=_MAX_RELEASES)  # with the time of their next try
 
     def begin(self, candidate: Candidate, lease: Lease) -> None:
         """Free the key of a lease on which its candidate relies no more."""
@@ -128,7 +128,7 @@ class Releases:
         self._announce(release.candidate)
         self._finish(release)
         release.tries += 1
-        if release.tries < _MOST_TRIES:
+        if release.tries < _MAX_TRIES:
             self._postponed.append((now + _AGAIN_S, release))
 
     def _try_again(self, release: _Release, now: float) -> None:
@@ -172,7 +172,7 @@ class Releases:
     def _keep(self, number: int, release: _Release) -> None:
         self._asked[number] = release
         self._under_way[release.name] += 1
-        if len(self._asked) > _MOST_RELEASES:
+        if len(self._asked) > _MAX_RELEASES:
             oldest = next(iter(self._asked))
             self._finish(self._take(oldest))
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from majula.election.effects import Ask
 from majula.election.lease import REFUSALS
-from majula.election.operations import MOST_GROUPS
+from majula.election.operations import MAX_GROUPS
 from majula.errors import LimitReached, TooLarge
 from majula.raft import operations as raft
 
@@ -59,7 +59,7 @@ class Renewals:
         if len(puts) == 1:
             self._send_each(puts)
             return
-        if len(self._shared) >= MOST_GROUPS:
+        if len(self._shared) >= MAX_GROUPS:
             del self._shared[next(iter(self._shared))]  # its answer was lost, and its leases have asked again
         number = next(self._numbers)
         self._shared[number] = puts

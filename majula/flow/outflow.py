@@ -41,7 +41,7 @@ FIRST_BURST = 64
 TIMEOUT_FIRST_S = 0.5
 # Longer than the pauses of a busy loop, to avoid needless retransmissions.
 TIMEOUT_LEAST_S = 0.2
-TIMEOUT_MOST_S = 2.0
+MAX_TIMEOUT_S = 2.0
 """A receiver that is silent or overloaded for an hour costs 1,800 frames."""
 
 REFUSED_FIRST_S = 0.05
@@ -50,7 +50,7 @@ REFUSED_FIRST_S = 0.05
 PROBE_S = 0.25
 """Longest pause between probes for an absent receiver. It takes two to find one that has returned at another node."""
 PROBING_S = DEFAULT_TTL_S
-"""A message that has waited longer is repeated only every `TIMEOUT_MOST_S`."""
+"""A message that has waited longer is repeated only every `MAX_TIMEOUT_S`."""
 
 LARGE_BYTES_PER_S = 2 << 20
 """A message that is larger than its flow's buffer has the time that it takes at this rate, before it is retransmitted."""
@@ -250,7 +250,7 @@ class Outflow:
 
     def _timeout_s(self) -> float:
         usual_s = self._rtt.timeout_s(unmeasured_s=TIMEOUT_FIRST_S)
-        timeout_s = min(TIMEOUT_MOST_S, max(TIMEOUT_LEAST_S, usual_s) * 2.0 ** min(self._backoff, 8))
+        timeout_s = min(MAX_TIMEOUT_S, max(TIMEOUT_LEAST_S, usual_s) * 2.0 ** min(self._backoff, 8))
         return timeout_s + self.large_bytes / LARGE_BYTES_PER_S if self.large >= self.base else timeout_s
 
     # --- from the receiver
@@ -321,7 +321,7 @@ class Outflow:
             self._refusals += 1
 
     def _refused_pause_s(self, now: float) -> float:
-        pause_s = min(TIMEOUT_MOST_S, REFUSED_FIRST_S * 2.0 ** min(self._refusals, 8))
+        pause_s = min(MAX_TIMEOUT_S, REFUSED_FIRST_S * 2.0 ** min(self._refusals, 8))
         probe = self.entries[0]
         if self.code in ABSENT and now < probe.queued_at + PROBING_S:
             return min(pause_s, PROBE_S + len(probe.data) / LARGE_BYTES_PER_S)

@@ -19,7 +19,7 @@ from majula.identity.operations import RenewAnswer, RenewRequest
 from majula.operations import rfc3339
 
 _FIRST_PAUSE_S: Final = 1.0
-_LONGEST_PAUSE_S: Final = 15.0
+_MAX_PAUSE_S: Final = 15.0
 _METERED_PAUSE_S: Final = 300.0
 _REASON_CHARACTERS: Final = 500  # it may be a stranger's text
 _REQUEST: Final = b"majula renew 1\0"
@@ -31,13 +31,13 @@ class RenewalSchedule:
 
     Args:
         certificate, authority: DER.
-        longest_s: a certificate with a longer life is due at once.
+        max_life_s: a certificate with a longer life is due at once.
         is_metered: the node pays for each attempt, so its pauses grow further.
     """
 
-    def __init__(self, certificate: bytes, authority: bytes, *, longest_s: float = inf, is_metered: bool = False) -> None:
-        self._longest_pause_s = _METERED_PAUSE_S if is_metered else _LONGEST_PAUSE_S
-        self._longest_s = longest_s
+    def __init__(self, certificate: bytes, authority: bytes, *, max_life_s: float = inf, is_metered: bool = False) -> None:
+        self._max_pause_s = _METERED_PAUSE_S if is_metered else _MAX_PAUSE_S
+        self._max_life_s = max_life_s
         self.renewed(certificate, authority)
 
     def renewed(self, certificate: bytes, authority: bytes) -> None:
@@ -53,12 +53,12 @@ class RenewalSchedule:
         """An attempt has failed. Returns whether the reason is a new one."""
         former = self.failure
         self.failure = reason[:_REASON_CHARACTERS]
-        self._backoff_s = min(2 * self._backoff_s or _FIRST_PAUSE_S, self._longest_pause_s)
+        self._backoff_s = min(2 * self._backoff_s or _FIRST_PAUSE_S, self._max_pause_s)
         return self.failure != former
 
     def due_in_s(self, now_wall_s: float) -> float:
         """Seconds until one of the two certificates is due; 0: now."""
-        if self._life_s > self._longest_s:
+        if self._life_s > self._max_life_s:
             return 0.0
         return min(due_in_s(self.certificate, now_wall_s), due_in_s(self.authority, now_wall_s))
 
@@ -66,7 +66,7 @@ class RenewalSchedule:
         """Seconds to wait after an attempt. By a clock that is far ahead, even a new certificate is due."""
         if self.due_in_s(now_wall_s):
             return 0.0
-        return min(self._backoff_s or self._longest_pause_s, max(self._life_s / 20, _FIRST_PAUSE_S))
+        return min(self._backoff_s or self._max_pause_s, max(self._life_s / 20, _FIRST_PAUSE_S))
 
     def problem(self, now_wall_s: float) -> str:
         """A sentence for the status; empty: all is well."""

@@ -15,8 +15,8 @@ from majula.kcp.sender import Sender, stamp_of
 
 _HEADER_BYTES: Final = HEADER.size
 _ACKS: Final = DATAGRAM_BYTES // _HEADER_BYTES
-_BUFFER_UNIT, _MOST_UNITS = 16, 255  # datagrams; an ACK states the buffer in its byte `fragment`
-_MOST_UNSENT_BYTES: Final = 1 << 20
+_BUFFER_UNIT, _MAX_UNITS = 16, 255  # datagrams; an ACK states the buffer in its byte `fragment`
+_MAX_UNSENT_BYTES: Final = 1 << 20
 
 
 class Conversation:
@@ -47,7 +47,7 @@ class Conversation:
     def room_bytes(self) -> int:
         """How much more can leave soon. What is written cannot be overtaken, so the writer should keep the rest."""
         rate = self.sender.rate
-        soon = min(int(1.5 * rate.slack_s * rate.pace), self.sender.window_left_bytes, _MOST_UNSENT_BYTES)
+        soon = min(int(1.5 * rate.slack_s * rate.pace), self.sender.window_left_bytes, _MAX_UNSENT_BYTES)
         return max(soon, BODY_BYTES) - self.sender.unsent_bytes
 
     def read(self) -> bytes:
@@ -79,7 +79,7 @@ class Conversation:
     def datagrams_to_send(self, now: float) -> list[bytes]:
         """Acknowledgements, then as many segments as pace and windows allow."""
         pack, own, window, expected = HEADER.pack, self.number, self.receiver.window, self.receiver.expected & MASK
-        units = min(max(1, self.receive_datagrams // _BUFFER_UNIT), _MOST_UNITS) if self.receive_datagrams else 0
+        units = min(max(1, self.receive_datagrams // _BUFFER_UNIT), _MAX_UNITS) if self.receive_datagrams else 0
         acks = [
             pack(own, ACK, units, window, stamp, number & MASK, expected, 0)
             for number, stamp in self.receiver.take_acknowledgements()

@@ -32,14 +32,14 @@ _FIRST_RTT_S: Final = 0.1
 _START_GAIN: Final = 2.77  # 4 ln 2: the least that doubles the delivery rate in a round trip
 _CYCLE: Final = (1.25, 0.75, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0)
 _DRAIN_GAIN: Final = 0.5
-_MOST_SLOW_ROUNDS: Final = 3  # a queue that lasts longer is of other senders
+_MAX_SLOW_ROUNDS: Final = 3  # a queue that lasts longer is of other senders
 _ROUNDS: Final = 10
 _SHORTEST_FOR_S: Final = 10.0
 _MEASURE_S: Final = 0.2
 
 # Both ends are processes, which wait for a processor now and then. Window and bursts allow for so much at least.
 SCHEDULING_S: Final = 0.008
-_MOST_SLACK_S: Final = 0.25
+_MAX_SLACK_S: Final = 0.25
 _BUFFER_SHARE: Final = 0.75  # the rest is for acknowledgements, and for the window's other part on a short path
 _RECENT_S: Final = 0.1
 _LONG_QUEUE_S: Final = 0.05
@@ -87,7 +87,7 @@ class Rate:
     @property
     def is_slow(self) -> bool:
         """Whether the first window of a new model would fill the path for half a second or more."""
-        is_measured = self._phase != "startup" or self.rtt.smoothed_s > _MOST_SLACK_S
+        is_measured = self._phase != "startup" or self.rtt.smoothed_s > _MAX_SLACK_S
         return is_measured and max(self._rates) < 2 * _FIRST_BYTES
 
     def round_trip(self, seconds: float, silence_s: float, now: float) -> None:
@@ -97,7 +97,7 @@ class Rate:
             self.rtt = RoundTrip(seconds)
         self.rtt.smooth(seconds)
         self._pauses_s[-1] = max(self._pauses_s[-1], min(silence_s, seconds) - self.shortest_s)
-        self.slack_s = min(max(SCHEDULING_S, 2 * max(self._pauses_s)), _MOST_SLACK_S)
+        self.slack_s = min(max(SCHEDULING_S, 2 * max(self._pauses_s)), _MAX_SLACK_S)
         is_late = seconds - 2 * self.shortest_s > max(_LONG_QUEUE_S, 3 * silence_s)
         self._late_samples = self._late_samples + 1 if is_late else 0
         if self._measure_until > -inf:
@@ -150,9 +150,9 @@ class Rate:
         self.pace = max(gain * rate, least_pace)
         self.window_bytes = window
 
-    def _forget_above(self, most_rate: float) -> None:
+    def _forget_above(self, max_rate: float) -> None:
         """The path is full."""
-        self._rates = deque((min(rate, most_rate) for rate in self._rates), maxlen=_ROUNDS)
+        self._rates = deque((min(rate, max_rate) for rate in self._rates), maxlen=_ROUNDS)
         self._pauses_s = deque([0.0], maxlen=_ROUNDS)
         if self._phase == "startup":
             self._phase = "drain"
@@ -168,7 +168,7 @@ class Rate:
             is_over = elapsed_s > max(round_s, self.rtt.smoothed_s)  # a sample of the rate spans a real round trip
         elif gain < 1:
             # The highest of noisy samples is too high, so a queue grows in all other steps too.
-            is_over = not has_queue or elapsed_s > _MOST_SLOW_ROUNDS * round_s
+            is_over = not has_queue or elapsed_s > _MAX_SLOW_ROUNDS * round_s
         else:
             is_over = elapsed_s > round_s
         if is_over:

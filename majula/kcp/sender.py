@@ -22,7 +22,7 @@ _TICK_S: Final = 0.001  # of timers
 # Probes follow each other at least so often, unless the round trip is longer: a link is avoided after a second of silence.
 _PROBE_S: Final = 0.25
 # Beyond the shortest round trip. A queue or a stall lengthens the smoothed one, and must not delay the probes after it.
-_MOST_PROBE_S: Final = 1.0
+_MAX_PROBE_S: Final = 1.0
 # With so little under way, a repetition is sent twice. That costs little, and a second loss would cost another round trip.
 _THIN_BYTES: Final = 16 * DATAGRAM_BYTES
 _LOSS_MEMORY_S: Final = 10.0
@@ -206,8 +206,8 @@ class Sender:
 
     def _probe_timeout_s(self) -> float:
         first_s = self.rate.rtt.smoothed_s + max(4 * self.rate.rtt.variation_s, SCHEDULING_S)  # RFC 6298, 2.3
-        longest_s = max(_PROBE_S, 4 * self.rate.rtt.smoothed_s, first_s)
-        return min(first_s * 1.5 ** min(self._probes, 16), longest_s, self.rate.shortest_s + _MOST_PROBE_S)
+        max_probe_s = max(_PROBE_S, 4 * self.rate.rtt.smoothed_s, first_s)
+        return min(first_s * 1.5 ** min(self._probes, 16), max_probe_s, self.rate.shortest_s + _MAX_PROBE_S)
 
     def _fill(self, room: float, now: float) -> list[Segment]:
         """Put segments in flight, the lost ones first. The last one may exceed `room`."""

@@ -16,7 +16,7 @@ from majula.identity.verdicts import DUPLICATE_KEY
 SPARE: Final = -1
 
 FIRST_S: Final = 0.1
-MOST_S: Final = 10.0
+MAX_PAUSE_S: Final = 10.0
 STABLE_S: Final = 0.25
 """A connection that was open for so long resets the backoff: the peer is still there, or will be soon."""
 UNSTABLE_FAILURES: Final = 3
@@ -51,10 +51,10 @@ class Backoff:
         random: draws the jitter.
     """
 
-    __slots__ = ("_failures", "_most_s", "_quick_attempts", "_random")
+    __slots__ = ("_failures", "_max_s", "_quick_attempts", "_random")
 
-    def __init__(self, random: Random, *, most_s: float = MOST_S) -> None:
-        self._random, self._most_s = random, most_s
+    def __init__(self, random: Random, *, max_s: float = MAX_PAUSE_S) -> None:
+        self._random, self._max_s = random, max_s
         self._failures = self._quick_attempts = 0
 
     def woke(self) -> None:
@@ -72,7 +72,7 @@ class Backoff:
             self._failures = 0
         elif open_s > 0.0:
             self._failures = min(self._failures, UNSTABLE_FAILURES)
-        pause_s: float = min(self._most_s, FIRST_S * 2.0 ** min(self._failures, 16))
+        pause_s: float = min(self._max_s, FIRST_S * 2.0 ** min(self._failures, 16))
         self._failures += 1
         if self._quick_attempts or is_expected:
             self._quick_attempts = max(0, self._quick_attempts - 1)
@@ -81,7 +81,7 @@ class Backoff:
 
     def slow(self) -> float:
         """Seconds to wait where an early attempt is useless."""
-        return MOST_S * self._random.uniform(0.5, 1.0)
+        return MAX_PAUSE_S * self._random.uniform(0.5, 1.0)
 
 
 def metered_pause_s(failing_s: float, *, was_refused: bool) -> float:

@@ -52,9 +52,9 @@ NONCE_BYTES: Final = 32
 LINK_BYTES: Final = 16
 DIALER_BYTES: Final = 8
 """The beginning of a link's id names its dialer, and stays when that dials again."""
-MOST_ADVERTISED: Final = 16
-MOST_CAPABILITIES: Final = 64
-MOST_CONNECTIONS: Final = 16
+MAX_ADVERTISED: Final = 16
+MAX_CAPABILITIES: Final = 64
+MAX_CONNECTIONS: Final = 16
 
 
 class State(Enum):
@@ -283,9 +283,9 @@ def _malformed(hello: HelloLink) -> str:
         return "a key does not have 32 bytes"
     if len(hello.nonce) != NONCE_BYTES or len(hello.link) != LINK_BYTES:
         return "a nonce or link id has the wrong length"
-    if not 0 <= hello.boot_epoch < 1 << 43 or not 0 <= hello.connection < MOST_CONNECTIONS:
+    if not 0 <= hello.boot_epoch < 1 << 43 or not 0 <= hello.connection < MAX_CONNECTIONS:
         return "a number is out of range"
-    if len(hello.advertise) > MOST_ADVERTISED or len(hello.capabilities) > MOST_CAPABILITIES:
+    if len(hello.advertise) > MAX_ADVERTISED or len(hello.capabilities) > MAX_CAPABILITIES:
         return "a list is too long"
     if any(len(address) > 261 or not address.isprintable() for address in hello.advertise):
         return "an address is malformed"

@@ -8,7 +8,7 @@ from majula.wire.mesh import PIECE_TYPE, decode_piece
 
 _HELD_FRAMES = 16
 """The most frames that may come in pieces at once: as many as the peer may have lines."""
-_LONGEST_FRAMES = 4
+_MAX_FRAMES = 4
 """All held frames together have the size of so many of the longest. Only the three lines of gateways carry long ones."""
 
 
@@ -46,8 +46,8 @@ class Pieces:
                 raise ProtocolError(f"more than {_HELD_FRAMES} frames come in pieces at once")
             if len(held) + end - body > self._limit_bytes:
                 raise TooLarge(f"a frame in pieces is over the limit of {self._limit_bytes}", limit_bytes=self._limit_bytes)
-            if sum(map(len, self._held.values())) > _LONGEST_FRAMES * self._limit_bytes:
-                raise ProtocolError(f"more than {_LONGEST_FRAMES} long frames come in pieces at once")
+            if sum(map(len, self._held.values())) > _MAX_FRAMES * self._limit_bytes:
+                raise ProtocolError(f"more than {_MAX_FRAMES} long frames come in pieces at once")
             held += view[body:end]
             if piece.is_last:
                 if len(held) < PREFIX_BYTES or 4 + int.from_bytes(held[:4], "little") != len(held):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection
 from ipaddress import ip_address
 from typing import Final
 
-MOST_DIALED: Final = 4
+MAX_DIALED: Final = 4
 """A replica is dialed by as many, perhaps at once, and by default a server channel accepts 5 connections in a second."""
 LOOKUP_EVERY_S: Final = 2.0
 FIRST_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0)
@@ -47,9 +47,9 @@ class Replicas:
         family = _family(self.own)
         ring = sorted({*found} - {*own}, key=lambda ip: (_family(ip) != family, _place(ip) < _place(self.own), _place(ip)))
         if not own:  # nobody dials this node for the other half, and the name may be that of a single server by now
-            return ring[:MOST_DIALED]
+            return ring[:MAX_DIALED]
         ring = [ip for ip in ring if _family(ip) == family]  # a replica with an A and an AAAA record counts once
-        return ring[: min((len(ring) + 1) // 2, MOST_DIALED)]
+        return ring[: min((len(ring) + 1) // 2, MAX_DIALED)]
 
 
 def _family(ip: str) -> int:

@@ -19,7 +19,7 @@ from majula.link.handshake import DIALER_BYTES
 from majula.messages import link
 from majula.wire.addresses import join_address
 
-MOST_KEPT: Final = 32
+MAX_KEPT: Final = 32
 """Connections to replicas that are no longer wanted. Beyond it the oldest are ended."""
 
 _WORST_FIRST: Final[tuple[DialState, ...]] = ("refused", "waiting", "dialing", "connected", "covered")
@@ -97,7 +97,7 @@ class Targets:
             if not target.is_wanted and target.dialer.state() not in ("connected", "dialing"):
                 del self._targets[key]
         self._update_covers()
-        return [key for key, target in self._targets.items() if not target.is_wanted][:-MOST_KEPT]
+        return [key for key, target in self._targets.items() if not target.is_wanted][:-MAX_KEPT]
 
     def hurry(self, peers: Collection[str] | None = None) -> None:
         """Dial these peers now, if they are waited for; None: all."""

@@ -33,7 +33,7 @@ FOUND_S: Final = 15.0
 
 _NONCE_BYTES: Final = 16
 _HASH_BYTES: Final = 16
-_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 1.0, 120.0
+_FIRST_PAUSE_S, _MAX_PAUSE_S = 1.0, 120.0
 _KEEP_OPEN_S: Final = 20.0  # NATs forget a mapping after 30 s and more
 # After an attempt. A Linux router that has given this node another port, as the peer's datagram came first, forgets it meanwhile.
 _SILENT_S: Final = 33.0
@@ -116,7 +116,7 @@ class Locator:
             if not is_opener:
                 # Up to a quarter shorter, or two nodes could spoil each other's attempts forever.
                 sought.attempt_at = now + sought.pause_s * (1 - self._random_bytes(1)[0] / 1_024)
-                sought.pause_s = min(2 * sought.pause_s, _LONGEST_PAUSE_S)
+                sought.pause_s = min(2 * sought.pause_s, _MAX_PAUSE_S)
             datagram = with_hash(_unhashed(LOCATE, sought.nonce), sought.peer.key)
             requests += [Request(address.endpoint, datagram, is_opener) for address in sought.peer.addresses]
         return requests

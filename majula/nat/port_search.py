@@ -30,7 +30,7 @@ SOCKETS: Final = 256
 _TTLS: Final = (2, 64, 2, 3, 4)
 # From one beginning to the next. A search sends for 7 s, and Linux keeps its entries for 30 s.
 _FIRST_PAUSE_S: Final = 40
-_LONGEST_PAUSE_S: Final = 3_600
+_MAX_PAUSE_S: Final = 3_600
 # For all peers together, whether the searches succeed or not.
 _BURST: Final = 2
 _INTERVAL_S: Final = 30.0
@@ -77,7 +77,7 @@ class _History(NamedTuple):
     def next_at(self) -> float:
         """When the pause ends. A success has one too: if a probe meets its leftovers, a Linux router changes the stable port."""
         pause_s = _FIRST_PAUSE_S << max(0, self.failures - 1)
-        return self.began_at + min(pause_s, _LONGEST_PAUSE_S)
+        return self.began_at + min(pause_s, _MAX_PAUSE_S)
 
 
 class Pauses:

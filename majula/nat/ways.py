@@ -57,7 +57,7 @@ _HOLD_S: Final = 1.0  # the end that was asked probes this much later: its answe
 _OPENER_TTLS: Final = (2, 2, 3, 4)
 _FORGOTTEN_S: Final = 32.0  # Linux keeps a connection without replies for 30 s after its last datagram
 _UNCHECKED: Final = Reachability()
-_FIRST_PAUSE_S, _LONGEST_PAUSE_S, _METERED_PAUSE_S = 5.0, 300.0, 3_600.0
+_FIRST_PAUSE_S, _MAX_PAUSE_S, _METERED_PAUSE_S = 5.0, 300.0, 3_600.0
 # A peer may name anybody's address, and begin any number of searches. So probes to candidates have a budget.
 _BUDGET, _BUDGET_PER_S = 160.0, 1.0
 _RESERVE: Final = 16  # of the budget, for triggered probes: only they reach a peer whose NAT changes the port
@@ -264,7 +264,7 @@ class Ways:
         if is_due:
             self._awaits_answer = True
             self._search_at = inf if self.way == "direct" else now + self._pause_s
-            self._pause_s = min(2 * self._pause_s, _METERED_PAUSE_S if self.is_metered else _LONGEST_PAUSE_S)
+            self._pause_s = min(2 * self._pause_s, _METERED_PAUSE_S if self.is_metered else _MAX_PAUSE_S)
         elif not self._owes_frame:
             return None
         self._owes_frame = False
@@ -336,8 +336,8 @@ class Ways:
 
     def _within_budget(self, candidates: Iterable[Endpoint], now: float, *, reserve: int) -> list[Endpoint]:
         """The candidates that may be probed. The one in use has its own schedule."""
-        most = max(0, int(self._budget.tokens(now)) - reserve)
-        allowed = [candidate for candidate in candidates if candidate != self.direct][:most]
+        maximum = max(0, int(self._budget.tokens(now)) - reserve)
+        allowed = [candidate for candidate in candidates if candidate != self.direct][:maximum]
         self._budget.take(len(allowed), now)
         return allowed
 

@@ -21,7 +21,7 @@ TIMEOUT: Final = "Majula-Timeout-Ms"
 ERROR: Final = "Majula-Error"
 
 DEFAULT_TIMEOUT_S: Final = 10.0
-_LONGEST_TIMEOUT_MS = 3_600_000
+_MAX_TIMEOUT_MS = 3_600_000
 _HEADER_BYTES = 65_000  # the header of a frame has 65,535, also for the topic and the queue group that a gateway adds
 
 _OWN = {name.lower(): name for name in (CONTENT_TYPE, SITE, SEQUENCE, IMPORTED, TIMEOUT, ERROR)}
@@ -139,7 +139,7 @@ def unpack_request(data: bytes, headers: dict[str, str]) -> tuple[Encoded, float
     given = headers.pop(TIMEOUT, None)
     if given is not None and not (given.isascii() and given.isdecimal() and len(given) < 20 and int(given)):
         raise InvalidRequest(f"{TIMEOUT} is a whole number of milliseconds above 0, not {given[:32]!r}")
-    timeout_s = DEFAULT_TIMEOUT_S if given is None else min(int(given), _LONGEST_TIMEOUT_MS) / 1e3
+    timeout_s = DEFAULT_TIMEOUT_S if given is None else min(int(given), _MAX_TIMEOUT_MS) / 1e3
     return (unpack(data, headers) if data or CONTENT_TYPE in headers else _NULL), timeout_s
 
 

@@ -42,13 +42,13 @@ _RESERVED: Final = re.compile(
 
 
 class Limit(NamedTuple):
-    """A rate limit: at most `most` events within `window_s`. The default is no limit."""
+    """A rate limit: at most `max_events` events within `window_s`. The default is no limit."""
 
-    most: int = 0
+    max_events: int = 0
     window_s: float = 0.0
 
     def free_at(self, times: tuple[float, ...]) -> float:
-        return times[-self.most] + self.window_s if 0 < self.most <= len(times) else 0.0
+        return times[-self.max_events] + self.window_s if 0 < self.max_events <= len(times) else 0.0
 
 
 class Limits(NamedTuple):
@@ -190,10 +190,10 @@ class OrderHistory(Struct, frozen=True):
         Hosts without an order for a week are forgotten.
         """
         own = self.of(host)
-        failed = (*own.failed, now)[-max(_BURST, limits.failures.most) :]
+        failed = (*own.failed, now)[-max(_BURST, limits.failures.max_events) :]
         own = replace(own, failed=failed, failures=own.failures + 1, is_waiting=False)
         kept = {name: one for name, one in self.hosts.items() if _last_use(one) > now - _WEEK_S}
-        return replace(self, hosts=kept | {host: own}, began=(*self.began, now)[-max(1, limits.orders.most) :])
+        return replace(self, hosts=kept | {host: own}, began=(*self.began, now)[-max(1, limits.orders.max_events) :])
 
     def ended(self, host: str, result: OrderResult, certificate: Certificate | None, now: float) -> OrderHistory:
         """The history with the result of an order.
@@ -208,7 +208,7 @@ class OrderHistory(Struct, frozen=True):
         unfinished = result.unfinished
         # No limit of a known authority lasts longer than a week, so a longer pause is a mistake.
         until = now + (result.retry_after_s if result.retry_after_s <= _WEEK_S else _DAY_S)
-        if own.unfinished and unfinished and now - unfinished.began_at > _longest_order_s(certificate, now):
+        if own.unfinished and unfinished and now - unfinished.began_at > _max_order_s(certificate, now):
             error = error or NOT_COMPLETED
             unfinished = None
         own = replace(own, error=error, refused_until=until, unfinished=unfinished)
@@ -252,7 +252,7 @@ def _pause_s(own: HostOrders, certificate: Certificate | None) -> float:
     return min(pause_s, max(-left_s / 3, _BACKOFF_S[0]), max(certificate.life_s, _HOUR_S))
 
 
-def _longest_order_s(certificate: Certificate | None, now: float) -> float:
+def _max_order_s(certificate: Certificate | None, now: float) -> float:
     """How long an order may stay unfinished before it is given up for a new one."""
     if certificate is None:
         return _DAY_S

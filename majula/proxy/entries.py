@@ -24,10 +24,10 @@ from majula.proxy.passwords import HASH
 MAPPINGS: Final = "mappings"
 """The table for the gateways: the name of a socket of the tunnel actor -> its `MappedPath` and its address."""
 
-MOST_ENTRIES: Final = 256
+MAX_ENTRIES: Final = 256
 """The most proxies of one node, and the most mapped paths."""
-MOST_TARGETS: Final = 1_024
-MOST_ROUTES: Final = 8_192
+MAX_TARGETS: Final = 1_024
+MAX_ROUTES: Final = 8_192
 """Pairs of a host and a path. The paths of a wildcard count again for each named host below it."""
 
 _NAME = r"[a-z0-9_][a-z0-9_-]{0,62}(?:\.[a-z0-9_][a-z0-9_-]{0,62})*"
@@ -100,8 +100,8 @@ class Entries(Struct, frozen=True):
             LimitReached: there are too many.
         """
         entries = self.with_stored_proxy(new, hashed)
-        if sum(map(len, proxies_by_host(entries.proxies.values()).values())) > MOST_ROUTES:
-            raise LimitReached(f"a node has at most {MOST_ROUTES:,} pairs of a host and a path", limit="proxies")
+        if sum(map(len, proxies_by_host(entries.proxies.values()).values())) > MAX_ROUTES:
+            raise LimitReached(f"a node has at most {MAX_ROUTES:,} pairs of a host and a path", limit="proxies")
         return entries
 
     def with_stored_proxy(self, new: Proxy, hashed: str) -> Entries:
@@ -115,8 +115,8 @@ class Entries(Struct, frozen=True):
             if other.name != new.name and other.path == new.path and (same := set(other.hosts) & set(new.hosts)):
                 raise Conflict(f"the proxy {other.name} has {min(same)}{new.path} already", name=other.name)
         proxies = dict(sorted((self.proxies | {new.name: new}).items()))
-        if len(proxies) > MOST_ENTRIES or sum(len(proxy.targets) for proxy in proxies.values()) > MOST_TARGETS:
-            raise LimitReached(f"a node has at most {MOST_ENTRIES} proxies, with {MOST_TARGETS:,} targets", limit="proxies")
+        if len(proxies) > MAX_ENTRIES or sum(len(proxy.targets) for proxy in proxies.values()) > MAX_TARGETS:
+            raise LimitReached(f"a node has at most {MAX_ENTRIES} proxies, with {MAX_TARGETS:,} targets", limit="proxies")
         sites = {name: one for name, one in self.sites.items() if name != new.name}
         return replace(self, proxies=proxies, passwords=passwords, sites=sites)
 
@@ -126,8 +126,8 @@ class Entries(Struct, frozen=True):
             if other != new.entry and (other.path, other.args) == (new.entry.path, new.entry.args):
                 raise Conflict(f"{other.path} leads to {other.url} behind node {other.to} already")
         mappings = self.mappings | {mapping_socket(new.entry): new}
-        if len(mappings) > MOST_ENTRIES:
-            raise LimitReached(f"a node has at most {MOST_ENTRIES} mapped paths", limit="mappings")
+        if len(mappings) > MAX_ENTRIES:
+            raise LimitReached(f"a node has at most {MAX_ENTRIES} mapped paths", limit="mappings")
         return replace(self, mappings=mappings)
 
     def without(self, *, proxy: str = "", mappings: Iterable[str] = ()) -> Entries:

@@ -8,7 +8,7 @@ from typing import Final
 
 from majula.errors import InvalidRequest
 
-LONGEST_BYTES: Final = 256
+MAX_BYTES: Final = 256
 
 HASH: Final = re.compile(r"\$apr1\$[./0-9A-Za-z]{8}\$[./0-9A-Za-z]{22}")
 """The default of `htpasswd`, and the strongest form that nginx reads by itself. For bcrypt it needs crypt(3), which some builds
@@ -23,8 +23,8 @@ def _encoded(text: str) -> bytes:
     """
     if any(unicodedata.category(letter) in ("Cc", "Cs") for letter in text):
         raise InvalidRequest("password: expected UTF-8 text without control characters", parameter="password")
-    if not 0 < len(encoded := text.encode()) <= LONGEST_BYTES:
-        raise InvalidRequest(f"password: expected 1 to {LONGEST_BYTES} bytes", parameter="password")
+    if not 0 < len(encoded := text.encode()) <= MAX_BYTES:
+        raise InvalidRequest(f"password: expected 1 to {MAX_BYTES} bytes", parameter="password")
     return encoded
 
 

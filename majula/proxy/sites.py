@@ -15,7 +15,7 @@ from majula.errors import Conflict, LimitReached, NotFound
 from majula.proxy.entries import Entries, Site, service_of
 from majula.proxy.operations import DEFAULT_USER, NAME, Proxy, ProxySetRequest, ProxyTarget, ServeRequest
 
-MOST_OF_OWNER: Final = 32
+MAX_OF_OWNER: Final = 32
 """The most sites of one caller, so that `serve:*.example.org` cannot take all the node's proxies."""
 
 
@@ -49,8 +49,8 @@ def check_claim(entries: Entries, host: str, who: str) -> None:
                 f" or let the operator of that node run `majula proxies remove {other.name}`",
                 name=other.name,
             )
-    if sum(site.who == who for site in entries.sites.values()) >= MOST_OF_OWNER:
-        raise LimitReached(f"one caller serves at most {MOST_OF_OWNER} hosts at a node", limit="sites")
+    if sum(site.who == who for site in entries.sites.values()) >= MAX_OF_OWNER:
+        raise LimitReached(f"one caller serves at most {MAX_OF_OWNER} hosts at a node", limit="sites")
 
 
 def claimed(before: Entries, after: Entries, request: ServeRequest, who: str) -> Entries:

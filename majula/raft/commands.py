@@ -17,7 +17,7 @@ from majula.wire.headers import JSON, MSGPACK, RAW, Encoding
 
 KEY_BYTES: Final = 1_024
 ID_BYTES: Final = 64
-CHANGES_MOST: Final = 1_024
+MAX_CHANGES: Final = 1_024
 """Changes of one write: all of them are applied in one turn of the event loop."""
 
 
@@ -132,8 +132,8 @@ def check_command(command: Command, *, value_bytes: int) -> None:
     """
     if not 0 < len(command.id) <= ID_BYTES:
         raise InvalidRequest(f"the id of a write has 1 to {ID_BYTES} bytes")
-    if not 0 < len(command.changes) <= CHANGES_MOST:
-        raise InvalidRequest(f"a write has 1 to {CHANGES_MOST} changes, not {len(command.changes)}")
+    if not 0 < len(command.changes) <= MAX_CHANGES:
+        raise InvalidRequest(f"a write has 1 to {MAX_CHANGES} changes, not {len(command.changes)}")
     keys = set()
     for change in command.changes:
         check_key(change.key)

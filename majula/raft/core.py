@@ -56,11 +56,11 @@ __all__ = ["Entry", "NotLeader", "RaftCore", "Ready", "Stored", "Timing", "Write
 Role = Literal["leader", "follower", "candidate", "learner", "founding", "joining"]
 
 # One `Ready` has at most so many committed entries, so that the actor can do other work in between.
-APPLY_MAX = 4_096
+MAX_APPLIED = 4_096
 # They end with the one that reaches this size. Their values are in memory twice, until the log and the `Ready` have dropped them.
 APPLY_BYTES = 4 << 20
 # No group gets so many terms ahead of a member.
-TERMS_AHEAD_MAX = 1 << 32
+MAX_TERMS_AHEAD = 1 << 32
 
 
 class RaftCore:
@@ -559,7 +559,7 @@ class RaftCore:
         """Whether a message concerns this group, and its sender may send it. These rules are Majula's own."""
         member = self._member
         # Each term is stored, so one invalid number could stop the group for good.
-        if message.term > member.term + TERMS_AHEAD_MAX:
+        if message.term > member.term + MAX_TERMS_AHEAD:
             return False
         # A learner needs only these two messages: it says hello, and it answers the leader.
         if isinstance(message, Hello):
@@ -729,7 +729,7 @@ class RaftCore:
 
         # The disk stores the state together with the log, so the state must not be ahead of the log that the disk was given.
         applicable = min(member.commit, log.handed)
-        apply_until = min(applicable, member.applied + APPLY_MAX)
+        apply_until = min(applicable, member.applied + MAX_APPLIED)
         committed: tuple[Entry, ...] = ()
         # Superseded proposals fail first. Otherwise a client could get the result of another leader's entry at its index.
         if apply_until > member.applied and not self._superseded:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 # Shown as the age of a state that has not been current since its member started.
-_AGE_MOST_S = 1e6
+_MAX_AGE_S = 1e6
 
 
 class Freshness:
@@ -37,4 +37,4 @@ class Freshness:
             self._awaited = 0
 
     def age_s(self, now: float) -> float:
-        return min(now - self._current_at, _AGE_MOST_S)
+        return min(now - self._current_at, _MAX_AGE_S)

@@ -28,7 +28,7 @@ MESSAGE_BYTES = 256 << 10
 # Followers hear of a commit with the next entries, or after this time. A message for each commit would double the messages.
 COMMIT_S = 0.02
 # A leader takes no further learner while it sends its log to so many nodes, voters included.
-LEARNERS_MAX = 64
+MAX_LEARNERS = 64
 # Followers whose disks stall still answer heartbeats. So the leader stays in office, and its log would grow without this limit.
 UNCOMMITTED_BYTES = budget(128 << 20)
 
@@ -279,7 +279,7 @@ class Leader:
         is_welcome = is_learner or node == self._invited
         # A voter that is being removed must not get that entry before the others have it; see `_remove_voter`.
         is_leaving = node in self._member.roster.previous.ids
-        is_full = len(self.members) >= LEARNERS_MAX
+        is_full = len(self.members) >= MAX_LEARNERS
         if node not in self.members and is_welcome and not is_leaving and not is_full:
             self.members[node] = Progress(self._member.log.last_index + 1, now)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 
-from majula.raft.messages import ENTRIES_MAX, Entry
+from majula.raft.messages import MAX_ENTRIES, Entry
 from majula.system.memory import budget
 
 # What an entry takes beside its data, roughly.
@@ -81,7 +81,7 @@ class Log:
     def batch(self, first: int, limit_bytes: int) -> tuple[tuple[Entry, ...], int]:
         """As many entries from `first` on as one message carries, at least one, and their size."""
         start = first - self.before_index - 1
-        entries = self._entries[start : start + ENTRIES_MAX]
+        entries = self._entries[start : start + MAX_ENTRIES]
         size = 0
         for count, entry in enumerate(entries):
             entry_bytes = len(entry.data) + ENTRY_BYTES

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from majula.errors import Conflict, LimitReached, Unavailable
 from majula.raft.member import Member
-from majula.raft.messages import MEMBERS_MAX, VERSION, Members
+from majula.raft.messages import MAX_MEMBERS, VERSION, Members
 from majula.raft.progress import Progress
 
 _RETRY_S = 0.25
@@ -29,8 +29,8 @@ def with_member(leader: Member, living: Mapping[str, Progress], node: str, *, ca
         Unavailable: it has not caught up yet. Conflict, LimitReached: the change is refused.
     """
     last, learner = leader.roster.last, living.get(node)
-    if len(last.ids) >= MEMBERS_MAX:
-        raise LimitReached(f"a group has at most {MEMBERS_MAX} members", limit="members")
+    if len(last.ids) >= MAX_MEMBERS:
+        raise LimitReached(f"a group has at most {MAX_MEMBERS} members", limit="members")
     if learner is None:
         raise Unavailable(f"{node} does not answer as a learner of this group", retry_after_s=_RETRY_S, node=node)
     members = _checked(leader, living, replace(last, ids={**last.ids, node: learner.id}))

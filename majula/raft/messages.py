@@ -22,9 +22,9 @@ MEMBERS: Final = 1
 NOOP: Final = 2
 
 # Of one message. What a client may write at once is bounded by the gateway's limit of a message.
-ENTRIES_MAX: Final = 1_024
-MEMBERS_MAX: Final = 64
-PREDECESSORS_MAX: Final = 16
+MAX_ENTRIES: Final = 1_024
+MAX_MEMBERS: Final = 64
+MAX_PREDECESSORS: Final = 16
 
 # SQLite stores 63 bits. The rest is room for additions.
 Count = Annotated[int, Meta(ge=0, le=1 << 62)]
@@ -52,9 +52,9 @@ class Members(Struct, frozen=True, array_like=True):
     """
 
     group: Count = 0
-    ids: Annotated[dict[Name, Count], Meta(max_length=MEMBERS_MAX)] = {}
+    ids: Annotated[dict[Name, Count], Meta(max_length=MAX_MEMBERS)] = {}
     version: Count = 1
-    predecessors: Annotated[tuple[Count, ...], Meta(max_length=PREDECESSORS_MAX)] = ()
+    predecessors: Annotated[tuple[Count, ...], Meta(max_length=MAX_PREDECESSORS)] = ()
     unverified: Count = 0
     restored_at: Count = 0
 
@@ -90,7 +90,7 @@ class HelloAnswer(Message, frozen=True, array_like=True, gc=False, tag=2):
     to: Count
     restored: Count = 0
     version: Count = 1
-    peers: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)] = ()
+    peers: Annotated[tuple[Name, ...], Meta(max_length=MAX_MEMBERS)] = ()
     last_index: Count = 0
     last_term: Count = 0
 
@@ -129,7 +129,7 @@ class Append(Message, frozen=True, array_like=True, gc=False, tag=5):
     previous_term: Count
     commit: Count
     round: Count
-    entries: Annotated[tuple[Entry, ...], Meta(max_length=ENTRIES_MAX)] = ()
+    entries: Annotated[tuple[Entry, ...], Meta(max_length=MAX_ENTRIES)] = ()
 
 
 class AppendAnswer(Message, frozen=True, array_like=True, gc=False, tag=6):

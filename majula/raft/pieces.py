@@ -61,11 +61,11 @@ def split_encoded(read: Read) -> Iterator[bytes]:
             yield b"".join((header, _EMPTY_ARRAY * before, _ARRAY_32, count.to_bytes(4), items, _EMPTY_ARRAY * after))
 
 
-def _read_items(read: Read, most: int) -> tuple[int, bytearray]:
+def _read_items(read: Read, maximum: int) -> tuple[int, bytearray]:
     """The number of items in the next piece, and their bytes."""
     items = bytearray()
     count = 0
-    while count < most and len(items) < PIECE_BYTES:
+    while count < maximum and len(items) < PIECE_BYTES:
         tokens = 1
         while tokens:
             tokens += _copy_token(read, items) - 1

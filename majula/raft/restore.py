@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from majula.errors import ConfigError, InvalidRequest, Unavailable
 from majula.messages.base import DECODE_ERRORS
 from majula.raft.effects import Write
-from majula.raft.messages import PREDECESSORS_MAX, Members
+from majula.raft.messages import MAX_PREDECESSORS, Members
 from majula.raft.rows import Row, row_crc
 from majula.raft.state import Part, Snapshot, Summary, decode_part, encode_part
 from majula.raft.store import FILE, Store, read_state
@@ -32,7 +32,7 @@ from majula.wire.backup import read_parts
 # lost writes, also of an earlier restore. Counted from 1970, older nodes would refuse it as the counter of a fencing token.
 _EPOCH_S: Final = 1_735_689_600
 # JavaScript counts exactly up to 2^53. This leaves 7 * 10^12 writes.
-_FIRST_MAX: Final = 9 * 10**15
+_MAX_FIRST: Final = 9 * 10**15
 
 # Elections record their duties in the keys with this prefix.
 _DUTIES: Final = "elect/"
@@ -58,7 +58,7 @@ def first_revision(last: int, *, wall_clock_s: float, above: int | None) -> int:
         ConfigError: the clock is evidently wrong and `above` is missing, or that is out of range.
     """
     by_clock = int((wall_clock_s - _EPOCH_S) * 1_000_000)
-    is_plausible = last < by_clock <= _FIRST_MAX
+    is_plausible = last < by_clock <= _MAX_FIRST
     if above is None:
         if not is_plausible:
             raise ConfigError(
@@ -67,8 +67,8 @@ def first_revision(last: int, *, wall_clock_s: float, above: int | None) -> int:
             )
         return by_clock
     least = 0 if is_plausible else last
-    if not least <= above < _FIRST_MAX:
-        raise ConfigError(f"--above is out of range: give a revision from {least} to {_FIRST_MAX - 1}")
+    if not least <= above < _MAX_FIRST:
+        raise ConfigError(f"--above is out of range: give a revision from {least} to {_MAX_FIRST - 1}")
     return max(above + 1, by_clock if is_plausible else 0)
 
 
@@ -77,7 +77,7 @@ def lineage(members: Members) -> tuple[int, ...]:
     identities = (members.group, *members.predecessors) if members.group else members.predecessors
     later = identities[:-1]
     oldest = identities[-1:]
-    return later[: PREDECESSORS_MAX - 1] + oldest
+    return later[: MAX_PREDECESSORS - 1] + oldest
 
 
 def verify_parts(parts: Iterable[bytes]) -> Summary:

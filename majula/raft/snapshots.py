@@ -22,7 +22,7 @@ from majula.raft.messages import Count
 
 # The shortest and the longest wait for an answer, before a part is sent again.
 REPEAT_S: Final = 2.0
-_LONGEST_REPEAT_S: Final = 60.0
+_MAX_REPEAT_S: Final = 60.0
 # A transfer can be resumed for this time. It keeps all values of its revision in memory.
 _IDLE_S: Final = 120.0
 
@@ -109,7 +109,7 @@ class SnapshotSender:
         elif now < transfer.sent_at + transfer.wait_s:
             return None
         else:
-            transfer.wait_s = min(3 * transfer.wait_s, _LONGEST_REPEAT_S)
+            transfer.wait_s = min(3 * transfer.wait_s, _MAX_REPEAT_S)
         return self._part(transfer, now)
 
     def wanted(self, node: str, answer: SnapshotWanted, now: float) -> SnapshotPart | None:
@@ -122,7 +122,7 @@ class SnapshotSender:
             return None
         if answer.position == transfer.position:
             return None  # it answers a repetition; else each later part would be sent twice too (RFC 1123, 4.2.3.1)
-        transfer.wait_s = min(max(REPEAT_S, 3 * (now - transfer.began_at)), _LONGEST_REPEAT_S)
+        transfer.wait_s = min(max(REPEAT_S, 3 * (now - transfer.began_at)), _MAX_REPEAT_S)
         transfer.position, transfer.began_at = answer.position, now
         return self._part(transfer, now)
 

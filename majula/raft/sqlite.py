@@ -20,7 +20,7 @@ SPARE_BYTES: Final = 2 << 20
 # A file shrinks by so much at once, as writes wait meanwhile.
 _STEP_BYTES: Final = 32 << 20
 # No row of SQLite is larger.
-_ROW_BYTES_MAX: Final = 1 << 31
+_MAX_ROW_BYTES: Final = 1 << 31
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -82,7 +82,7 @@ class LogTable[T]:
             self.size_bytes -= self._bytes_before(first_kept[0])
             self._run(f"DELETE FROM {self._table} WHERE number < ?", first_kept)
 
-    def read(self, order: str = "ASC", *, whole_bytes: int = _ROW_BYTES_MAX) -> Iterator[tuple[int, T]]:
+    def read(self, order: str = "ASC", *, whole_bytes: int = _MAX_ROW_BYTES) -> Iterator[tuple[int, T]]:
         """`last` and value of each row.
 
         Args:

@@ -153,7 +153,7 @@ class State:
         """The keys whose lease has begun or ended, until `Expiry` takes them."""
         self.scans = OpenScans()
         self._rows: dict[str, Row] = {}
-        self._most_rows = 0  # in this dict, before any removal
+        self._max_rows = 0  # in this dict, before any removal
         self._keys: SortedList[str] = SortedList()
         self._ids: OrderedDict[bytes, Outcome] = OrderedDict(ids)
         self._changes: deque[Change] = deque()
@@ -252,13 +252,13 @@ class State:
         self._unsaved_keys.add(key)
 
     def _remove(self, key: str) -> None:
-        self._most_rows = max(self._most_rows, len(self._rows))
+        self._max_rows = max(self._max_rows, len(self._rows))
         del self._rows[key]
         self._keys.remove(key)
         # A dict keeps its size when keys are removed: 30 MiB after a million.
-        if len(self._rows) < self._most_rows // _SHRINK_FACTOR:
+        if len(self._rows) < self._max_rows // _SHRINK_FACTOR:
             self._rows = dict(self._rows)
-            self._most_rows = 0
+            self._max_rows = 0
 
     def _renew(self, old: Row, revision: int) -> None:
         assert old.lease is not None

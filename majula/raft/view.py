@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 import msgspec
 
 from majula.raft.groups import NOBODY, TOMBSTONE, Leader, Member, decode_tombstone
-from majula.raft.messages import PREDECESSORS_MAX
+from majula.raft.messages import MAX_PREDECESSORS
 from majula.raft.operations import GroupLine
 from majula.raft.problems import identity
 from majula.raft.status import bottleneck_warning
@@ -186,7 +186,7 @@ class GroupView:
         self.is_used = False
         """The gateway has sent a request to the group."""
         self._known: Member | None = None  # a member of the group, as it was when the gateway chose it
-        self._left: deque[int] = deque(maxlen=PREDECESSORS_MAX)  # identities of the groups that it has gone over from
+        self._left: deque[int] = deque(maxlen=MAX_PREDECESSORS)  # identities of the groups that it has gone over from
         self._voters_term = -1  # of the member from which `voters` was taken
         self._has_stopped = False  # the chosen group, as it was seen last
 

@@ -40,7 +40,7 @@ Key = tuple[str, int]
 """The key of a stream of announcements: (origin, stream)."""
 
 # msgpack carries smaller numbers exactly in any language, and no node ever counts so far.
-_NUMBER_MAX: Final = 1 << 63
+_MAX_NUMBER: Final = 1 << 63
 
 
 class Announcement(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -91,8 +91,8 @@ def read(blob: bytes) -> Announcement | None:
     except DECODE_ERRORS:
         return None
     is_possible = (
-        0 < found.epoch < _NUMBER_MAX
-        and 0 < found.sequence < _NUMBER_MAX
+        0 < found.epoch < _MAX_NUMBER
+        and 0 < found.sequence < _MAX_NUMBER
         and 0 <= found.floor <= found.sequence
         and 0 <= found.stream < STREAMS
         and len(found.asks) <= 8

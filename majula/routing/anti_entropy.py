@@ -41,12 +41,12 @@ COALESCE_LOAD_S: Final = 0.2
 # A hub passes each change to all its neighbours. So for each one beyond ten, it leaves a longer gap between two messages to the
 # same neighbour. A change after a calm time does not wait for that.
 FEW_NEIGHBOURS: Final = 10
-GAP_PER_NEIGHBOUR_S, MOST_GAP_S = 0.005, 1.0
+GAP_PER_NEIGHBOUR_S, MAX_GAP_S = 0.005, 1.0
 LOAD_GAPS: Final = 10
 # Longer than a round trip between neighbours, so that an update which crosses ours can replace the acknowledgement. Changes that
 # follow each other are acknowledged together.
 ACK_S: Final = 0.1
-RESEND_S, RESEND_MAX_S = 0.6, 5.0
+RESEND_S, MAX_RESEND_S = 0.6, 5.0
 # A metered link counts as up through a minute of silence, and then delivers every copy.
 METERED_RESEND_S: Final = 30.0
 # Limits of one message. Checking 32 signatures of 130 us each keeps a router busy for 4 ms.
@@ -59,8 +59,8 @@ WINDOW_BATCHES: Final = 64
 # If the neighbour may be getting a log from elsewhere, more than this is offered instead of pushed.
 PUSH_BYTES: Final = 16 * 1024
 # Positions in one message, and streams that are remembered of one neighbour: far more than `max_nodes` nodes have.
-ROWS_MAX: Final = 4_096
-HAS_MAX: Final = 3 * 16_384
+MAX_ROWS: Final = 4_096
+MAX_HAS: Final = 3 * 16_384
 
 Row = tuple[str, int, int, int]
 """A stream and a position in it: origin, stream, epoch, sequence."""
@@ -108,7 +108,7 @@ def decode(body: bytes) -> Greet | Batch | None:
         return None
     if isinstance(found, Batch):
         rows = len(found.offers) + len(found.wants)
-        if rows > ROWS_MAX or len(found.blobs) > BATCH_BLOBS or len(found.acks) > ROWS_MAX:
+        if rows > MAX_ROWS or len(found.blobs) > BATCH_BLOBS or len(found.acks) > MAX_ROWS:
             return None
         if any(
             not 0 <= stream < STREAMS or epoch < 0 or at < 0 or len(origin) > NAME_CHARACTERS
@@ -206,7 +206,7 @@ class Session:
         else:
             self.offering[key] = None  # the neighbour may have dropped it, and its retraction may be late or lost
         self.is_urgent |= is_urgent
-        gap_s = min((neighbours - FEW_NEIGHBOURS) * GAP_PER_NEIGHBOUR_S, MOST_GAP_S)
+        gap_s = min((neighbours - FEW_NEIGHBOURS) * GAP_PER_NEIGHBOUR_S, MAX_GAP_S)
         if is_urgent:
             due_at = now
         elif key[1] == LOAD:
@@ -247,7 +247,7 @@ class Session:
         """The messages that are due."""
         if now >= self._greet_at:
             self._greet_at = inf if self.is_begun else now + self._resend_s
-            self._resend_s = min(2 * self._resend_s, RESEND_MAX_S)
+            self._resend_s = min(2 * self._resend_s, MAX_RESEND_S)
             self.sent += 1
             yield _encode(Greet(self.own_number, self.peer_number))
         if not self.is_begun:
@@ -303,7 +303,7 @@ class Session:
 
     def knows(self, key: Key, position: Position) -> None:
         """The neighbour holds the stream up to this position."""
-        if position > self.peer_has.get(key, NOWHERE) and (key in self.peer_has or len(self.peer_has) < HAS_MAX):
+        if position > self.peer_has.get(key, NOWHERE) and (key in self.peer_has or len(self.peer_has) < MAX_HAS):
             self.peer_has[key] = position
 
     def retracted(self, key: Key, now: float) -> None:
@@ -313,7 +313,7 @@ class Session:
 
     def lacks(self, key: Key, position: Position, now: float) -> None:
         """The neighbour holds the stream only up to this position, and wants the rest."""
-        if key not in self.peer_has and len(self.peer_has) >= HAS_MAX:
+        if key not in self.peer_has and len(self.peer_has) >= MAX_HAS:
             return
         if position == NOWHERE:
             self.peer_has.pop(key, None)
@@ -385,7 +385,7 @@ class Session:
         flight = self._drop_flight(next(iter(self._flights)))
         assert flight is not None
         self.resent += 1
-        self._resend_s = min(2 * self._resend_s, RESEND_MAX_S)
+        self._resend_s = min(2 * self._resend_s, MAX_RESEND_S)
         for key in flight.offers:
             if self._origins.position(key) != NOWHERE:  # or retractions would pile up for a neighbour that never acknowledges
                 self.offering[key] = None

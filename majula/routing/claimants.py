@@ -31,8 +31,8 @@ PATIENCE_S: Final = 1.5
 CLAIMS: Final = 1_024
 """Open claims at one router. The handshake of a further one times out, and is repeated."""
 
-_MOST_RTT_S: Final = 4.0  # a handshake has 15 s
-_MOST_PATH_S: Final = 0.4
+_MAX_RTT_S: Final = 4.0  # a handshake has 15 s
+_MAX_PATH_S: Final = 0.4
 _FORGOTTEN_S: Final = 20.0  # its handshake has timed out before
 _LATE_S: Final = 0.25
 _PING_S: Final = 0.25  # a ping is lost while the holder's router restarts, or its path changes
@@ -43,7 +43,7 @@ class Patience:
 
     def __init__(self, now: float, *, rtt_s: float, patience_s: float = PATIENCE_S) -> None:
         self.began_at = now
-        self._patience_s = patience_s + min(rtt_s, _MOST_RTT_S)
+        self._patience_s = patience_s + min(rtt_s, _MAX_RTT_S)
         self._spared_until = -inf
 
     def deadline(self, heard_at: float) -> float:
@@ -109,7 +109,7 @@ class Claimants:
                 admitted.append(self._open.pop(number).claimant)
                 continue
             # The cost of a path is its round trip, or more: relays, weights and losses raise it.
-            one.patience = one.patience or Patience(now, rtt_s=min(hop.cost / 1e3, _MOST_PATH_S))
+            one.patience = one.patience or Patience(now, rtt_s=min(hop.cost / 1e3, _MAX_PATH_S))
             if one.patience.is_over(now, self._heard_at(peer)):
                 admitted.append(self._open.pop(number).claimant)
             elif now >= one.forget_at:

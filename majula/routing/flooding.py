@@ -18,7 +18,7 @@ from math import inf
 from typing import Final
 
 from majula.routing.announcements import LINKS, LOAD, NOWHERE, STATE, STREAMS, Key, Position
-from majula.routing.anti_entropy import HAS_MAX, Batch, Greet, Session, decode
+from majula.routing.anti_entropy import MAX_HAS, Batch, Greet, Session, decode
 from majula.routing.origins import Origins
 
 __all__ = ["Batch", "Flooding", "Greet"]
@@ -174,7 +174,7 @@ class Flooding:
 
     def note_gap(self, key: Key) -> None:
         """An announcement of this stream could not be accepted, because earlier ones are missing."""
-        if len(self._gaps) < HAS_MAX:
+        if len(self._gaps) < MAX_HAS:
             self._gaps.add(key)
 
     def repair_gaps(self, now: float) -> None:
@@ -286,7 +286,7 @@ class Flooding:
         if key[1] == STATE and not self._origins.has_room_for(key[0]):
             return
         # Room for everything that each neighbour can offer, so that invented offers of one do not keep out those of others.
-        if len(self._asked) < HAS_MAX * len(self._sessions):
+        if len(self._asked) < MAX_HAS * len(self._sessions):
             self._asked[key] = (peer, now + WANT_S)
             session.want(key, now)
             self._note_deadline(session)

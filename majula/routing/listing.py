@@ -25,7 +25,7 @@ When = Callable[[float], str]
 UNKNOWN_LOAD: Final = Load(0.0)
 NEVER_SEEN: Final = Sighting(b"")
 # The links of a mesh can grow with the square of its nodes, and an answer is one message.
-MOST_WITH_NEIGHBOURS: Final = 64
+MAX_WITH_NEIGHBOURS: Final = 64
 
 
 def nodes(core: RouterCore, *, clients: int, when: When) -> NodesAnswer:
@@ -184,7 +184,7 @@ def _way(core: RouterCore, line: NodeLine) -> str:
 
 def _neighbours(core: RouterCore, line: NodeLine) -> tuple[str, ...]:
     """The neighbours to list for a node. Nodes that are cut off may have lost the links that they announced last."""
-    if not line.is_reachable or len(core.reach.topology.paths) > MOST_WITH_NEIGHBOURS:
+    if not line.is_reachable or len(core.reach.topology.paths) > MAX_WITH_NEIGHBOURS:
         return ()
     return tuple(sorted(core.reach.topology.edges(line.node)))
 

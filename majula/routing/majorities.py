@@ -25,7 +25,7 @@ from majula.routing.reach import Reach
 
 # A bottleneck counts when links have had their time to come up: the latest dial of `auto_connect`, and a handshake.
 LASTING_S: Final = DIAL_THEN_S + DIAL_FIRST_S + 3.0
-_MOST_NAMED: Final = 4
+_MAX_NAMED: Final = 4
 
 Peers = Callable[[str], Collection[str]]
 """Returns the neighbours of a node."""
@@ -93,7 +93,7 @@ class Majorities:
         for role, group in self._groups.items():
             running = tuple(voter for voter in group.voters if self._runs(voter, role))
             group.since = {machine: group.since.get(machine, now) for machine in bottlenecks(running, len(group.voters) // 2 + 1)}
-            lasting = tuple(machine for machine, since in group.since.items() if now >= since + LASTING_S)[:_MOST_NAMED]
+            lasting = tuple(machine for machine, since in group.since.items() if now >= since + LASTING_S)[:_MAX_NAMED]
             if lasting != group.told:
                 group.told = lasting
                 tells.append(SendToRole(role, Bottlenecks(lasting)))

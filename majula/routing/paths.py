@@ -34,15 +34,15 @@ from typing import Final
 
 from msgspec import Struct
 
-from majula.routing.link_state import COST_MAX, Adjacency
+from majula.routing.link_state import MAX_COST, Adjacency
 from majula.wire.mesh import HOPS
 
 # Twice the default silence after which a link counts as lost.
 LEFT_S: Final = 2.0
 # Links that paths have left and that are remembered.
-LEFT_MAX: Final = 4_096
+MAX_LEFT: Final = 4_096
 
-AVOIDED: Final = (HOPS + 1) * COST_MAX
+AVOIDED: Final = (HOPS + 1) * MAX_COST
 """Added to the cost of an avoided link. It exceeds the cost of any path, so `cost % AVOIDED` is the measured one."""
 
 NO_EDGES: Final[Mapping[str, int]] = {}
@@ -257,7 +257,7 @@ class Topology:
             for pair in way - ways - self._lost:
                 _, nodes = self._left.pop(pair, (0.0, set()))
                 self._left[pair] = (now + LEFT_S, nodes | {node})
-        while len(self._left) > LEFT_MAX:
+        while len(self._left) > MAX_LEFT:
             self._left.popitem(last=False)
 
     def _remove(self, node: str, peer: str) -> None:

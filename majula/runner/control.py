@@ -20,7 +20,7 @@ from majula.system.sockets import Server, bind_local, peer_uid, serve_local
 
 NAME = "control.sock"
 _LINE_BYTES = 4_096
-_MOST_CONNECTIONS = 16
+_MAX_CONNECTIONS = 16
 _BACKLOG = 100
 _IDLE_S = 30.0
 
@@ -60,7 +60,7 @@ class ControlSocket:
         self._path.unlink(missing_ok=True)
 
     def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if len(self._tasks) >= _MOST_CONNECTIONS or peer_uid(writer.get_extra_info("socket")) not in (0, user_id()):
+        if len(self._tasks) >= _MAX_CONNECTIONS or peer_uid(writer.get_extra_info("socket")) not in (0, user_id()):
             writer.close()
             return
         task = asyncio.ensure_future(self._serve(reader, writer))

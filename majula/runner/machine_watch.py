@@ -23,7 +23,7 @@ from majula.runner.next_start import StartCheck, installed_paths, try_imports
 _TICK_S: Final = 3.0
 # The pause after a look grows with its cost, so that a long audit takes a thousandth of a core.
 _PAUSE_FACTOR: Final = 1_000
-_LONGEST_PAUSE_S: Final = 600.0
+_MAX_PAUSE_S: Final = 600.0
 _FILES_PAUSE_S: Final = 30.0
 _INSTALLATION_PAUSE_S: Final = 5.0
 _ANSWER_S: Final = 1.5  # that a status waits for the disk
@@ -160,6 +160,6 @@ class _Look:
 
     def _done(self, found: tuple[Finding, ...], cost_s: float) -> None:
         self._found = found
-        self.due_at = self._began_at + min(max(self._pause_s, _PAUSE_FACTOR * cost_s), _LONGEST_PAUSE_S)
+        self.due_at = self._began_at + min(max(self._pause_s, _PAUSE_FACTOR * cost_s), _MAX_PAUSE_S)
         self._is_idle.set()
         self._on_done()

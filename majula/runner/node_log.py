@@ -17,7 +17,7 @@ from collections.abc import Callable
 
 from majula import roles
 from majula.actorsystem.process import own_title
-from majula.runner.plain_lines import LONGEST_BYTES, timestamp
+from majula.runner.plain_lines import MAX_BYTES, timestamp
 from majula.system.process import LogDescriptor
 from majula.telemetry.events import Level
 from majula.telemetry.lines import Format, LineLimit, is_event_name, render
@@ -96,7 +96,7 @@ class NodeLog:
         if self.dropped:
             fields = {**fields, "lines_dropped": self.dropped}
         line = self._line(event, level, reason[:2_000], fields, role=role, pid=pid)
-        if len(line) >= LONGEST_BYTES:
+        if len(line) >= MAX_BYTES:
             line = self._line(event, level, reason[:200], {"is_cut": True}, role=role, pid=pid)
         if self._target.write(line + b"\n"):
             self.dropped = 0

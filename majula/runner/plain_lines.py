@@ -15,7 +15,7 @@ FAILED: Final = "node.failed"
 TEXT: Final = "log.text"
 """The event of any other line."""
 
-LONGEST_BYTES: Final = 4_096
+MAX_BYTES: Final = 4_096
 """PIPE_BUF: writes to a pipe are atomic up to this size."""
 
 # Standard error carries only text, so the beginning of a line marks its kind. The wording after it does not matter.
@@ -36,7 +36,7 @@ def as_events(line: str, node: str) -> list[str]:
         return []
     head = {"time": timestamp(time.time()), "level": "error", "event": FAILED if line.startswith(_REASON) else TEXT}
     event = json.dumps(head | {"node": node, "role": "runner", "pid": os.getpid(), "reason": line.removeprefix(_REASON)})
-    if len(event) < LONGEST_BYTES:
+    if len(event) < MAX_BYTES:
         return [event]
     half = len(line) // 2
     return [*as_events(line[:half], node), *as_events(line[half:], node)]
@@ -68,7 +68,7 @@ class JsonLines(io.TextIOBase):
 
     def write(self, text: str) -> int:
         *lines, self._begun = (self._begun + text).split("\n")
-        if len(self._begun) >= LONGEST_BYTES:
+        if len(self._begun) >= MAX_BYTES:
             lines, self._begun = [*lines, self._begun], ""
         for line in lines:
             self._write_line(line)

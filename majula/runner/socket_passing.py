@@ -16,7 +16,7 @@ from majula.runner.listeners import BACKLOG
 from majula.system.sockets import bind_local, peer_uid
 
 # 32 simultaneous requests; each ends after its one packet.
-_MOST_CONNECTIONS = 32
+_MAX_CONNECTIONS = 32
 _PATIENCE_S = 5.0
 
 _obstacles = msgspec.msgpack.Decoder(dict[str, str])
@@ -61,7 +61,7 @@ class SocketPassing:
         except BlockingIOError:
             return  # the peer has closed it already
         connection.setblocking(False)
-        if peer_uid(connection) != os.geteuid() or len(self._waiting) >= _MOST_CONNECTIONS:
+        if peer_uid(connection) != os.geteuid() or len(self._waiting) >= _MAX_CONNECTIONS:
             self.refused += 1
             connection.close()
             return

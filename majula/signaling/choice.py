@@ -22,7 +22,7 @@ from majula.wire.addresses import signaling_keys
 
 CHECK_S: Final = 3_600.0
 """The pause between two checks of a spare that answers."""
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 2.0, 300.0
+FIRST_PAUSE_S, MAX_PAUSE_S = 2.0, 300.0
 """The pauses between attempts at a server that runs, but does not answer this node. They double."""
 METERED_FACTOR: Final = 5
 LASTING_FAILURES: Final = 3
@@ -47,7 +47,7 @@ class SignalingServer:
     def failed(self, problem: str, now: float, *, unanswered: str = "") -> None:
         self.problem = problem
         self.unanswered = unanswered
-        pause_s = min(FIRST_PAUSE_S * 2.0 ** min(self.failures, 16), LONGEST_PAUSE_S)
+        pause_s = min(FIRST_PAUSE_S * 2.0 ** min(self.failures, 16), MAX_PAUSE_S)
         self.failures += 1
         self.check_at = now + pause_s * (METERED_FACTOR if self.settings.is_metered else 1)
 

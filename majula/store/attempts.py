@@ -17,7 +17,7 @@ from majula.store.operations import Return
 SILENT: Final = "its worker fell silent after this message was repeated on its own: it died, hung or lost its connection"
 NO_REASON: Final = "its worker asked for a retry, and gave no reason"
 
-MOST_EXCUSED: Final = 30
+MAX_EXCUSED: Final = 30
 """The most silences that are excused. More are no coincidence, even if no worker has said that it ran the message alone."""
 
 _RETURNS_KEPT: Final = 8
@@ -61,7 +61,7 @@ class Attempts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Why a message that is due again is a dead letter; empty: it is delivered again."""
         if limit and self.stage == ALONE and self.count - self.postponed >= limit:  # so the earlier silences were its own, too
             return SILENT
-        if limit and self.stage == OUT and self.excused >= MOST_EXCUSED:
+        if limit and self.stage == OUT and self.excused >= MAX_EXCUSED:
             return f"its workers fell silent {self.excused + 1} times; it may kill them before its handler begins"
         return self.error
 

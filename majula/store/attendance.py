@@ -12,8 +12,8 @@ from typing import Final
 
 from majula import findings
 from majula.findings import Finding
-from majula.store.engine import FROZEN_S, MOST_DUE, Contents, Work
-from majula.store.operations import DEAD, LONGEST_RETRY_S, MOST_UNSETTLED, FetchedMessage, SettleRequest
+from majula.store.engine import FROZEN_S, MAX_DUE, Contents, Work
+from majula.store.operations import DEAD, MAX_RETRY_S, MAX_UNSETTLED, FetchedMessage, SettleRequest
 from majula.store.settings import StoreSettings
 
 UNATTENDED_S: Final = 300.0
@@ -38,7 +38,7 @@ class _Redeliveries:
             self._drop(message.sequence)
             self._receipts[message.sequence] = message.receipt
             self._due_at[message.receipt] = (message.sequence, now + self._ack_s)
-            if len(self._receipts) > MOST_UNSETTLED:
+            if len(self._receipts) > MAX_UNSETTLED:
                 self._drop(next(iter(self._receipts)))
 
     def settled(self, request: SettleRequest, now: float) -> None:
@@ -153,7 +153,7 @@ class Attendance:
         quiet_s = now - self._active_at
         if quiet_s < self._settings.ack_s:  # a lease may run
             return 0
-        if quiet_s > LONGEST_RETRY_S:  # then also those are due that this node does not know
+        if quiet_s > MAX_RETRY_S:  # then also those are due that this node does not know
             return contents.work.due + unsettled
         return contents.work.due + min(self._redeliveries.count_due(now), unsettled)
 
@@ -165,7 +165,7 @@ class Attendance:
             )
         if self._waited_s < UNATTENDED_S:
             return
-        jobs = "1 job is" if self._due == 1 else f"{'at least ' if self._due >= MOST_DUE else ''}{self._due:,} jobs are"
+        jobs = "1 job is" if self._due == 1 else f"{'at least ' if self._due >= MAX_DUE else ''}{self._due:,} jobs are"
         yield findings.QUEUE_UNATTENDED(
             f"{jobs} due in the queue {self._settings.name}, and no worker has worked on it for five minutes or more: "
             "start a worker, or restart those that hang"

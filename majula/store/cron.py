@@ -18,7 +18,7 @@ from cronsim import CronSim, CronSimError
 from majula.operations import datetime_at
 from majula.store.schedules import CLOCK_IS_SET, NEVER
 
-_MOST_CHARACTERS: Final = 256
+_MAX_CHARACTERS: Final = 256
 _DAY_S: Final = 86_400
 _SEARCHED_YEARS: Final = 50  # as in `cronsim`
 _EXAMPLE: Final = "as in '30 4 * * MON-FRI'"
@@ -107,8 +107,8 @@ def _shown(time: int, zone: tzinfo) -> datetime:
 
 def five_fields(expression: str) -> str:
     """The expression as `cronsim` reads it. Raises ValueError with the text of the problem."""
-    if len(expression) > _MOST_CHARACTERS:
-        raise ValueError(f"a cron expression has at most {_MOST_CHARACTERS} characters")
+    if len(expression) > _MAX_CHARACTERS:
+        raise ValueError(f"a cron expression has at most {_MAX_CHARACTERS} characters")
     text = expression.strip().upper()
     fields = _NICKNAMES.get(text, text).split()
     if text.startswith(("CRON_TZ=", "TZ=")):
@@ -128,14 +128,14 @@ def five_fields(expression: str) -> str:
 
 
 def _check_field(at: int, field: str) -> None:
-    name, values, longest_step = _FIELDS[at]
+    name, values, max_step = _FIELDS[at]
     alone = " ".join(field if other == at else "*" for other in range(len(_FIELDS)))
     try:
         CronSim(alone, datetime_at(CLOCK_IS_SET))
     except CronSimError:
         raise ValueError(f"the {name} is invalid: it takes {values}, *, lists, rising ranges and steps") from None
-    if any(int(step) > longest_step for step in re.findall(r"/([0-9]+)", field)):  # `*/90` would silently be each hour
-        raise ValueError(f"a step of the {name} is at most {longest_step}, because it counts within its field")
+    if any(int(step) > max_step for step in re.findall(r"/([0-9]+)", field)):  # `*/90` would silently be each hour
+        raise ValueError(f"a step of the {name} is at most {max_step}, because it counts within its field")
 
 
 def find_zone(name: str) -> tzinfo:

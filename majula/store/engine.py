@@ -25,7 +25,7 @@ FROZEN_S: Final = 3.0
 """A store that has not run for so long was away, as on a paused machine."""
 RECONNECT_S: Final = 10.0
 """When a store is back, its living workers have reported within this time."""
-MOST_DUE: Final = 1_000
+MAX_DUE: Final = 1_000
 """Due retries and delayed messages are counted up to this number."""
 
 Settling = Literal[How, "drop"]
@@ -186,7 +186,7 @@ class Engine(Protocol):
             worker_calls: given for a worker that announces `alone`. Once it is set, the fetch returns with what it has taken.
         Raises:
             Conflict: the store is a queue, and has a consumer with another name.
-            LimitReached: the store has `MOST_CONSUMERS`.
+            LimitReached: the store has `MAX_CONSUMERS`.
         """
 
     async def settle(

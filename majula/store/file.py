@@ -77,7 +77,7 @@ CREATE TABLE about (name TEXT PRIMARY KEY, data BLOB, crc INTEGER);
 """
 _RESERVE_BYTES: Final = 4 << 20
 _WAL_BYTES: Final = 8 << 20
-_LONGEST_STOP_S: Final = 10 * 365 * 86_400.0  # a longer one shows that the clock was not set, before it or now
+_MAX_STOP_S: Final = 10 * 365 * 86_400.0  # a longer one shows that the clock was not set, before it or now
 # Free pages that stay in the file for the next messages (16 MiB), and those that one step gives back, as requests wait meanwhile.
 _SPARE_PAGES: Final = 4_096
 _STEP_PAGES: Final = 4_096
@@ -149,7 +149,7 @@ class Totals(msgspec.Struct, array_like=True):
         A wall clock that had fallen behind, as without a battery, may have been corrected meanwhile. That step is no downtime.
         """
         is_new = not self.clock
-        if not is_new and wall - self.offset_s > self.clock + _LONGEST_STOP_S:
+        if not is_new and wall - self.offset_s > self.clock + _MAX_STOP_S:
             return self.clock
         if wall - self.highest_offset_s >= self.clock:
             return wall - self.highest_offset_s

@@ -16,20 +16,20 @@ from majula.store import cursors
 PREFIX: Final = "@store."
 """The functions of the store NAME are `@store.NAME.VERB`."""
 
-MOST_MESSAGES: Final = 256
+MAX_MESSAGES: Final = 256
 """The most messages of one append or fetch."""
-MOST_UNSETTLED: Final = 1_000
+MAX_UNSETTLED: Final = 1_000
 """Messages that one worker holds. At this number, its fetches get no more. JetStream counts those of all workers of a consumer
 together, and also those that wait for a retry."""
-MOST_CONSUMERS: Final = 1_000
+MAX_CONSUMERS: Final = 1_000
 """The most consumers of one store."""
 ID_BYTES: Final = 128
 """The size limit of a message's id."""
 DUPLICATES_S: Final = 120.0
 """How long after its message was stored an id is not stored again."""
-LONGEST_DELAY_S: Final = 366 * 86_400.0
+MAX_DELAY_S: Final = 366 * 86_400.0
 """The longest delay of an append."""
-LONGEST_RETRY_S: Final = 86_400
+MAX_RETRY_S: Final = 86_400
 """The longest delay of a `settle`."""
 LATEST_TIME: Final = 1e10
 """The latest time that a sender may state, in seconds since 1970. Every client can show it as a date."""
@@ -52,11 +52,11 @@ Name = Annotated[str, msgspec.Meta(pattern=NAME)]
 SequenceNumber = Annotated[int, msgspec.Meta(ge=1, le=1 << 53)]
 Start = Literal["first", "new"] | SequenceNumber
 Worker = Annotated[str, msgspec.Meta(max_length=64)]
-DelaySeconds = Annotated[float, msgspec.Meta(ge=0, le=LONGEST_DELAY_S)]
-RetrySeconds = Annotated[float, msgspec.Meta(ge=0, le=LONGEST_RETRY_S)]
+DelaySeconds = Annotated[float, msgspec.Meta(ge=0, le=MAX_DELAY_S)]
+RetrySeconds = Annotated[float, msgspec.Meta(ge=0, le=MAX_RETRY_S)]
 WaitSeconds = Annotated[float, msgspec.Meta(ge=0, le=60)]
-FetchLimit = Annotated[int, msgspec.Meta(ge=1, le=MOST_MESSAGES)]
-Receipts = Annotated[list[str], msgspec.Meta(max_length=MOST_UNSETTLED)]
+FetchLimit = Annotated[int, msgspec.Meta(ge=1, le=MAX_MESSAGES)]
+Receipts = Annotated[list[str], msgspec.Meta(max_length=MAX_UNSETTLED)]
 # This pattern is for the OpenAPI document. The gateway checks the text itself, with more precise errors.
 CursorText = Annotated[str, msgspec.Meta(max_length=64, extra_json_schema={"pattern": cursors.OPTIONAL_PATTERN})]
 
@@ -92,7 +92,7 @@ class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     source_node: str = ""
 
 
-NewMessages = Annotated[list[NewMessage], msgspec.Meta(min_length=1, max_length=MOST_MESSAGES)]
+NewMessages = Annotated[list[NewMessage], msgspec.Meta(min_length=1, max_length=MAX_MESSAGES)]
 
 
 class AppendRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -13,7 +13,7 @@ from majula.rates import FailureStreak
 from majula.store.attendance import Attendance
 from majula.store.engine import Contents
 from majula.store.file import Damaged
-from majula.store.operations import DEAD, MOST_CONSUMERS, ConsumerLine
+from majula.store.operations import DEAD, MAX_CONSUMERS, ConsumerLine
 from majula.store.settings import StoreSettings
 
 LOSS_SHOWN_S = 600.0
@@ -87,7 +87,7 @@ class StoreHealth:
             self._refusal = error.message
             self._refused_at = now
             self._refused_bytes = size_bytes
-        elif consumer in self._failing or consumer == APPENDS or len(self._failing) < MOST_CONSUMERS:
+        elif consumer in self._failing or consumer == APPENDS or len(self._failing) < MAX_CONSUMERS:
             streak, _ = self._failing.get(consumer) or (FailureStreak(_FAILURES_SHOWN_S), "")
             streak.add(now)
             self._failing[consumer] = (streak, error.message)

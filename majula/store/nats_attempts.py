@@ -18,12 +18,12 @@ from msgspec.structs import replace
 
 from majula.store.attempts import ALONE, OUT, WAITING, Attempts
 from majula.store.engine import Settling
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.operations import MAX_UNSETTLED
 
-MOST_UNEXPLAINED: Final = 10
+MAX_UNEXPLAINED: Final = 10
 """Deliveries beyond `attempts` of a message that a node meets for the first time since its crash."""
 
-_REMEMBERED: Final = 2 * MOST_UNSETTLED  # some are finished at other nodes
+_REMEMBERED: Final = 2 * MAX_UNSETTLED  # some are finished at other nodes
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
@@ -214,7 +214,7 @@ class ConsumerAttempts:
             self._known.pop(receipt.sequence, None)
             self._due_suspects.discard(receipt.sequence)
             self._done[receipt.sequence] = receipt
-            if len(self._done) > MOST_UNSETTLED:
+            if len(self._done) > MAX_UNSETTLED:
                 del self._done[next(iter(self._done))]
             return
         attempts = self.attempts_of(receipt)
@@ -242,7 +242,7 @@ class ConsumerAttempts:
 
     def _may_kill_nodes(self, known: _Known, receipt: Receipt) -> bool:
         is_first_meeting = not known.seen and receipt.mark < self._crashed_mark
-        return is_first_meeting and 0 < self._limit < receipt.number - MOST_UNEXPLAINED
+        return is_first_meeting and 0 < self._limit < receipt.number - MAX_UNEXPLAINED
 
     def _catch_up(self, known: _Known, number: int) -> None:
         """Count the deliveries before this one that did not go through this node."""

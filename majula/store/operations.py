@@ -34,12 +34,12 @@ from majula.store.functions import ERROR_CHARACTERS as ERROR_CHARACTERS
 from majula.store.functions import FETCH_HEADER as FETCH_HEADER
 from majula.store.functions import ID_BYTES as ID_BYTES
 from majula.store.functions import LATEST_TIME as LATEST_TIME
-from majula.store.functions import LONGEST_DELAY_S as LONGEST_DELAY_S
-from majula.store.functions import LONGEST_RETRY_S as LONGEST_RETRY_S
+from majula.store.functions import MAX_CONSUMERS as MAX_CONSUMERS
+from majula.store.functions import MAX_DELAY_S as MAX_DELAY_S
+from majula.store.functions import MAX_MESSAGES as MAX_MESSAGES
 from majula.store.functions import MAX_PAGE_MESSAGES as MAX_PAGE_MESSAGES
-from majula.store.functions import MOST_CONSUMERS as MOST_CONSUMERS
-from majula.store.functions import MOST_MESSAGES as MOST_MESSAGES
-from majula.store.functions import MOST_UNSETTLED as MOST_UNSETTLED
+from majula.store.functions import MAX_RETRY_S as MAX_RETRY_S
+from majula.store.functions import MAX_UNSETTLED as MAX_UNSETTLED
 from majula.store.functions import NAME as NAME
 from majula.store.functions import PREFIX as PREFIX
 from majula.store.functions import AppendAnswer as AppendAnswer
@@ -254,7 +254,7 @@ class ConsumerLine(msgspec.Struct, frozen=True):
     backlog: int
     unsettled: int
     oldest_s: float = 0.0
-    most_unsettled: int = MOST_UNSETTLED
+    most_unsettled: int = MAX_UNSETTLED
 
 
 class ScheduleLine(msgspec.Struct, frozen=True):
@@ -349,7 +349,7 @@ class RetryRequest(msgspec.Struct, frozen=True):
     """
 
     name: Name
-    sequences: Annotated[tuple[SequenceNumber, ...], msgspec.Meta(max_length=MOST_MESSAGES)] = ()
+    sequences: Annotated[tuple[SequenceNumber, ...], msgspec.Meta(max_length=MAX_MESSAGES)] = ()
     start: SequenceNumber = 1
     last: Annotated[int, msgspec.Meta(ge=0, le=1 << 53)] = 0
     wait_s: ClassVar[float] = WHOLE_STORE_S

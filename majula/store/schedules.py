@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-MOST_SCHEDULES: Final = 50
+MAX_SCHEDULES: Final = 50
 """The most schedules of one store. Each commit of the store writes their states."""
 PAYLOAD_BYTES: Final = 2 << 10
 """The largest payload of a schedule. Such a job fits the lowest `limits.message_bytes`."""
@@ -28,8 +28,8 @@ CLOCK_IS_SET: Final = 1_577_836_800
 NEVER: Final = 10**11
 """A time that no clock reaches."""
 
-_MOST_RUNS: Final = 8
-_LONGEST_PAUSE_S: Final = 86_400  # a clock that is set back by more repeats jobs, because the schedule must not wait so long
+_MAX_RUNS: Final = 8
+_MAX_PAUSE_S: Final = 86_400  # a clock that is set back by more repeats jobs, because the schedule must not wait so long
 _NOTICED_S: Final = 5  # a step of the clock is noticed within this time
 
 Run = tuple[int, int]
@@ -62,7 +62,7 @@ def advance(state: ScheduleState | None, times: DueTimes, now: int) -> tuple[Sch
     if state is None or state.checksum != times.checksum:
         return ScheduleState(times.checksum, now), None
     if now < state.since:
-        runs = tuple((last if last > now + _LONGEST_PAUSE_S else first, last) for first, last in state.runs)
+        runs = tuple((last if last > now + _MAX_PAUSE_S else first, last) for first, last in state.runs)
         return ScheduleState(state.checksum, now - _NOTICED_S, runs), None
     first_due = times.next_after(state.since)
     if first_due > now:
@@ -112,4 +112,4 @@ def _with_job(runs: tuple[Run, ...], times: DueTimes, due: int) -> tuple[Run, ..
     for at, (first, last) in enumerate(runs):
         if times.next_after(last) == due:
             return (*runs[:at], *runs[at + 1 :], (first, due))
-    return (*runs, (due, due))[-_MOST_RUNS:]
+    return (*runs, (due, due))[-_MAX_RUNS:]

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from majula.store.engine import Work
-from majula.store.operations import DUPLICATES_S, MOST_CONSUMERS, Start
+from majula.store.operations import DUPLICATES_S, MAX_CONSUMERS, Start
 from majula.store.settings import StoreSettings
 
 _MARK: Final = re.compile(r"Majula store [0-9a-f]{16}")
@@ -39,7 +39,7 @@ def stream_config(settings: StoreSettings) -> dict[str, Any]:
         "max_msg_size": max(settings.max_bytes - _OVERHEAD_BYTES, 1) if settings.max_bytes <= _LARGEST_PAYLOAD else -1,
         "max_msgs": -1,
         "max_msgs_per_subject": -1,
-        "max_consumers": MOST_CONSUMERS,
+        "max_consumers": MAX_CONSUMERS,
         # The server refuses a window that is longer than the age.
         "duplicate_window": nanoseconds(min(DUPLICATES_S, settings.max_age_s or DUPLICATES_S)),
     }
@@ -120,8 +120,8 @@ def consumer_faults(settings: StoreSettings, consumer: Mapping[str, Any]) -> lis
 
 def most_unsettled(consumer: Mapping[str, Any]) -> int:
     """How many unsettled messages a consumer may have, from the answer to `CONSUMER.INFO`."""
-    most = int(consumer["config"].get("max_ack_pending", 0))
-    return most if most > 0 else _NO_LIMIT
+    maximum = int(consumer["config"].get("max_ack_pending", 0))
+    return maximum if maximum > 0 else _NO_LIMIT
 
 
 def work_of(state: Mapping[str, Any], consumers: Sequence[Mapping[str, Any]]) -> Work:

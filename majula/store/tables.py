@@ -25,7 +25,7 @@ from majula.store.engine import (
     BURY_AGAIN_S,
     DEAD_BYTES,
     FROZEN_S,
-    MOST_DUE,
+    MAX_DUE,
     RECONNECT_S,
     Contents,
     Delivery,
@@ -40,8 +40,8 @@ from majula.store.job_states import JobStates
 from majula.store.log_pages import ScanAnswer
 from majula.store.operations import (
     DEAD,
-    MOST_CONSUMERS,
-    MOST_UNSETTLED,
+    MAX_CONSUMERS,
+    MAX_UNSETTLED,
     ConsumerLine,
     DeleteAnswer,
     EraseRequest,
@@ -264,7 +264,7 @@ class Tables:
 
     def _max_leases(self) -> int:
         """On a full disk, retries stay among the leases, and all must fit into the reserve."""
-        return MOST_UNSETTLED if self._file.is_full else MAX_LEASES
+        return MAX_UNSETTLED if self._file.is_full else MAX_LEASES
 
     def _free_leases(self, progress: Progress) -> int:
         return max(self._max_leases() - len(progress.leases), 0)
@@ -423,8 +423,8 @@ class Tables:
             raise Conflict(f"the queue {name} forwards its messages: consume them from {self._settings.forward}, or peek here")
         if self._settings.kind == "queue" and self._consumers:
             raise Conflict(f"the queue {name} has the consumer {next(iter(self._consumers))}: use that name, or forget it first")
-        if len(self._consumers) >= MOST_CONSUMERS:
-            raise LimitReached(f"the store {name} has {MOST_CONSUMERS} consumers: forget one", limit="consumers")
+        if len(self._consumers) >= MAX_CONSUMERS:
+            raise LimitReached(f"the store {name} has {MAX_CONSUMERS} consumers: forget one", limit="consumers")
         cursor = 0
         if self._settings.kind == "log" and start != "first":
             cursor = self.totals.last if start == "new" else start - 1
@@ -607,7 +607,7 @@ class Tables:
             if unsettled:
                 oldest = min([*progress.leases, *self._waiting.sequences(name, totals.last, 1)])
                 oldest_s = max(oldest_s, self._age_s(_ONWARDS, oldest))
-            max_leases = min(MOST_UNSETTLED * max(len(progress.holders()), 1), self._max_leases())
+            max_leases = min(MAX_UNSETTLED * max(len(progress.holders()), 1), self._max_leases())
             lines.append(ConsumerLine(name, backlog, unsettled, oldest_s, max_leases + progress.retries))
         oldest_s = max(self._age_s(self._undelayed_onwards, first), overdue_s, *(line.oldest_s for line in lines))
         unread_s = self._now - totals.unread_at if totals.unread else inf
@@ -631,7 +631,7 @@ class Tables:
         consumer, progress = next(iter(self._consumers.items()), ("", Progress()))
         running = [lease for lease in progress.leases.values() if lease.due_at > self._now]
         due = self.totals.messages - self.totals.delayed - progress.retries - len(running)
-        due += sum(self._waiting.count_due(name, self._now, MOST_DUE) for name in self._waiting_names(consumer, progress))
+        due += sum(self._waiting.count_due(name, self._now, MAX_DUE) for name in self._waiting_names(consumer, progress))
         return Work(due, has_worker=any(lease.attempts.stage != WAITING for lease in running))
 
     def _age_s(self, query: str, sequence: int) -> float:

@@ -29,7 +29,7 @@ import msgspec
 from majula.store.attempts import WAITING, Attempts, is_last_attempt
 from majula.store.deaths import Death, Deaths
 from majula.store.engine import HeldBack
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.operations import MAX_UNSETTLED
 from majula.store.progress import Lease, Progress
 from majula.store.worker_ids import WorkerId
 
@@ -172,11 +172,11 @@ class Workers:
 
     def allowance(self, id: WorkerId, limit: int, now: float) -> Allowance:
         """Note a fetch of up to `limit` messages, and return what it may take."""
-        if len(self._progress.leases) + limit > MOST_UNSETTLED:  # else no worker can reach its limit
+        if len(self._progress.leases) + limit > MAX_UNSETTLED:  # else no worker can reach its limit
             ends = self._progress.lease_ends_of(id.number, now)
-            if len(ends) >= MOST_UNSETTLED:  # its fetch can take nothing, so that does not make it present
+            if len(ends) >= MAX_UNSETTLED:  # its fetch can take nothing, so that does not make it present
                 return Allowance(0, changes_at=min(ends))
-            limit = min(limit, MOST_UNSETTLED - len(ends))
+            limit = min(limit, MAX_UNSETTLED - len(ends))
         worker = self._see(id, now)
         worker.id = id  # it may have moved to another node
         worker.in_touch_until = now

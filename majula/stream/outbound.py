@@ -31,7 +31,7 @@ TIMEOUT_LEAST_S = 0.5
 
 Links lose almost nothing unnoticed, so that a longer wait costs little.
 """
-TIMEOUT_MOST_S = 10.0
+MAX_TIMEOUT_S = 10.0
 
 _JOINED_BYTES = 4_096
 _ENDLESS = 1 << 63
@@ -245,4 +245,4 @@ class Outbound:
     def _timeout_s(self) -> float:
         usual_s = self._rtt.timeout_s(unmeasured_s=TIMEOUT_FIRST_S)
         usual_s = max(TIMEOUT_LEAST_S, usual_s)
-        return max(usual_s, min(TIMEOUT_MOST_S, usual_s * 2.0 ** min(self._backoff, 8)))
+        return max(usual_s, min(MAX_TIMEOUT_S, usual_s * 2.0 ** min(self._backoff, 8)))

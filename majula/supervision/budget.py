@@ -16,7 +16,7 @@ class BudgetLimits(msgspec.Struct, frozen=True):
         window_s: seconds for which a death counts.
         immediate: number of restarts in the window without a delay.
         first_delay_s: delay of the next restart; it doubles for each further one.
-        longest_delay_s: maximum delay.
+        max_delay_s: maximum delay.
         retry_s: seconds between two attempts to start a child in quarantine.
     """
 
@@ -24,7 +24,7 @@ class BudgetLimits(msgspec.Struct, frozen=True):
     window_s: float = 30.0
     immediate: int = 2
     first_delay_s: float = 0.1
-    longest_delay_s: float = 5.0
+    max_delay_s: float = 5.0
     retry_s: float = 60.0
 
 
@@ -55,7 +55,7 @@ class RestartBudget:
             return 0.0
         doublings = number - self._limits.immediate - 1
         # At most 64, because 2.0 ** 1024 overflows.
-        return min(self._limits.first_delay_s * 2.0 ** min(doublings, 64), self._limits.longest_delay_s)
+        return min(self._limits.first_delay_s * 2.0 ** min(doublings, 64), self._limits.max_delay_s)
 
     def retried(self, now: float) -> None:
         """A child in quarantine starts again, on probation."""

@@ -16,7 +16,7 @@ from majula.tables.effects import Changed
 
 # An answer takes well under a millisecond. Without one, the holder asks again after 0.5 s, then after twice the time and so on,
 # so that holders which all lost their publisher do not overload the next one.
-ASK_S, ASK_MAX_S = 0.5, 8.0
+ASK_S, MAX_ASK_S = 0.5, 8.0
 
 
 class Difference:
@@ -102,7 +102,7 @@ class TableHolder:
     def _ask(self, now: float) -> list[Message]:
         self._staged = None
         self._ask_at = now + self._ask_s
-        self._ask_s = min(2 * self._ask_s, ASK_MAX_S)
+        self._ask_s = min(2 * self._ask_s, MAX_ASK_S)
         return [Ask(self.table, self.epoch, self.version)]
 
     def _gap(self, now: float) -> tuple[None, list[Message]]:

@@ -35,7 +35,7 @@ from majula.tables.log import ChangeLog
 COALESCE_S = 0.005
 # Silence after which a holder that owes an acknowledgement is probed. Between two running actors nothing is lost, so this is a
 # safety net. The pause doubles, so that a stopped holder is not flooded.
-PROBE_S, PROBE_MAX_S = 1.0, 8.0
+PROBE_S, MAX_PROBE_S = 1.0, 8.0
 # Unanswered messages to one holder, beyond which confirmations share the next message. A few keep the holder busy.
 MAX_UNANSWERED = 4
 
@@ -311,7 +311,7 @@ class TablePublisher:
             effects += self._pump_all(now)
         for address, holder in self._holders.items():
             if now >= holder.probe_at:
-                holder.probe_s = min(2 * holder.probe_s, PROBE_MAX_S)
+                holder.probe_s = min(2 * holder.probe_s, MAX_PROBE_S)
                 holder.probe_at = inf
                 holder.blocked = False
                 effects += self._pump(address, holder, now, is_probe=True)

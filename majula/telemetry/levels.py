@@ -10,7 +10,7 @@ from majula.messages.base import Role
 from majula.telemetry.events import Level
 
 EVERYBODY: Final = "*"
-_LONGEST_S: Final = 86_400.0
+_MAX_DURATION_S: Final = 86_400.0
 
 
 class LogLevels:
@@ -43,7 +43,7 @@ class LogLevels:
 
     def change(self, role: Role, level: Level, for_s: float, now: float) -> None:
         """Change the level of a role, or of all: `*`. for_s 0: until the next change or the end of the node."""
-        until = now + min(for_s, _LONGEST_S) if for_s > 0 else inf
+        until = now + min(for_s, _MAX_DURATION_S) if for_s > 0 else inf
         if role == EVERYBODY:
             self._changed.clear()
             self._everybody = (level, until)

@@ -16,8 +16,8 @@ from majula.errors import InvalidRequest
 from majula.system.folders import spelling
 from majula.transfer.settings import Names
 
-_MOST_WILDCARDS: Final = 256  # different ones; each is tried for a new character
-_MOST_MASKS: Final = 1_024
+_MAX_WILDCARDS: Final = 256  # different ones; each is tried for a new character
+_MAX_MASKS: Final = 1_024
 _TOKEN: Final = re.compile(r"\*+|\[[!^]?\]?(?:\[:[a-z]+:\]|[^\]])*+\]|\\.|.", re.DOTALL)
 _CLASSES: Final = {
     "[:alnum:]": "a-zA-Z0-9",
@@ -98,8 +98,8 @@ class Exclusions:
             else:
                 self._literals[token[-1]].append(self._length)
             self._length += 1
-        if len(self._wildcards) > _MOST_WILDCARDS:
-            raise InvalidRequest(f"the patterns of `exclude` have at most {_MOST_WILDCARDS} different wildcards such as [a-z]")
+        if len(self._wildcards) > _MAX_WILDCARDS:
+            raise InvalidRequest(f"the patterns of `exclude` have at most {_MAX_WILDCARDS} different wildcards such as [a-z]")
         self._folder_ends |= 1 << self._length
         if not is_for_folders:
             self._file_ends |= 1 << self._length
@@ -126,7 +126,7 @@ class Exclusions:
         for token, bits in self._wildcards.items():
             if _matches(token, character):
                 matching |= bits
-        if len(self._masks) == _MOST_MASKS:
+        if len(self._masks) == _MAX_MASKS:
             self._masks.clear()
         masks = self._masks[character] = matching & ~self._stars, matching & self._stars
         return masks

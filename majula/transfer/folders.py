@@ -30,7 +30,7 @@ from majula.system.folders import (
     with_slashes,
 )
 from majula.transfer.own_files import OwnFiles, caseless
-from majula.transfer.settings import MOST_LEVELS, Names, Place, Share, is_folder_path, names_of, shown
+from majula.transfer.settings import MAX_LEVELS, Names, Place, Share, is_folder_path, names_of, shown
 
 _ERRORS: Final[dict[int | None, type[MajulaError]]] = {
     errno.ENOENT: NotFound,
@@ -91,8 +91,8 @@ class Tree:
 
     def children(self, names: Names) -> Iterator[tuple[Names, os.stat_result | None]]:
         """What is in a folder, with its path from the root. None: a 32-bit Python cannot hold the status, as after 2038."""
-        if len(names) >= MOST_LEVELS:
-            raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
+        if len(names) >= MAX_LEVELS:
+            raise InvalidRequest(f"a path has at most {MAX_LEVELS} levels")
         with closing(os.dup(self.folder(names))) as folder:  # the caller may ask for other folders meanwhile
             for name in names_in(folder):
                 try:

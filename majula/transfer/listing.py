@@ -23,7 +23,7 @@ from majula.transfer.folders import (
     open_plain,
     stops_all,
 )
-from majula.transfer.protocol import MOST_FILES, MOST_OTHERS, VERSION, Entry, Offer, Options, Progress, Request
+from majula.transfer.protocol import MAX_FILES, MAX_OTHERS, VERSION, Entry, Offer, Options, Progress, Request
 from majula.transfer.settings import JOURNAL, NAME_BYTES, PARTIAL, Names, Place, shown
 
 _TIMES_NS = range(-(1 << 63), 1 << 63)  # that an `Entry` can carry
@@ -86,9 +86,9 @@ class Listing:
                         self._lacks_status(names)
                     elif self._add(names, found):
                         waiting.append((names, found))
-                    if len(self.files) > MOST_FILES or len(self.others) + len(waiting) > MOST_OTHERS:
+                    if len(self.files) > MAX_FILES or len(self.others) + len(waiting) > MAX_OTHERS:
                         raise LimitReached(
-                            f"a transfer has at most {MOST_FILES:,} files, and {MOST_OTHERS:,} folders and links: "
+                            f"a transfer has at most {MAX_FILES:,} files, and {MAX_OTHERS:,} folders and links: "
                             "copy the folders in it one by one",
                             limit="files",
                         )

@@ -40,7 +40,7 @@ from majula.transfer.folders import (
 from majula.transfer.operations import NO_TIMES
 from majula.transfer.partial import recover
 from majula.transfer.protocol import BLOCK_BYTES, SKIP, VERSION, Change, Entry, Offer, Options, Progress, Request
-from majula.transfer.settings import MOST_LEVELS, Names, Place, checked, shown
+from majula.transfer.settings import MAX_LEVELS, Names, Place, checked, shown
 
 LEAST_BYTES: Final = 4_096
 """What a file, folder or link takes on a disk."""
@@ -189,7 +189,7 @@ class Plan:
             elif self.needs_mode(step) or (self.offer.version >= VERSION and not has_time(step.found, entry)):
                 yield Change(path, entry.kind, "update")
 
-    def batches(self, most_files: int) -> list[list[Step]]:
+    def batches(self, max_files: int) -> list[list[Step]]:
         """The wanted files, in groups that are synced together. A break loses such a group of small files."""
         batches: list[list[Step]] = []
         size, folders = 0, set[Names]()
@@ -198,7 +198,7 @@ class Plan:
                 continue
             size += step.entry.size
             folders.add(step.names[:-1])
-            if not batches or len(batches[-1]) == most_files or size > _BATCH_BYTES or len(folders) > _BATCH_FOLDERS:
+            if not batches or len(batches[-1]) == max_files or size > _BATCH_BYTES or len(folders) > _BATCH_FOLDERS:
                 batches.append([])
                 size, folders = step.entry.size, {step.names[:-1]}
             batches[-1].append(step)
@@ -222,8 +222,8 @@ class Plan:
     def _look(self, step: Step) -> bool:
         """Find what is there. False: the entry is left out."""
         try:
-            if len(step.names) > MOST_LEVELS:
-                raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
+            if len(step.names) > MAX_LEVELS:
+                raise InvalidRequest(f"a path has at most {MAX_LEVELS} levels")
             if problem := name_problem(step.names[-1].decode(errors="surrogateescape")):
                 raise InvalidRequest(problem if step.entry.path else f"{problem}: {shown(step.names[-1:])}")
             if step.entry.kind != "folder" and self.place.own.is_way(step.names):

@@ -46,13 +46,13 @@ VERSION: Final = 2
 BLOCK_BYTES: Final = 1 << 20
 PIECE_BYTES: Final = 256 << 10
 """The size of the pieces in which each end handles a block, to hold little memory. The other end does not see them."""
-MOST_FILES: Final = 100_000
-MOST_OTHERS: Final = 200_000
+MAX_FILES: Final = 100_000
+MAX_OTHERS: Final = 200_000
 """The most folders and links of one transfer."""
-MOST_PATH_BYTES: Final = 16 << 20
+MAX_PATH_BYTES: Final = 16 << 20
 """The most bytes in the paths of all files of one transfer together."""
-MOST_NAMED: Final = 1_000
-MOST_NAMED_CHARACTERS: Final = 100_000
+MAX_NAMED: Final = 1_000
+MAX_NAMED_CHARACTERS: Final = 100_000
 """The most characters of each list in `Progress`. Its counts go on beyond that."""
 SKIP: Final = -1
 EXCLUDED: Final = "a pattern of `exclude` matches the source itself"
@@ -226,9 +226,9 @@ class Report(Struct, frozen=True, array_like=True, tag=11):
 
     left_out: _Size
     errors: _Size
-    omissions: Annotated[tuple[Omission, ...], msgspec.Meta(max_length=MOST_NAMED)]
+    omissions: Annotated[tuple[Omission, ...], msgspec.Meta(max_length=MAX_NAMED)]
     total_changes: _Size
-    changes: Annotated[tuple[Change, ...], msgspec.Meta(max_length=MOST_NAMED)]
+    changes: Annotated[tuple[Change, ...], msgspec.Meta(max_length=MAX_NAMED)]
     bytes: _Size
     total_bytes: _Size
     files: _Size
@@ -292,7 +292,7 @@ class Progress(Struct):
         self.left_out += 1
         self.errors += is_error
         named, size = self.omissions, len(path) + len(reason)
-        while len(named) >= MOST_NAMED or self.omission_characters + size > MOST_NAMED_CHARACTERS:
+        while len(named) >= MAX_NAMED or self.omission_characters + size > MAX_NAMED_CHARACTERS:
             if not is_error or not named or named[-1].is_error:
                 break
             self.omission_characters -= len(named[-1].path) + len(named[-1].reason)
@@ -307,7 +307,7 @@ class Progress(Struct):
         """Count a change of a dry run, and name it if there is room."""
         self.total_changes += 1
         self.change_characters += len(change.path)
-        if len(self.changes) < MOST_NAMED and self.change_characters <= MOST_NAMED_CHARACTERS:
+        if len(self.changes) < MAX_NAMED and self.change_characters <= MAX_NAMED_CHARACTERS:
             self.changes += (change,)
 
     def report(self) -> Report:

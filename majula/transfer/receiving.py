@@ -12,9 +12,9 @@ from majula.transfer.folders import Tree, check_not_own
 from majula.transfer.planning import LEAST_BYTES, Plan, Step
 from majula.transfer.protocol import (
     EXCLUDED,
-    MOST_FILES,
-    MOST_OTHERS,
-    MOST_PATH_BYTES,
+    MAX_FILES,
+    MAX_OTHERS,
+    MAX_PATH_BYTES,
     SKIP,
     VERSION,
     Done,
@@ -32,7 +32,7 @@ from majula.transfer.protocol import (
     expect_any,
     put,
 )
-from majula.transfer.settings import MOST_LEVELS, Place, checked
+from majula.transfer.settings import MAX_LEVELS, Place, checked
 from majula.transfer.targets import Target, Targets
 from majula.transfer.writing import Writer
 
@@ -106,8 +106,8 @@ def _read_offer(pipe: Pipe, progress: Progress) -> tuple[Offer, list[Entry], lis
     has_more = offer.is_folder and offer.version >= VERSION
     if has_more:
         put(pipe, More())
-    files = _read_entries(pipe, offer.files, MOST_FILES)
-    others = _read_entries(pipe, offer.others, MOST_OTHERS) if has_more else []
+    files = _read_entries(pipe, offer.files, MAX_FILES)
+    others = _read_entries(pipe, offer.others, MAX_OTHERS) if has_more else []
     if has_more:
         progress.add_omissions(expect(pipe, Report))
     by_path = {entry.path: entry for entry in files + others}
@@ -123,11 +123,11 @@ def _read_offer(pipe: Pipe, progress: Progress) -> tuple[Offer, list[Entry], lis
     return offer, files, sorted((entry for entry in by_path.values() if entry.kind != "file"), key=lambda entry: entry.path)
 
 
-def _read_entries(pipe: Pipe, count: int, most: int) -> list[Entry]:
+def _read_entries(pipe: Pipe, count: int, maximum: int) -> list[Entry]:
     entries: list[Entry] = []
     path_bytes = 0
     while len(entries) < count:
-        if count > most or path_bytes > MOST_PATH_BYTES:
+        if count > maximum or path_bytes > MAX_PATH_BYTES:
             raise _too_many()
         page = expect(pipe, Entries).entries
         path_bytes += sum(len(entry.path) + len(entry.link) for entry in page)
@@ -146,21 +146,21 @@ def _add_missing_folders(by_path: dict[bytes, Entry]) -> None:
         raise ProtocolError("the list of files does not fit its offer")
     added_bytes = 0
     for path in list(by_path):
-        if path.startswith(b"/") or path.count(b"/") > MOST_LEVELS:
+        if path.startswith(b"/") or path.count(b"/") > MAX_LEVELS:
             checked(tuple(path.split(b"/")))
         while (path := path.rpartition(b"/")[0]) not in by_path:
             by_path[path] = Entry(path, 0, 0, False, kind="folder")
             added_bytes += len(path)
         if by_path[path].kind != "folder":
             raise ProtocolError("the list has a path below a link or a file")
-        if len(by_path) > MOST_FILES + MOST_OTHERS or added_bytes > MOST_PATH_BYTES:
+        if len(by_path) > MAX_FILES + MAX_OTHERS or added_bytes > MAX_PATH_BYTES:
             raise _too_many()
 
 
 def _too_many() -> LimitReached:
     return LimitReached(
-        f"a transfer has at most {MOST_FILES:,} files and {MOST_OTHERS:,} folders and links, "
-        f"each with {MOST_PATH_BYTES >> 20} MiB of paths",
+        f"a transfer has at most {MAX_FILES:,} files and {MAX_OTHERS:,} folders and links, "
+        f"each with {MAX_PATH_BYTES >> 20} MiB of paths",
         limit="files",
     )
 

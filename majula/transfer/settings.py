@@ -18,7 +18,7 @@ from majula.transfer.own_files import OwnFiles
 PARTIAL, JOURNAL = b".majula-part", b".majula-journal"
 """Endings of the hidden files beside a target. No transfer may name them."""
 
-MOST_LEVELS: Final = 64
+MAX_LEVELS: Final = 64
 NAME_BYTES: Final = 255
 
 NO_SHARES: Final = f"shared folders need Linux or macOS, and this is {NAME}"
@@ -156,8 +156,8 @@ def names_of(path: str) -> Names:
 
 def checked(names: Names) -> Names:
     """Return the names. Raises InvalidRequest unless each is the name of a file within its folder."""
-    if len(names) > MOST_LEVELS:
-        raise InvalidRequest(f"a path has at most {MOST_LEVELS} levels")
+    if len(names) > MAX_LEVELS:
+        raise InvalidRequest(f"a path has at most {MAX_LEVELS} levels")
     for name in names:
         if len(name) > NAME_BYTES:
             raise InvalidRequest(f"a name has at most {NAME_BYTES} bytes")

@@ -14,7 +14,7 @@ from msgspec import Struct
 from majula.wire.mesh import BULK, INTERACTIVE
 
 IDLE_S = 60.0
-MOST = 1_024
+MAX_FLOWS = 1_024
 """The most flows of one rule."""
 INTERACTIVE_BYTES = 1 << 20
 """What a flow may send in a second before its datagrams no longer overtake the bulk lane."""
@@ -68,7 +68,7 @@ class Flows[F: Flow]:
     def add(self, flow: F, now: float) -> F | None:
         """Add a new flow. Returns the one that gives way: the one in its group that was idle for longest."""
         flows = self._groups.setdefault(flow.group, {})
-        oldest = next(iter(flows.values())) if len(flows) >= MOST else None
+        oldest = next(iter(flows.values())) if len(flows) >= MAX_FLOWS else None
         if oldest is not None:
             self.remove(oldest)
         flow.used_at = now

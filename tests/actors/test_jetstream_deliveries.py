@@ -21,7 +21,7 @@ from majula.actors.store.jetstream_api import StreamApi
 from majula.errors import InvalidRequest, Unavailable
 from majula.store.attempts import SILENT
 from majula.store.engine import Record
-from majula.store.nats_attempts import MOST_UNEXPLAINED
+from majula.store.nats_attempts import MAX_UNEXPLAINED
 from majula.store.settings import StoreSettings
 from majula.store.worker_ids import WorkerId
 from majula.testing import Node
@@ -145,7 +145,7 @@ async def test_suspects_come_one_by_one_and_what_is_handed_back_spends_no_attemp
 async def test_silence_kills_only_after_alone_or_at_a_worker_that_does_not_announce(start_node, api):
     node, calls = await start_node(attempts=2), asyncio.Event()
     await node.append(jobs(1))
-    for _ in range(2 + MOST_UNEXPLAINED + 1):
+    for _ in range(2 + MAX_UNEXPLAINED + 1):
         await lapse(api, await fetch(node, worker_calls=calls))
     held = await fetch(node, worker_calls=calls)
     await settle(node, held, "alone")
@@ -204,7 +204,7 @@ async def test_deliveries_before_a_restart_count_but_do_not_kill(start_node, api
 async def test_postponements_at_two_nodes_and_over_an_orderly_restart_make_no_dead_letter(start_node):
     nodes = [await start_node(attempts=3, memory=memory) for memory in ("one", "other")]
     await nodes[0].append(jobs(1))
-    for node in nodes * MOST_UNEXPLAINED:
+    for node in nodes * MAX_UNEXPLAINED:
         await settle(node, held := await fetch(node), "postpone")
     assert held[0].failures == 1  # the delivery before this node's first
     await nodes[0].close()
@@ -256,7 +256,7 @@ async def test_silence_alone_kills_also_if_another_node_gets_the_next_delivery(s
 async def test_job_that_kills_its_node_each_time_ends_but_not_at_a_node_that_has_run_all_along(start_node, api):
     steady = await start_node(attempts=1)
     await steady.append(jobs(1))
-    for _ in range(1 + MOST_UNEXPLAINED):
+    for _ in range(1 + MAX_UNEXPLAINED):
         found = await fetch(await start_node(attempts=1, memory="crashing"))
         assert not found[0].cause_of_death
         await lapse(api, found)
@@ -308,7 +308,7 @@ async def test_late_failure_of_a_message_that_a_log_has_finished_makes_no_dead_l
 
 
 async def test_call_of_the_worker_ends_a_waiting_fetch_and_leaves_no_pull_that_would_skip_a_retry(start_node, api, monkeypatch):
-    monkeypatch.setattr(jetstream, "_LONGEST_PULL_S", 600)
+    monkeypatch.setattr(jetstream, "_MAX_PULL_S", 600)
     monkeypatch.setattr(jetstream, "_SHORTEST_PULL_S", 600)
     node, calls = await start_node(), asyncio.Event()
     await node.append(jobs(2))
@@ -328,7 +328,7 @@ async def test_message_that_is_under_way_when_a_pull_is_given_up_is_neither_lost
 ):
     monkeypatch.setattr(jetstream, "_GRACE_S", 0)
     node, calls = await start_node(), asyncio.Event()
-    monkeypatch.setattr(jetstream, "_LONGEST_PULL_S", 600)
+    monkeypatch.setattr(jetstream, "_MAX_PULL_S", 600)
     waiting = asyncio.create_task(fetch(node, worker_calls=calls))
     await has_pull(api)
     stop_interest = SingleUseClient.stop_interest
@@ -351,7 +351,7 @@ async def test_message_that_is_under_way_when_a_pull_is_given_up_is_neither_lost
 async def test_pull_may_end_by_itself_after_the_call_of_its_worker(start_node, api, monkeypatch):
     monkeypatch.setattr(jetstream, "_GRACE_S", 600)
     node, calls = await start_node(), asyncio.Event()
-    monkeypatch.setattr(jetstream, "_LONGEST_PULL_S", 600)
+    monkeypatch.setattr(jetstream, "_MAX_PULL_S", 600)
     waiting = asyncio.create_task(fetch(node, worker_calls=calls))
     await has_pull(api)
     calls.set()

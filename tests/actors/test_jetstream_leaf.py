@@ -150,7 +150,7 @@ async def test_streams_that_were_made_while_the_link_was_down_are_named_and_ackn
     await until(lambda: _is_heard(sides.leaf))
     await until(lambda: all(re.search("a second stream.*`nats.domain`", engine.problem) for engine in (hub, site)))
     moved_s = 60.0
-    monkeypatch.setattr("majula.actors.store.stream_probe._LONGEST_HOLD_S", 1.5)  # for a loaded machine
+    monkeypatch.setattr("majula.actors.store.stream_probe._MAX_HOLD_S", 1.5)  # for a loaded machine
     for request in (
         quiet.acknowledge([first.receipt], b"+ACK"),
         site.settle("c", [second.receipt], "done", 0),
@@ -163,7 +163,7 @@ async def test_streams_that_were_made_while_the_link_was_down_are_named_and_ackn
 
 
 async def test_forward_that_has_seen_two_streams_keeps_its_messages_also_when_the_link_is_down(sides, tmp_path, monkeypatch):
-    monkeypatch.setattr("majula.actors.store.stream_probe._LONGEST_HOLD_S", 1.5)  # for a loaded machine
+    monkeypatch.setattr("majula.actors.store.stream_probe._MAX_HOLD_S", 1.5)  # for a loaded machine
     monkeypatch.setattr("majula.actors.store.stream_probe._TWIN_SHOWN_S", 0.0)  # as if the other had fallen silent
     await sides.start()
     for connection in (sides.at_hub, sides.at_leaf):

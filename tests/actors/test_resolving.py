@@ -45,7 +45,7 @@ async def test_lookups_that_hang_share_one_thread_and_leave_the_pool_free(dns, m
 
 
 async def test_lookups_of_different_names_are_bounded(dns, monkeypatch):
-    monkeypatch.setattr(resolving, "MOST_LOOKUPS", 1)
+    monkeypatch.setattr(resolving, "MAX_LOOKUPS", 1)
     dns.is_answering.clear()
     first = asyncio.create_task(look_up("a.test"))
     await until(lambda: dns.asked, poll_s=0.005)

@@ -121,7 +121,7 @@ def _fill_caches() -> None:
 
 def _keep(connection: socket.socket) -> None:
     """Be the parent of one fork: report its pid and its end, and kill it if its caller or the server ends first."""
-    request, streams, _, _ = socket.recv_fds(connection, stand_in.MOST_BYTES, 3)
+    request, streams, _, _ = socket.recv_fds(connection, stand_in.MAX_BYTES, 3)
     caller, _, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     words, environment = marshal.loads(request)
     if not _can_stand_for(caller, environment):

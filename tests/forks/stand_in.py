@@ -18,14 +18,14 @@ SERVER = "TESTS_FORK_SERVER"
 NETWORK = "TESTS_FORK_NETWORK"
 """The variable with the pid of a process whose network namespace the fork shall enter."""
 
-MOST_BYTES = 1 << 17
+MAX_BYTES = 1 << 17
 """The longest request. The server answers with the pid of the fork, and later with its exit code; or not at all, to refuse."""
 
 
 def ask(words: list[str], environment: dict[str, str], streams: tuple[int, int, int]) -> _socket.socket | None:
     """Ask for a fork that runs a module with its arguments. Returns the connection for the answers; None: start the real one."""
     request = marshal.dumps((words, environment))
-    if SERVER not in environment or len(request) > MOST_BYTES:
+    if SERVER not in environment or len(request) > MAX_BYTES:
         return None
     connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
     connection.connect(environment[SERVER])

@@ -7,7 +7,7 @@ from random import Random
 from typing import get_args
 
 from majula.errors import ProtocolError
-from majula.tunnel.udp_flows import MOST, Flow, Flows
+from majula.tunnel.udp_flows import MAX_FLOWS, Flow, Flows
 from majula.wire.datagrams import TEXT_CHARACTERS, AnyDatagramHeader, Datagram, read_datagrams
 from majula.wire.frames import pack_frame
 from tests.fuzz import shapes
@@ -35,7 +35,7 @@ def feed_datagrams(data: bytes) -> None:
                 assert max(len(header.target), len(header.rule)) <= TEXT_CHARACTERS
                 if flows.find(header.rule, header.flow) is None:
                     flows.add(Flow(header.rule, header.flow), now)
-                assert 0 < len(flows) <= MOST
+                assert 0 < len(flows) <= MAX_FLOWS
 
 
 DECODERS = (Decoder("datagrams", feed_datagrams, grow_datagrams, PACKED_WORDS),)

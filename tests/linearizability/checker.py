@@ -20,7 +20,7 @@ import msgspec
 
 from tests.linearizability.history import ANY, Any, Operation, Value
 
-MOST_STATES = 200_000
+MAX_STATES = 200_000
 _UNNAMED = "(a value that no operation names)"
 
 _State = tuple[Value, int]
@@ -47,7 +47,7 @@ def check(history: Iterable[Operation]) -> Violation | None:
     """The first violation, or None if the history is linearizable.
 
     Raises:
-        Undecided: a key has more than `MOST_STATES` states to look at.
+        Undecided: a key has more than `MAX_STATES` states to look at.
     """
     keys: defaultdict[str, list[Operation]] = defaultdict(list)
     for operation in history:
@@ -111,7 +111,7 @@ class _Key:
                 if following not in looked_at:
                     looked_at.add(following)
                     left.append(following)
-            if len(looked_at) > MOST_STATES:
+            if len(looked_at) > MAX_STATES:
                 raise Undecided(f"too many operations on {ending.key} overlap at {ending.ended_at}")
         del known[bit]
         self._used &= ~bit

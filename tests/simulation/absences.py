@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 
 from majula.routing.announcements import LINKS, LOAD, STATE
-from majula.routing.anti_entropy import COALESCE_LOAD_S, RESEND_MAX_S
+from majula.routing.anti_entropy import COALESCE_LOAD_S, MAX_RESEND_S
 from majula.routing.flooding import HOLE_S, WANT_S
 from majula.routing.link_state import Load
 from majula.routing.node import CHECK_S
@@ -22,7 +22,7 @@ from .network import SimulationFailure
 ABSENCES = 4
 RETURN_S = 10.0
 HOUR_S = 3_600.0
-TIMERS_S = (CHECK_S, WANT_S, RESEND_MAX_S, HOLE_S, AWAY_S, 2 * AWAY_S)
+TIMERS_S = (CHECK_S, WANT_S, MAX_RESEND_S, HOLE_S, AWAY_S, 2 * AWAY_S)
 VALUE = b"\x92\xc3\x80"
 
 

@@ -12,7 +12,7 @@ from functools import partial
 from math import inf
 
 from majula import roles
-from majula.link.dialing import FIRST_S, MOST_S, REBOOT_S, UNANSWERED_S
+from majula.link.dialing import FIRST_S, MAX_PAUSE_S, REBOOT_S, UNANSWERED_S
 from majula.link.forwarding import Forwarder
 from majula.link.heartbeat import Heartbeat
 from majula.link.local_frames import LocalFrames
@@ -332,7 +332,7 @@ class Line:
         server = self._listener.actors.get(_SERVER)
         if isinstance(client, Link) and isinstance(server, Link) and not any(self._cuts.values()):
             self._connect(client, server)
-        pause_s = UNANSWERED_S if now < began_at + REBOOT_S else MOST_S
+        pause_s = UNANSWERED_S if now < began_at + REBOOT_S else MAX_PAUSE_S
         self.world.at(now + self.world.random.uniform(0.2, 1.0) * pause_s, partial(self._dial, began_at))
 
     def _connect(self, client: Link, server: Link) -> None:

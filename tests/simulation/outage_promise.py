@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from majula.gateway.mesh.outages import COUNTED_S
-from majula.link.dialing import MOST_S
+from majula.link.dialing import MAX_PAUSE_S
 
 from .outage_clients import Publication, Subscriber
 from .outage_nodes import Gateway, Node
@@ -146,7 +146,7 @@ class Episode:
         notices = [notice for at, notice in subscriber.notices if at >= self.began_at]
         if not all(notice.between_nodes for notice in notices):
             yield f"wrong cause: {subscriber} was told that it reads too slowly"
-        longest_absence_s = self.mended_at - self.first_fault_at + MOST_S
+        longest_absence_s = self.mended_at - self.first_fault_at + MAX_PAUSE_S
         has_restarted = any(node is subscriber.gateway.node for node, _ in self.halts)
         is_countable = not self.crashes and not has_restarted and longest_absence_s < self.catch_up_s + COUNTED_S
         if is_countable and any(notice.count_unknown for notice in notices):

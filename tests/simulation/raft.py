@@ -146,9 +146,9 @@ class World:
     def tell(self, pairs: list[tuple[str, str]]) -> None:
         """The mesh notices, sooner or later, what has become of the ways to other nodes. pairs: who hears about whom."""
         random = self.net.random
-        most_s = random.choice((0.01, 0.1, 2.0))
+        max_s = random.choice((0.01, 0.1, 2.0))
         for listener, name in pairs:
-            self.net.at(self.net.now + random.uniform(0.0, most_s), lambda pair=(listener, name): self._hear(*pair))  # type: ignore[misc] # as above
+            self.net.at(self.net.now + random.uniform(0.0, max_s), lambda pair=(listener, name): self._hear(*pair))  # type: ignore[misc] # as above
 
     def _hear(self, listener: str, name: str) -> None:
         member = self.members.get(listener)

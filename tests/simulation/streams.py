@@ -29,10 +29,10 @@ QUIET_S = 300.0
 """Long enough for every timeout, and until a finished stream is forgotten."""
 _CUT_OFF = ("there was no path to ", "the process at ")
 """Reasons for which one end alone may lose a stream that is whole: it cannot hear of that."""
-LONGEST = 300_000
+MAX_STREAM_BYTES = 300_000
 """Bytes of one write."""
 _PERIOD = 65_521  # no multiple of it is a size at which frames are cut
-_TEXT = Random(0).randbytes(_PERIOD) * (LONGEST // _PERIOD + 2)
+_TEXT = Random(0).randbytes(_PERIOD) * (MAX_STREAM_BYTES // _PERIOD + 2)
 
 
 def _text(at: int, size: int) -> bytes:
@@ -111,7 +111,7 @@ class _End:
         random = self.world.net.random
         if random.random() < 0.3:  # requests or answers, far beyond the change of lanes
             return _Side(self, random.choice((5_000, 200_000)), (1, 700, 1_024, SHORT_BYTES))
-        return _Side(self, random.choice((0, 1, 5_000, TURN_BYTES, 300_000, 3_000_000)), (1, 700, 40_000, LONGEST))
+        return _Side(self, random.choice((0, 1, 5_000, TURN_BYTES, 300_000, 3_000_000)), (1, 700, 40_000, MAX_STREAM_BYTES))
 
     def write(self, stream: Stream) -> None:
         """Write as much as there is room for, then end; or give up."""
@@ -342,7 +342,7 @@ class _World:
             streams, limits = end.streams, end.limits
             if not 0 <= streams.unread_bytes <= limits.total_bytes + (streams.count + 1) * 2 * TURN_BYTES:
                 self.fail(f"{end.address} holds {streams.unread_bytes} bytes that nobody reads")
-            if not 0 <= streams.kept_bytes <= limits.total_bytes + streams.count * (TURN_BYTES + LONGEST):
+            if not 0 <= streams.kept_bytes <= limits.total_bytes + streams.count * (TURN_BYTES + MAX_STREAM_BYTES):
                 self.fail(f"{end.address} keeps {streams.kept_bytes} bytes")
             if not 0 <= streams.count <= limits.streams:
                 self.fail(f"{end.address} has {streams.count} streams")

@@ -21,7 +21,7 @@ import sys
 from .linux_only import is_linux_only
 
 PROCFS = "/sys/proc"
-LONGEST_SOCKET_PATH = 103
+MAX_SOCKET_PATH = 103
 
 LACKING = {
     "posix": """
@@ -96,7 +96,7 @@ def change_socket(module):
     def check_path(sock, address):
         if sock.family == module.AF_UNIX:
             path = os.fsencode(address)
-            if len(path) > LONGEST_SOCKET_PATH:
+            if len(path) > MAX_SOCKET_PATH:
                 raise OSError("AF_UNIX path too long")
             if path[:1] in (b"", b"\0"):
                 raise FileNotFoundError(2, "macOS has no abstract sockets")

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from majula import findings
-from majula.findings import MOST_OF_A_CODE, condition, joined, of_role, sentence
+from majula.findings import MAX_OF_A_CODE, condition, joined, of_role, sentence
 
 
 def test_role_lists_problems_before_warnings_and_each_once():
@@ -19,7 +19,7 @@ def test_role_lists_problems_before_warnings_and_each_once():
 def test_many_findings_of_one_code_are_counted_and_hide_no_other_code():
     dead = [findings.PROXY_DOWN(f"p{number}", subject=f"p{number}") for number in range(256)]
     *listed, rest, other = of_role("x", [*dead, findings.PROXY_CERTIFICATE_EXPIRING("soon")])
-    assert (len(listed), other.text) == (MOST_OF_A_CODE, "soon")
+    assert (len(listed), other.text) == (MAX_OF_A_CODE, "soon")
     assert rest.text == "236 more with the code proxy_down"
 
 

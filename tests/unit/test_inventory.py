@@ -69,7 +69,7 @@ def test_command_of_another_user_makes_no_entry(tmp_path, tokens, monkeypatch):
 
 
 def test_loss_outlasts_new_files_and_restarts(tmp_path, tokens, monkeypatch):
-    monkeypatch.setattr("majula.inventory._MOST_MARKS", 3)
+    monkeypatch.setattr("majula.inventory._MAX_MARKS", 3)
     begin_anew(tokens)
     for number in range(5):
         load_file(tokens, bytes)

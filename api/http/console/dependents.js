@@ -4,10 +4,10 @@ import { aside } from "./offers.js";
 import { link } from "./values.js";
 
 const UNFINISHED = ["queued", "running", "waiting"];
-const MOST_LINES = 5; // of one kind
-const MOST_NAMES = 3;
+const MAX_LINES = 5; // of one kind
+const MAX_NAMES = 3;
 
-const count = (names) => (names.length > MOST_NAMES ? `${names.length} machines` : names.join(", "));
+const count = (names) => (names.length > MAX_NAMES ? `${names.length} machines` : names.join(", "));
 
 function tunnel(name, at, one) {
   if (one.node !== name && one.at !== name) return [];
@@ -55,7 +55,7 @@ export function Dependents({ name, found, reachable, identity }) {
   const unknown = gaps(found, reachable.filter((one) => !found.get(one)?.tunnels));
   if (identity.error && identity.error.code !== "not_found") unknown.push("the authority");
   const list = (lines) => html`<ul>
-    ${lines.slice(0, MOST_LINES)}${lines.length > MOST_LINES && html`<li class="faint">${lines.length - MOST_LINES} more</li>`}
+    ${lines.slice(0, MAX_LINES)}${lines.length > MAX_LINES && html`<li class="faint">${lines.length - MAX_LINES} more</li>`}
   </ul>`;
   return html`<div class="offers dependents">
     ${kinds.length > 0 ? html`

@@ -4,8 +4,8 @@ import { useAnswer } from "./api.js";
 import { useHealth } from "./findings.js";
 import { tone } from "./values.js";
 
-const MOST_NODES = 60;
-const MOST_LEVEL = 16; // the labels of more nodes point outwards
+const MAX_NODES = 60;
+const MAX_LEVEL = 16; // the labels of more nodes point outwards
 const LABEL_CHARACTERS = 16;
 const LABEL_WIDTH = 120;
 
@@ -43,7 +43,7 @@ function ring(machines, paths) {
     const [from, to] = link.split("\n").map((name) => places.get(name));
     return from && to && html`<line class=${used.has(link) && "used"} x1=${from.x} y1=${from.y} x2=${to.x} y2=${to.y} />`;
   };
-  const isRadial = machines.length > MOST_LEVEL;
+  const isRadial = machines.length > MAX_LEVEL;
   const [right, bottom] = [radius + LABEL_WIDTH, machines.length < 3 ? 20 : radius + (isRadial ? LABEL_WIDTH : 30)];
   return html`<figure class="content">
     <svg role="img" aria-label="The machines and their links" width=${2 * right} viewBox="${-right} ${-bottom} ${2 * right} ${2 * bottom}">
@@ -59,6 +59,6 @@ export function Drawing({ node }) {
   const paths = routed.answer?.routes.map((route) => route.path) ?? [];
   return html`<section aria-label="Drawing" class=${(error || isLate) && "stale"}>
     <header><h2>All links <small>routes of this node use the bold ones</small></h2></header>
-    ${machines.length > MOST_NODES ? html`<p class="empty">A mesh of more than ${MOST_NODES} nodes is not drawn.</p>` : ring(machines, paths)}
+    ${machines.length > MAX_NODES ? html`<p class="empty">A mesh of more than ${MAX_NODES} nodes is not drawn.</p>` : ring(machines, paths)}
   </section>`;
 }

@@ -1,6 +1,6 @@
 // Rates of a node since the page was opened, in bounded memory.
 
-const MOST_POINTS = 400;
+const MAX_POINTS = 400;
 const GAP_S = 10; // without a sample for so long, as in a hidden tab, nothing is known
 
 // The counters of gateways that each series adds up.
@@ -42,7 +42,7 @@ export class History {
   add(at, value) {
     this.#newest = { at, value };
     this.#merge({ at, until: at, total: value, count: 1 });
-    while (this.points.length > MOST_POINTS) {
+    while (this.points.length > MAX_POINTS) {
       this.stepS *= 2;
       for (const point of this.points.splice(0)) this.#merge(point);
     }

@@ -23,7 +23,7 @@ const HANDLER_GRACE_MS = 1000; // a stop waits so long for the handlers whose si
 const LAST_VERDICTS_MS = 2000; // and then so long for the store
 const WORKER_DRAIN_MS = 30_000;
 const TURN_DOUBLINGS = 7; // `attempt` also counts postponements
-const LONGEST_TURN_MS = 2 ** 31 - 1; // a longer timer fires at once
+const MAX_TURN_MS = 2 ** 31 - 1; // a longer timer fires at once
 
 /**
  * @typedef {object} Source
@@ -359,7 +359,7 @@ class Consumer {
     return setTimeout(async () => {
       await this.#leases.mark(suspect, "beside");
       all.endTurn(suspect);
-    }, Math.min(ackMs * 2 ** Math.min(suspect.message.attempt - 1, TURN_DOUBLINGS), LONGEST_TURN_MS));
+    }, Math.min(ackMs * 2 ** Math.min(suspect.message.attempt - 1, TURN_DOUBLINGS), MAX_TURN_MS));
   }
 }
 

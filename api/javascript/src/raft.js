@@ -17,7 +17,7 @@ const GROUP_MS = 10_000;
 // How long one request waits for changes: at first, and at most. The time doubles while none come. A request that is lost
 // unnoticed delays the watch by its wait, and each answer moves the watch on to the group's present revision.
 const WATCH_FIRST_WAIT_S = 1;
-const WATCH_LONGEST_WAIT_S = 10;
+const MAX_WATCH_WAIT_S = 10;
 const WATCH_PAUSE_FIRST_MS = 50;
 const WATCH_PAUSE_LIMIT_MS = 2000;
 
@@ -153,7 +153,7 @@ export class RaftGroup extends Unproxied {
       origin = found.origin || origin;
       hasBegun = true;
       failures = 0;
-      waitS = found.changes.length ? WATCH_FIRST_WAIT_S : Math.min(2 * waitS || WATCH_FIRST_WAIT_S, WATCH_LONGEST_WAIT_S);
+      waitS = found.changes.length ? WATCH_FIRST_WAIT_S : Math.min(2 * waitS || WATCH_FIRST_WAIT_S, MAX_WATCH_WAIT_S);
       for (const change of found.changes) {
         if ((after !== undefined || noteChange(change, known)) && isShown) yield change;
       }

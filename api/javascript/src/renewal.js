@@ -210,8 +210,8 @@ function renewalPauseMs(lifeMs) {
 
 /** @param {number} lifeMs */
 function renewalRetryMs(lifeMs) {
-  const longestMs = Math.min(RENEWAL_RETRY_LIMIT_MS, Math.max(2 * RENEWAL_LEAST_PAUSE_MS, lifeMs / 4));
-  return longestMs * (0.5 + Math.random() / 2);
+  const maxPauseMs = Math.min(RENEWAL_RETRY_LIMIT_MS, Math.max(2 * RENEWAL_LEAST_PAUSE_MS, lifeMs / 4));
+  return maxPauseMs * (0.5 + Math.random() / 2);
 }
 
 function fixedTokenError() {

@@ -12,7 +12,7 @@ import socket
 
 import msgspec
 
-from majula.actorsystem.sockets import MOST_SOCKETS, Answer, SocketsRefused
+from majula.actorsystem.sockets import MAX_SOCKETS, Answer, SocketsRefused
 from majula.system.sockets import peer_uid
 
 NAME = "sockets.sock"
@@ -33,7 +33,7 @@ async def ask_main_process(run_dir: str, obstacles: dict[str, str], timeout_s: f
                 await _readable(connection)
         except TimeoutError as error:
             raise TimeoutError(f"no answer from {run_dir}/{NAME} within {timeout_s:g} s") from error
-        packet, descriptors, _flags, _address = socket.recv_fds(connection, PACKET_BYTES, MOST_SOCKETS)
+        packet, descriptors, _flags, _address = socket.recv_fds(connection, PACKET_BYTES, MAX_SOCKETS)
     taken = [socket.socket(fileno=descriptor) for descriptor in descriptors]
     answer = msgspec.msgpack.decode(packet, type=Answer) if packet else Answer(refusal="the main process closed the connection")
     return answer, taken

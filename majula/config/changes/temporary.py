@@ -24,7 +24,7 @@ from majula.tunnel.operations import OPEN, TunnelOpenRequest, TunnelStartRequest
 from majula.tunnel.settings import TunnelSettings
 from majula.wire.addresses import join_address
 
-MOST = 256
+MAX_TUNNELS = 256
 """Temporary tunnels of a node."""
 _AFTER_RESTART_S = 30.0
 """Time for clients to repeat their requests."""
@@ -209,8 +209,8 @@ class TemporaryTunnels(Struct, frozen=True):
         redirects_unnamed = not request.name and _would_redirect(former, rule)
         if redirects_unnamed or others._is_place_taken(rule, tunnel):
             raise Conflict(f"another tunnel listens at {listen}")
-        if len(others.held) >= MOST:
-            raise LimitReached(f"this node has {MOST} temporary tunnels already", limit="temporary tunnels")
+        if len(others.held) >= MAX_TUNNELS:
+            raise LimitReached(f"this node has {MAX_TUNNELS} temporary tunnels already", limit="temporary tunnels")
         requested = _requested_tunnel(rule, request, former, caller, now)
         return TemporaryTunnels({**others.held, name: requested})
 

@@ -117,9 +117,9 @@ def check_raft(config: NodeConfig, places: Places, problems: Problems) -> None:
     groups: set[str] = set()
     paths: dict[str, str] = {}
     for at, raft in enumerate(config.raft):
-        if at == roles.MOST_RAFT_GROUPS:
+        if at == roles.MAX_RAFT_GROUPS:
             problems.add(
-                places.mark("raft", at), f"a node has at most {roles.MOST_RAFT_GROUPS} groups, this one has {len(config.raft)}"
+                places.mark("raft", at), f"a node has at most {roles.MAX_RAFT_GROUPS} groups, this one has {len(config.raft)}"
             )
         if raft.group in groups:
             problems.add(places.mark("raft", at, "group"), f"duplicate group {quote(raft.group)}")

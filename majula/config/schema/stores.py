@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Struct
 
 from majula.config.values import GIB, KIB, meta
-from majula.store.schedules import MOST_SCHEDULES, PAYLOAD_BYTES
+from majula.store.schedules import MAX_SCHEDULES, PAYLOAD_BYTES
 
 
 class StoreSchedule(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -125,5 +125,5 @@ class Store(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = False
     schedules: Annotated[
         tuple[StoreSchedule, ...],
-        meta(f"Jobs that recur at set times. Only a queue with `engine: sqlite` can have them, up to {MOST_SCHEDULES}."),
+        meta(f"Jobs that recur at set times. Only a queue with `engine: sqlite` can have them, up to {MAX_SCHEDULES}."),
     ] = ()

@@ -33,7 +33,7 @@ from majula.wire.headers import MSGPACK, Ack, Error, Reply, Request
 _RETURN_S = 3.0
 # Nodes without an answer count as not having the client: several round trips around the world.
 _WAIT_S = 0.5
-_PAUSE_FIRST_S, _PAUSE_MOST_S = 1.0, 8.0
+_PAUSE_FIRST_S, _MAX_PAUSE_S = 1.0, 8.0
 # Shorter than the pause between the probes of a flow.
 _PAUSE_RETURNING_S = 0.2
 # Clients whose search, or whose end, is remembered, some 300 bytes each. The oldest is forgotten.
@@ -176,7 +176,7 @@ class ClientSearch:
         if self._questions and self._questions + len(nodes) > _QUESTIONS:
             return last
         last_nodes = last.nodes if last is not None else []
-        pause_s = _PAUSE_FIRST_S if last is None or last_nodes or self._is_early(last) else min(2 * last.pause_s, _PAUSE_MOST_S)
+        pause_s = _PAUSE_FIRST_S if last is None or last_nodes or self._is_early(last) else min(2 * last.pause_s, _MAX_PAUSE_S)
         # Several nodes would end the messages. One of these clients may have left since.
         search = _Search(now, pause_s, self._mesh.version, last_nodes if len(last_nodes) == 1 else [])
         search.last_node = self.last_node(client)

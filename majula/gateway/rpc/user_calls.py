@@ -75,7 +75,7 @@ class UserCalls:
         self._total_bytes = 0
         self._unheld: dict[Endpoint, dict[str, _Unheld]] = {}  # by the stream's id, the oldest first
 
-    def most_calls(self, session: Session) -> int:
+    def max_calls(self, session: Session) -> int:
         """How many calls of this session may be at their providers."""
         issuer = session.identity.issuer
         return self._limits.pending_calls if issuer is None else min(self._limits.pending_calls, issuer.pending_calls)
@@ -93,7 +93,7 @@ class UserCalls:
         if session.identity.issuer is None or not _occupies_stream(header) or self._is_awaited_hold(session, header, now):
             return
         unheld = self._unheld_streams(session, now)
-        free_places = self._most_streams(session) - len(self._stream_calls(session))
+        free_places = self._max_streams(session) - len(self._stream_calls(session))
         if len(unheld) >= free_places:
             self._close_unheld(session, lambda stream: now >= stream.opened_at + _ABANDONED_S, now)
         if len(unheld) >= free_places:
@@ -113,12 +113,12 @@ class UserCalls:
         """A call of each stream beyond the session's bound, which a renewal has lowered."""
         if session.identity.issuer is None:
             return []
-        return self._stream_calls(session)[self._most_streams(session) :]
+        return self._stream_calls(session)[self._max_streams(session) :]
 
     def too_many_streams(self, session: Session) -> LimitReached:
         """The error for a stream beyond the bound."""
-        most = self._most_streams(session)
-        reason = f"this session has {most} open streams, as many as `pending_calls` of its issuer allows: close one"
+        maximum = self._max_streams(session)
+        reason = f"this session has {maximum} open streams, as many as `pending_calls` of its issuer allows: close one"
         return LimitReached(reason, limit="pending_calls")
 
     def stream_opened(self, call: PendingCall[Endpoint, Endpoint], encoding: Encoding, body: bytes, now: float) -> None:
@@ -138,16 +138,16 @@ class UserCalls:
     def put(self, session: Session, header: Call, body: bytes, deadline: float) -> None:
         """Let a call wait. Raises LimitReached if too many do."""
         limits = self._limits
-        most_calls = self.most_calls(session)
-        most_waiting = max(limits.pending_calls - most_calls, most_calls)  # clients hold back no call of an open stream
+        max_calls = self.max_calls(session)
+        max_waiting = max(limits.pending_calls - max_calls, max_calls)  # clients hold back no call of an open stream
         own_bytes = self.waiting_bytes.get(session, 0)
         is_over_budget = max(own_bytes / _WAITING_QUEUES, self._total_bytes / BUDGET_QUEUES) >= limits.queue_bytes
-        if is_over_budget or self.waiting.count(session) >= most_waiting:
+        if is_over_budget or self.waiting.count(session) >= max_waiting:
             what = "bytes" if is_over_budget else "calls"
-            reason = f"this session may have {most_calls} open calls, and too many {what} wait: call again when some have ended"
+            reason = f"this session may have {max_calls} open calls, and too many {what} wait: call again when some have ended"
             raise LimitReached(reason, limit="pending_calls")
         size = _ENTRY_BYTES + _HEADER_BYTES * len(header.headers or ()) + len(call_tail(header)) + len(body)
-        self.waiting.add(session, header.call, None, deadline, _Unsent(header, body, size), limit=most_waiting)
+        self.waiting.add(session, header.call, None, deadline, _Unsent(header, body, size), limit=max_waiting)
         self.waiting_bytes[session] = own_bytes + size
         self._total_bytes += size
         self.wake(session)
@@ -204,14 +204,14 @@ class UserCalls:
 
     # --- inside
 
-    def _most_streams(self, session: Session) -> int:
+    def _max_streams(self, session: Session) -> int:
         """A stream has two calls open. One place stays for an ordinary call, which the streams may be waiting for."""
-        return max(1, (self.most_calls(session) - 1) // 2)
+        return max(1, (self.max_calls(session) - 1) // 2)
 
     def _has_room(self, session: Session, now: float) -> bool:
         started = self._started.count(session)
         # Only the end of a call wakes the waiting ones, so one may always start.
-        return not started or started + len(self._unheld_streams(session, now)) < self.most_calls(session)
+        return not started or started + len(self._unheld_streams(session, now)) < self.max_calls(session)
 
     def _is_awaited_hold(self, session: Session, header: Call, now: float) -> bool:
         return stream_verb(header.headers) == HOLD and stream_id(header) in self._unheld_streams(session, now)

@@ -127,9 +127,9 @@ def writer_of(transport: asyncio.WriteTransport) -> Callable[[bytes | memoryview
     return transport.write
 
 
-def read_now(connection: Any, most_bytes: int) -> bytes:
+def read_now(connection: Any, max_bytes: int) -> bytes:
     """Read past the transport, without waiting. Raises OSError, also if there is nothing."""
-    return os.read(connection.fileno(), most_bytes)
+    return os.read(connection.fileno(), max_bytes)
 
 
 def discard_input(connection: Any, buffer: memoryview) -> None:

@@ -98,9 +98,9 @@ def writer_of(transport: asyncio.WriteTransport) -> Callable[[bytes | memoryview
     return write
 
 
-def read_now(connection: Any, most_bytes: int) -> bytes:
+def read_now(connection: Any, max_bytes: int) -> bytes:
     with borrowed(connection) as sock:
-        return sock.recv(most_bytes)
+        return sock.recv(max_bytes)
 
 
 def discard_input(connection: Any, buffer: memoryview) -> None:

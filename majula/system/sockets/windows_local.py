@@ -31,7 +31,7 @@ from majula.system.files.windows import open_handle
 
 PROOF_S = 5.0
 """How long a connection has to send its secret."""
-MOST_UNPROVEN = 128
+MAX_UNPROVEN = 128
 """The limit of connections that have not yet sent their secret.
 
 Further ones wait in the backlog, until the oldest has had `_GRACE_S`.
@@ -130,7 +130,7 @@ class _Gate:
 
     async def _accept(self, bound: socket.socket) -> None:
         while True:
-            if len(self._unproven) >= MOST_UNPROVEN:
+            if len(self._unproven) >= MAX_UNPROVEN:
                 await self._make_room()
             try:
                 connection, _ = await self._loop.sock_accept(bound)
@@ -143,7 +143,7 @@ class _Gate:
     def _accept_waiting(self, bound: socket.socket) -> None:
         """Accept the connections in the backlog. `sock_accept` would take a turn of the loop for each."""
         with suppress(OSError):  # there is none left, or `sock_accept` meets the error again
-            while len(self._unproven) < MOST_UNPROVEN:
+            while len(self._unproven) < MAX_UNPROVEN:
                 connection, _ = bound.accept()
                 connection.setblocking(False)
                 self._begin(connection)

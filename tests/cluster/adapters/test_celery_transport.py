@@ -337,8 +337,8 @@ def test_replies_leave_no_subscription_and_no_store_even_with_durable_control_qu
 
 
 def test_mailboxes_and_their_messages_are_bounded(app, monkeypatch, caplog):
-    monkeypatch.setattr(mailboxes, "_MOST_MAILBOXES", 2)
-    monkeypatch.setattr(mailboxes, "_MOST_MESSAGES", 2)
+    monkeypatch.setattr(mailboxes, "_MAX_MAILBOXES", 2)
+    monkeypatch.setattr(mailboxes, "_MAX_MESSAGES", 2)
     read, oldest, newest = (Queue(str(uuid.uuid4()), auto_delete=True) for _ in range(3))
     with Reader(app, read) as reader:
         for queue in (oldest, newest):
@@ -398,7 +398,7 @@ def test_an_acknowledgement_of_several_messages_is_refused_and_settles_none(app,
 
 def test_leases_of_more_tasks_than_fit_one_call_are_all_renewed(app, monkeypatch):
     renewed = set()
-    monkeypatch.setattr(intake, "_MOST_SETTLED", 2)
+    monkeypatch.setattr(intake, "_MAX_SETTLED", 2)
     monkeypatch.setattr(intake, "_RENEWAL_S", 0.05)
     monkeypatch.setattr(intake.Leases, "_send", lambda _, __, jobs: renewed.update(job.sequence for job in jobs))
     send(app, 1, 2, 3)

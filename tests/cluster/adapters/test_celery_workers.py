@@ -7,7 +7,7 @@ import urllib.request
 import pytest
 from celery import chord, group
 
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.operations import MAX_UNSETTLED
 from majula.testing import free_ports
 from tests.cluster.adapters.celery_rig import Application
 from tests.patience import PATIENCE_S, block_until
@@ -45,10 +45,10 @@ def test_each_pool_runs_routed_delayed_and_retried_tasks_and_answers_by_rpc(appl
 def test_successor_of_a_worker_with_all_the_leases_it_may_hold_gets_tasks_at_once(application, node, client, end):
     client.create_store(f"{application.prefix}-celery", ack_s=3_600)
     app = application.sender(node)
-    for _ in range(MOST_UNSETTLED):
+    for _ in range(MAX_UNSETTLED):
         app.send_task("hold", ["gate"])
     old = application.worker(node, "--pool=threads", "--prefetch-multiplier=600", name="old")
-    block_until(lambda: old.output.count(" received") == MOST_UNSETTLED)  # it would hand back those on their way
+    block_until(lambda: old.output.count(" received") == MAX_UNSETTLED)  # it would hand back those on their way
     application.until_noted("gate begun")
     app.send_task("note", ["new"])
     if end == "killed":

@@ -26,11 +26,11 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 BA = ("b", "a")
 HUB = (BA, ("c", "a"))
-_MOST_NODES = 64
+_MAX_NODES = 64
 # A false router sends no heartbeats, and a link that is full brings none: on a busy machine both are silent for seconds.
 # A peer that announces the loss of its link, as the flapping one does, may get only a quarter of this time.
 _DEAD_AFTER_S = 300
-_MESH = f"mesh: {{max_nodes: {_MOST_NODES}, dead_after_s: {_DEAD_AFTER_S}}}"
+_MESH = f"mesh: {{max_nodes: {_MAX_NODES}, dead_after_s: {_DEAD_AFTER_S}}}"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -142,8 +142,8 @@ async def test_nodes_that_a_neighbour_invents_fill_the_table_up_to_its_bound_and
     async with ends(rig, "a", "b") as clients, Load(clients) as load, FalseRouter(rig.ports["a"], rig.token, "eve") as liar:
         for part in range(20):
             await liar.announce(*(Voice(f"n{part}-{number}", rig.token).links({"a": Adjacency(1, 1)}) for number in range(16)))
-        found = await _until_router(rig.nodes["a"], "refused_too_many_nodes", 20 * 16 - _MOST_NODES)
-        assert found["nodes"] == _MOST_NODES
+        found = await _until_router(rig.nodes["a"], "refused_too_many_nodes", 20 * 16 - _MAX_NODES)
+        assert found["nodes"] == _MAX_NODES
         assert set(await rig.reached("a")) == {"b", "c"}  # what a does not say of itself is no link
         await load.goes_on()
     assert load.outcomes == {"answer": load.started}

@@ -69,7 +69,7 @@ if __name__ == "__main__":
         replace(machine_checks, _KILL_FINDING_S=1.0)
     replace(next_start, _SETTLED_S=0.5)
     replace(renewal, _CLOCK_S=0.5)
-    replace(dialing, MOST_S=0.5)
+    replace(dialing, MAX_PAUSE_S=0.5)
     replace(duplicates, REMEMBERED_S=3.0)
     replace(reconciler, _IDLE_INTERVAL_S=0.5, RETRY_S=0.2)
     replace(sockets, RETRY_S=0.2)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 
 from tests.patience import PATIENCE_S
 
-MOST = 65_507
+MAX_DATAGRAM_BYTES = 65_507
 """The largest datagram of IPv4."""
 
 
@@ -22,7 +22,7 @@ def serving(answer: Callable[[bytes], bytes], host: str = "127.0.0.1", port: int
         service.bind((host, port))
 
         def read() -> None:
-            data, client = service.recvfrom(MOST)
+            data, client = service.recvfrom(MAX_DATAGRAM_BYTES)
             service.sendto(answer(data), client)
 
         loop.add_reader(service, read)
@@ -49,7 +49,7 @@ class Program:
                 self.socket.send(data)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(1.0):
-                        while (answer := await loop.sock_recv(self.socket, MOST)) in self._answers:
+                        while (answer := await loop.sock_recv(self.socket, MAX_DATAGRAM_BYTES)) in self._answers:
                             pass
                         self._answers.add(answer)
                         return answer

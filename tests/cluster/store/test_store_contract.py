@@ -20,8 +20,8 @@ from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.compact
 
-LONGEST_WAIT_S = 60
-BEFORE_WAIT_ENDS_S = LONGEST_WAIT_S - 5  # after its `wait_s`, a fetch returns nothing anyway
+MAX_WAIT_S = 60
+BEFORE_WAIT_ENDS_S = MAX_WAIT_S - 5  # after its `wait_s`, a fetch returns nothing anyway
 ENGINES = ("sqlite", "nats")
 STORES = {
     "order": {},
@@ -267,7 +267,7 @@ async def test_jobs_come_alone_after_their_second_silence_and_only_silence_alone
         for how in words:
             await settle(client, store, [one], how)
     await settle(client, store, [one], "alone")
-    waiting = asyncio.create_task(asyncio.wait_for(fetch(client, store, worker="w", wait_s=LONGEST_WAIT_S), BEFORE_WAIT_ENDS_S))
+    waiting = asyncio.create_task(asyncio.wait_for(fetch(client, store, worker="w", wait_s=MAX_WAIT_S), BEFORE_WAIT_ENDS_S))
     (letter,) = await take(client.store(f"suspects-{engine}-dead"), 1)
     await settle(client, store, [], "done", worker="w")
     assert (letter.payload, "fell silent" in letter.headers["Majula-Error"], await waiting) == ("poison", True, [])
@@ -287,7 +287,7 @@ async def test_call_of_a_worker_ends_its_fetch_also_if_it_overtakes_that(client,
     store = client.store(f"called-{engine}")
     await settle(client, store, [], "done", worker="early")
     async with asyncio.timeout(BEFORE_WAIT_ENDS_S):
-        assert await fetch(client, store, worker="early", wait_s=LONGEST_WAIT_S) == []
+        assert await fetch(client, store, worker="early", wait_s=MAX_WAIT_S) == []
 
 
 async def test_peek_shows_messages_with_their_time_and_takes_none(client, engine):

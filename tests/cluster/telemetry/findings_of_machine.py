@@ -15,7 +15,7 @@ import trustme
 
 import majula
 from majula import findings
-from majula.auth.registry import TOKENS_MOST, TokenRecord, TokenRegistry, encode_registry
+from majula.auth.registry import MAX_TOKENS, TokenRecord, TokenRegistry, encode_registry
 from majula.errors import ConfigError, LimitReached
 from majula.testing import free_ports
 from tests import small_disk
@@ -431,7 +431,7 @@ async def only_a_restart_helps(stage):
 @scene(Expected(findings.TOKENS_FULL, "config", "10,000 are active"))
 async def list_of_tokens_fills_and_one_is_revoked(stage):
     node = stage.node()
-    stored = TokenRegistry(TokenRecord(f"tok-{number}", secrets.token_hex(32), ("call:*",)) for number in range(TOKENS_MOST - 1))
+    stored = TokenRegistry(TokenRecord(f"tok-{number}", secrets.token_hex(32), ("call:*",)) for number in range(MAX_TOKENS - 1))
     for folder in (node.data_dir, node.data_dir / "auth"):
         folder.mkdir(mode=0o700, parents=True)
     (node.data_dir / "auth/tokens.json").write_bytes(encode_registry(stored))

@@ -9,7 +9,7 @@ from functools import partial
 import nats
 
 from majula import NewMessage, RetryLater, findings
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.operations import MAX_UNSETTLED
 from tests.cluster.rigs.findings_rig import Expected, cancel, run_named_command, scene, until_passes
 from tests.cluster.rigs.store_rig import take
 from tests.nats_servers import NatsServers
@@ -51,9 +51,9 @@ async def consumers_do_not_keep_up(stage):
     stage.keep_doing(partial(jobs.append_many, [NewMessage("job", bytes(1_000))] * 3))
     stage.keep_doing(partial(readings.append_many, [NewMessage("meter", bytes(1_000))] * 10))
     held = []
-    for _ in range(MOST_UNSETTLED // 250):
+    for _ in range(MAX_UNSETTLED // 250):
         await mails.append_many([NewMessage("mail", "bad")] * 250)
-    while len(held) < MOST_UNSETTLED:
+    while len(held) < MAX_UNSETTLED:
         held += await mails.fetch("workers", limit=250)
     await mails.append("mail", "good")
     yield

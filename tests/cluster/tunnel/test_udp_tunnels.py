@@ -15,7 +15,7 @@ import pytest_asyncio
 
 from tests.cluster.rigs.mesh_rig import APART, LINE, PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import free_ports
-from tests.cluster.rigs.udp_rig import MOST, Program, serving
+from tests.cluster.rigs.udp_rig import MAX_DATAGRAM_BYTES, Program, serving
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -107,7 +107,7 @@ async def test_dig_gets_the_answer_of_a_name_server(world: World, way: str) -> N
 async def test_datagrams_of_every_size_arrive_as_they_are(world: World, way: str) -> None:
     program = Program(world.ports[f"echo-{way}"])
     with program.socket:
-        for size in (1, 0, 1_472, MOST):
+        for size in (1, 0, 1_472, MAX_DATAGRAM_BYTES):
             data = os.urandom(size)
             assert await program.ask(data) == data
 

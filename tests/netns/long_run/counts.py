@@ -16,7 +16,7 @@ from tests.netns.long_run.census import BLOCKS, HEAP_BYTES
 Census = dict[str, Counter[str]]
 """By the name of a process, its counts."""
 
-LEAST_ROUNDS, MOST_ROUNDS = 4, 12
+LEAST_ROUNDS, MAX_ROUNDS = 4, 12
 """After a first one, which fills the histories. A log that is compacted now and then rises for some rounds, and then falls."""
 
 _NOISE = {BLOCKS: 100, HEAP_BYTES: 16 << 10}
@@ -56,4 +56,4 @@ def leaks(censuses: list[Census]) -> list[Leak]:
 def is_decided(censuses: list[Census]) -> bool:
     """Whether no further round is needed."""
     rounds = len(censuses) - 1
-    return rounds >= MOST_ROUNDS or (rounds >= LEAST_ROUNDS and not leaks(censuses))
+    return rounds >= MAX_ROUNDS or (rounds >= LEAST_ROUNDS and not leaks(censuses))

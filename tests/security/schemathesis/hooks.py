@@ -7,7 +7,7 @@ from typing import Any
 
 import schemathesis
 
-LONGEST_S = 0.05
+MAX_WAIT_S = 0.05
 WAITS = ("wait_s", "for_s", "ttl_s")
 
 
@@ -20,7 +20,7 @@ def before_call(context: Any, case: Any, kwargs: dict[str, Any]) -> None:
         usual = {"ttl_s": 60} if case.path.startswith(("/majula/send", "/majula/v1/broadcast")) else {}
         for name, value in (usual | carried).items():
             if name in WAITS and is_time(value):
-                carried[name] = LONGEST_S
+                carried[name] = MAX_WAIT_S
         # Unknown parameters need a message beside them. The document cannot say so, as its name has many spellings.
         if case.path.startswith(("/majula/pub", "/majula/send")):
             carried.setdefault("msg", "")

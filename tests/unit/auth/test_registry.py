@@ -131,7 +131,7 @@ def test_token_that_makes_no_sense_is_refused(fields: dict[str, object]) -> None
 
 
 def test_registry_is_bounded_and_says_so() -> None:
-    registry = TokenRegistry([record(1), record(2)], most=2)
+    registry = TokenRegistry([record(1), record(2)], max_tokens=2)
     with pytest.raises(LimitReached) as caught:
         create(registry)
     assert caught.value.detail == {"limit": "tokens"}
@@ -139,17 +139,17 @@ def test_registry_is_bounded_and_says_so() -> None:
 
 
 def test_only_active_tokens_make_the_registry_full() -> None:
-    assert not TokenRegistry([record(1)], most=2).is_full(NOW)
-    assert TokenRegistry([record(1), record(2, expires_at=NOW + 1)], most=2).is_full(NOW)
+    assert not TokenRegistry([record(1)], max_tokens=2).is_full(NOW)
+    assert TokenRegistry([record(1), record(2, expires_at=NOW + 1)], max_tokens=2).is_full(NOW)
     for ended in (record(2, revoked_at=NOW), record(2, expires_at=NOW - LEEWAY_S), record(2, used_at=1.0)):
-        registry = TokenRegistry([record(1), ended], most=2)
+        registry = TokenRegistry([record(1), ended], max_tokens=2)
         assert not registry.is_full(NOW)
         create(registry)
         assert registry.is_full(NOW)
 
 
 def test_single_use_token_outlasts_the_creation_of_the_last_token_as_the_sign_in_of_the_console_needs() -> None:
-    registry = TokenRegistry([record(1), record(2, used_at=1.0)], most=2)
+    registry = TokenRegistry([record(1), record(2, used_at=1.0)], max_tokens=2)
     last = create(registry, who="tok-2").token.id
     for who in ("tok-1", "tok-2"):
         with pytest.raises(LimitReached):
@@ -162,14 +162,14 @@ def test_single_use_token_outlasts_the_creation_of_the_last_token_as_the_sign_in
 
 def test_full_ledger_makes_room_by_forgetting_what_ended_first() -> None:
     ended = [record(2, revoked_at=NOW - 5), record(3, expires_at=NOW - 1_000), record(4, used_at=1.0)]
-    registry = TokenRegistry([record(1), *ended], most=4)
+    registry = TokenRegistry([record(1), *ended], max_tokens=4)
     answer = create(registry)
     assert [found.id for found in registry] == ["tok-1", "tok-2", "tok-4", answer.token.id]
 
 
 def test_full_ledger_forgets_the_used_up_token_that_was_used_last_the_longest_ago() -> None:
     used = [record(2, used_at=1.0, last_used_at=9.0), record(3, used_at=2.0, last_used_at=8.0)]
-    registry = TokenRegistry([record(1), *used], most=3)
+    registry = TokenRegistry([record(1), *used], max_tokens=3)
     answer = create(registry)
     assert [found.id for found in registry] == ["tok-1", "tok-2", answer.token.id]
 

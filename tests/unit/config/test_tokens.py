@@ -15,7 +15,7 @@ from majula.config.changes.narrowing import only_withdraws
 from majula.config.load import Surroundings, read_node_config
 from majula.config.operations import ConfigChangeRequest, ConfigShowRequest
 from majula.config.plain import given_values
-from majula.config.tokens import MOST_TOKENS, declared_of
+from majula.config.tokens import MAX_TOKENS, declared_of
 from majula.config.unusable_keys import key_warnings
 from majula.errors import ConfigError
 from tests.unit.config.files import Files
@@ -98,7 +98,7 @@ def test_secret_with_another_use_is_refused(files: Files, more: str, owner: str)
         (text(entry("a:b")), "the name of a token has"),
         (text(entry(scopes=[])), "a token has 1 to 128 scopes"),
         (text(entry(scopes=["pubish:a"])), "did you mean `publish`"),
-        pytest.param(text(*(entry(f"t{n}") for n in range(MOST_TOKENS + 1))), "at most 256 entries", marks=pytest.mark.slow),
+        pytest.param(text(*(entry(f"t{n}") for n in range(MAX_TOKENS + 1))), "at most 256 entries", marks=pytest.mark.slow),
     ],
     ids=lambda value: value[-24:],
 )

@@ -114,7 +114,7 @@ def test_first_writes_are_not_shared():
 
 
 def test_oldest_of_too_many_unanswered_writes_is_forgotten(monkeypatch):
-    monkeypatch.setattr("majula.election.renewals.MOST_GROUPS", 1)
+    monkeypatch.setattr("majula.election.renewals.MAX_GROUPS", 1)
     node, _ = holding("r", "r", "s", "s")
     oldest, newest = asks(node, 1)
     for write in (oldest, newest):

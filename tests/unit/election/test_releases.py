@@ -40,7 +40,7 @@ def test_release_whose_request_is_lost_with_the_gateway_ends():
 
 
 def test_oldest_release_is_dropped_when_too_many_have_no_answer(monkeypatch):
-    monkeypatch.setattr(releases, "_MOST_RELEASES", 2)
+    monkeypatch.setattr(releases, "_MAX_RELEASES", 2)
     world = World(dict.fromkeys("abc", 0.0), backed_by="orders")
     for name in "xyz":
         world.nodes["a"].join(name)

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from majula.auth import operations as auth
-from majula.election.operations import MOST_GROUPS
+from majula.election.operations import MAX_GROUPS
 from majula.gateway.local_requests import ANSWER_S, AWAY_S, OF_ONE_CLIENT
 from majula.messages.operations import OperationRequest, answered
 from majula.wire.headers import MSGPACK, Error, Reply, Request
@@ -190,9 +190,9 @@ def test_role_that_keeps_something_for_a_session_watches_it(operation: str, fiel
 def test_candidate_may_have_two_more_requests_under_way_for_each_group() -> None:
     node = Node()
     client = node.client()
-    for number in range(1, OF_ONE_CLIENT + 2 * MOST_GROUPS + 2):
+    for number in range(1, OF_ONE_CLIENT + 2 * MAX_GROUPS + 2):
         client.send(Request(number, "elections.join", MSGPACK), msgspec.msgpack.encode({"group": "jobs"}))
-    assert len(node.asked) == OF_ONE_CLIENT + 2 * MOST_GROUPS
+    assert len(node.asked) == OF_ONE_CLIENT + 2 * MAX_GROUPS
     told = answer(client)
     assert isinstance(told, Error) and told.code == "limit_reached"
 

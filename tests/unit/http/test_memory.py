@@ -184,7 +184,7 @@ async def test_page_that_stalls_within_a_message_is_told_why_it_is_ended(served)
     page.close()
 
 
-async def test_provider_has_the_longest_patience(served, web):
+async def test_provider_has_the_longest_timeout(served, web):
     page = await open_page(served, {"method": "SUBSCRIBE", "topic": "t"}, {"method": "REGISTER_RPC", "fun": "f"})
     assert [holding.patience_s for holding in await stall(served, web, page.writer)] == [PROVIDER_PATIENCE_S] * 2
     page.writer.transport.abort()

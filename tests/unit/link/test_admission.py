@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from majula.link.admission import ADDRESSES, HALF_OPEN, HALF_OPEN_ADDRESS, ConnectionAdmission
 from majula.link.connections import ExistingConnection, resolve
-from majula.link.dialing import MOST_S, Backoff, Dialer
+from majula.link.dialing import MAX_PAUSE_S, Backoff, Dialer
 
 from .pair import hello
 
@@ -151,8 +151,8 @@ def test_a_further_connection_belongs_to_the_link_that_it_names() -> None:
 def test_pauses_grow_to_ten_seconds_and_differ_by_half(seed: int) -> None:
     backoff = Backoff(Random(seed))
     for number in range(20):
-        most_s = min(MOST_S, 0.1 * 2**number)
-        assert most_s / 2 <= backoff.failed() <= most_s
+        max_s = min(MAX_PAUSE_S, 0.1 * 2**number)
+        assert max_s / 2 <= backoff.failed() <= max_s
 
 
 def test_pauses_stay_within_a_second_only_while_the_peer_is_expected() -> None:
@@ -213,10 +213,10 @@ def test_after_a_failure_it_waits_and_says_why() -> None:
 def test_a_refusal_that_would_only_be_repeated_is_tried_again_late() -> None:
     found = dialer()
     found.due(0.0)
-    assert found.failed(0, "duplicate", "another connection", 0.0, was_refused=True) >= MOST_S / 2
+    assert found.failed(0, "duplicate", "another connection", 0.0, was_refused=True) >= MAX_PAUSE_S / 2
     assert found.state() == "refused"
     found.due(100.0)
-    assert found.failed(0, "unreachable", "connection refused", 100.0) < MOST_S / 2
+    assert found.failed(0, "unreachable", "connection refused", 100.0) < MAX_PAUSE_S / 2
 
 
 def test_losing_to_the_peers_own_connection_is_no_failure_unless_that_one_never_opens() -> None:

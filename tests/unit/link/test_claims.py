@@ -9,7 +9,7 @@ import pytest
 
 from majula import roles
 from majula.link.connections import Connection, Effect
-from majula.link.dialing import MOST_S, Dialer
+from majula.link.dialing import MAX_PAUSE_S, Dialer
 from majula.link.handshake import CAPABILITIES, PROBE, State
 from majula.messages import link
 from majula.routing.forwarding import Hop
@@ -262,4 +262,4 @@ def test_only_a_proven_peer_can_say_that_this_machine_is_a_copy(site: Site, has_
     site.connections.handle_events(connection, 0.0, WALL_S)
     refusals = [link.Duplicated("b", "a", "192.0.2.9", is_refused_here=True)] if has_proven else []
     assert told(site.connections.take_effects(), roles.ROUTER) == refusals
-    assert (dialer.next_try_s(0.0) >= MOST_S / 2) == has_proven
+    assert (dialer.next_try_s(0.0) >= MAX_PAUSE_S / 2) == has_proven

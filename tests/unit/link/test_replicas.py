@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from majula.link.dialing import QUICK_S, REBOOT_S, Dialer
-from majula.link.replicas import MOST_DIALED, Replicas
-from majula.link.targets import MOST_KEPT, Targets
+from majula.link.replicas import MAX_DIALED, Replicas
+from majula.link.targets import MAX_KEPT, Targets
 from majula.messages import link
 from majula.routing.neighbours import DIAL_LISTED_S
 from tests.unit.routing.nodes import EAST, WEST, dialed, neighbours
@@ -46,7 +46,7 @@ def test_each_pair_of_a_few_replicas_is_linked(count):
 @pytest.mark.parametrize("count", [10, 11, 40])
 def test_many_replicas_stay_one_mesh_without_any_seven(count):
     ips, pairs = links_of(count)
-    assert len(pairs) == MOST_DIALED * count
+    assert len(pairs) == MAX_DIALED * count
     for begin in range(4, count - 2):  # two gaps in the ring are the worst case
         assert is_connected(set(ips) - {*ips[:4], *ips[begin : begin + 3]}, pairs)
 
@@ -135,7 +135,7 @@ def test_address_that_has_left_the_name_keeps_its_connection_and_is_not_dialed_a
 
 
 def test_connections_that_are_no_longer_wanted_are_bounded(targets):
-    for number in range(MOST_KEPT + 1):
+    for number in range(MAX_KEPT + 1):
         ip = f"192.0.2.{number}"
         assert targets.dial_replicas([ip], 1) == []
         connect(targets, due(targets)[ip], f"n{number}", ip)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from majula.errors import Conflict, InvalidRequest, LimitReached
 from majula.proxy.certificates import Certificate, covering
 from majula.proxy.directives import Machine
-from majula.proxy.entries import MOST_ENTRIES, Entries, checked_proxy
+from majula.proxy.entries import MAX_ENTRIES, Entries, checked_proxy
 from majula.proxy.nginx import configuration
 from majula.proxy.operations import Proxy, ProxyTarget
 from majula.proxy.settings import ProxySettings
@@ -65,7 +65,7 @@ def test_same_host_and_path_conflict_in_any_spelling():
 
 def test_number_of_proxies_is_bounded():
     with pytest.raises(LimitReached):
-        Entries(dict.fromkeys(map(str, range(MOST_ENTRIES)), SHOP)).with_proxy(SHOP)
+        Entries(dict.fromkeys(map(str, range(MAX_ENTRIES)), SHOP)).with_proxy(SHOP)
 
 
 def test_host_gets_its_exact_name_before_a_wildcard_that_lasts_longer():

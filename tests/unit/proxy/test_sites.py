@@ -15,7 +15,7 @@ from majula.errors import Conflict, LimitReached, NotFound, PermissionDenied
 from majula.messages.operations import Caller
 from majula.proxy.entries import Entries, checked_proxy, decode_entries
 from majula.proxy.operations import NAME, Proxy, ProxyTarget, ServeRequest
-from majula.proxy.sites import MOST_OF_OWNER, claimed, own_site, proxy_request, site_name, unused_service
+from majula.proxy.sites import MAX_OF_OWNER, claimed, own_site, proxy_request, site_name, unused_service
 
 HOST, HOME, EMPTY = "photos.example.org", "node:home", Entries()
 
@@ -82,7 +82,7 @@ async def test_site_is_refused_if_its_right_ends_while_its_service_is_tried(tmp_
 
 def test_one_caller_cannot_take_all_proxies():
     entries = EMPTY
-    for number in range(MOST_OF_OWNER):
+    for number in range(MAX_OF_OWNER):
         entries = served(entries, f"{number}.example.org")
     with pytest.raises(LimitReached):
         served(entries)

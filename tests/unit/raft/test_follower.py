@@ -2,7 +2,7 @@
 
 import pytest
 
-from majula.raft.core import APPLY_MAX, Entry, Stored
+from majula.raft.core import MAX_APPLIED, Entry, Stored
 from majula.raft.messages import COMMAND, MEMBERS, Append, AppendAnswer, VoteRequest
 from tests.unit.raft.scripted import (
     ELECTION_S,
@@ -134,9 +134,9 @@ def test_committed_entry_is_applied_only_when_the_disk_has_been_given_it():
 
 
 def test_long_backlog_is_applied_in_parts_without_further_events():
-    follower = Scripted(on_disk(terms=[1] * (APPLY_MAX + 12)))
-    follower.core.receive("b", Append(GROUP, IDS["b"], 1, APPLY_MAX + 12, 1, APPLY_MAX + 12, 0), follower.now)
-    assert [len(ready.committed) for ready in iter(follower.core.take, None)] == [APPLY_MAX, 10]
+    follower = Scripted(on_disk(terms=[1] * (MAX_APPLIED + 12)))
+    follower.core.receive("b", Append(GROUP, IDS["b"], 1, MAX_APPLIED + 12, 1, MAX_APPLIED + 12, 0), follower.now)
+    assert [len(ready.committed) for ready in iter(follower.core.take, None)] == [MAX_APPLIED, 10]
 
 
 def test_list_of_members_applies_at_once_and_is_reported_as_committed_later():

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from majula.errors import ProtocolError
-from majula.raft.core import TERMS_AHEAD_MAX
+from majula.raft.core import MAX_TERMS_AHEAD
 from majula.raft.messages import (
     AnyMessage,
     Append,
@@ -91,7 +91,7 @@ def test_malformed_message_is_refused(body: bytes) -> None:
     ("kind", "fields", "changes"),
     [
         (Append, (2, 1, 9, 0), {"group": OTHER_GROUP}),
-        (Append, (2, 1, 9, 0), {"term": 2 + TERMS_AHEAD_MAX}),
+        (Append, (2, 1, 9, 0), {"term": 2 + MAX_TERMS_AHEAD}),
         (VoteRequest, (9, 9), {"group": OTHER_GROUP}),
         (VoteRequest, (9, 9), {"group": 0}),
         (AppendAnswer, (0, 0), {"group": OTHER_GROUP}),

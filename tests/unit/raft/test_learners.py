@@ -57,7 +57,7 @@ def test_voter_that_says_hello_hears_the_leader_at_once_and_keeps_its_acknowledg
 
 
 def test_leader_takes_a_limited_number_of_learners(monkeypatch):
-    monkeypatch.setattr(leader_module, "LEARNERS_MAX", 4)
+    monkeypatch.setattr(leader_module, "MAX_LEARNERS", 4)
     leader = leading()
     assert [receivers(Append, leader.hello(node)) for node in "def"] == ["d", "e", ""]
 
@@ -152,7 +152,7 @@ def test_learner_is_not_added_before_it_has_the_present_list_of_members():
 
 
 def test_group_has_a_limited_number_of_voters(monkeypatch):
-    monkeypatch.setattr(membership, "MEMBERS_MAX", 3)
+    monkeypatch.setattr(membership, "MAX_MEMBERS", 3)
     with pytest.raises(LimitReached):
         change(leading(learners="d"), "d", is_voter=True)
 

@@ -6,7 +6,7 @@ import pytest
 
 from majula.raft import log as log_module
 from majula.raft.log import ENTRY_BYTES, Log
-from majula.raft.messages import COMMAND, ENTRIES_MAX, Entry
+from majula.raft.messages import COMMAND, MAX_ENTRIES, Entry
 
 SIZE = 100
 """What each entry of these tests takes in memory."""
@@ -52,8 +52,8 @@ def test_batch_has_as_many_entries_as_fit_and_at_least_one(limit_bytes, count):
 
 
 def test_batch_has_no_more_entries_than_a_receiver_accepts():
-    batch, _ = log_of(ENTRIES_MAX + 1).batch(1, 1 << 30)
-    assert len(batch) == ENTRIES_MAX
+    batch, _ = log_of(MAX_ENTRIES + 1).batch(1, 1 << 30)
+    assert len(batch) == MAX_ENTRIES
 
 
 @pytest.mark.parametrize("limit", [("KEEP_ENTRIES", 3), ("KEEP_BYTES", 3 * SIZE)])

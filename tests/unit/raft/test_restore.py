@@ -11,7 +11,7 @@ import majula
 from majula.api.cli.main import main
 from majula.errors import ConfigError
 from majula.raft.commands import Check, Command, Put, encode_command
-from majula.raft.messages import COMMAND, PREDECESSORS_MAX, Entry, Members
+from majula.raft.messages import COMMAND, MAX_PREDECESSORS, Entry, Members
 from majula.raft.operations import BackupAnswer
 from majula.raft.restore import first_revision, lineage, read_member, restore, verify_parts
 from majula.raft.state import APPLIED, CONFLICT, OFF_DUTY, PART_BYTES, State, Summary, encode_part
@@ -44,7 +44,7 @@ def test_lineage_keeps_the_latest_and_the_oldest_predecessor():
     found = ()
     for group in range(1, 41):
         found = lineage(Members(group, predecessors=found))
-    assert (found[0], found[-1], len(found)) == (40, 1, PREDECESSORS_MAX)
+    assert (found[0], found[-1], len(found)) == (40, 1, MAX_PREDECESSORS)
     assert lineage(Members(predecessors=found)) == found  # restored, and never started
 
 

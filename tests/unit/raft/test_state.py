@@ -10,8 +10,8 @@ from hypothesis import given, settings
 
 from majula.errors import Compacted, InvalidRequest, TooLarge
 from majula.raft.commands import (
-    CHANGES_MOST,
     KEY_BYTES,
+    MAX_CHANGES,
     Check,
     Command,
     Delete,
@@ -109,7 +109,7 @@ def test_an_entry_out_of_order_or_without_sense_stops_the_member() -> None:
     [
         (Command(b"", (Put("a", b""),), LIMIT), InvalidRequest, "id of a write"),
         (Command(b"x", (), LIMIT), InvalidRequest, "not 0"),
-        (Command(b"x", (Delete("a"),) * (CHANGES_MOST + 1), LIMIT), InvalidRequest, "1 to 1024 changes, not 1025"),
+        (Command(b"x", (Delete("a"),) * (MAX_CHANGES + 1), LIMIT), InvalidRequest, "1 to 1024 changes, not 1025"),
         (Command(b"x", (Put("", b""),), LIMIT), InvalidRequest, "key is empty"),
         (Command(b"x", (Put("\ud800", b""),), LIMIT), InvalidRequest, "not UTF-8"),
         (Command(b"x", (Put("ä" * 512 + "a", b""),), LIMIT), TooLarge, "1025 bytes, the limit is 1024"),
@@ -126,7 +126,7 @@ def test_an_invalid_write_is_refused_before_it_gets_into_the_log(command: Comman
 
 
 def test_a_write_at_all_limits_is_valid() -> None:
-    keys = (str(number).rjust(KEY_BYTES, "k") for number in range(CHANGES_MOST))
+    keys = (str(number).rjust(KEY_BYTES, "k") for number in range(MAX_CHANGES))
     check_command(Command(b"x" * 64, tuple(Put(key, bytes(100)) for key in keys), LIMIT), value_bytes=100)
 
 

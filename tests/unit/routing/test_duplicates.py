@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from majula.identity.settings import IdentitySettings
-from majula.link.dialing import MOST_S
+from majula.link.dialing import MAX_PAUSE_S
 from majula.messages import link
 from majula.routing import effects
 from majula.routing.announcements import LINKS, Announcement
@@ -165,7 +165,7 @@ def test_refusal_reaches_the_first_machine_and_the_authority_and_ends_by_itself(
     for node in made.nodes.values():
         core(node).duplicates.authority = "n3"
     tell(made, "n0", link.Duplicated("n2", "n0"))
-    made.run(made.now + 2 * MOST_S - 1)
+    made.run(made.now + 2 * MAX_PAUSE_S - 1)
     assert codes(made) == {"n0": ["member_duplicated"], "n1": [], "n2": ["duplicate_key"], "n3": ["member_duplicated"]}
     made.run(made.now + 2)
     assert not any(codes(made).values())

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from majula.routing.announcements import LINKS, STATE
-from majula.routing.anti_entropy import HAS_MAX, ROWS_MAX, Batch, Greet, Row, decode
+from majula.routing.anti_entropy import MAX_HAS, MAX_ROWS, Batch, Greet, Row, decode
 from majula.routing.flooding import HOLE_S, WANT_S, Flooding
 from majula.routing.origins import Accepted, NotAccepted, Origins, Recognise
 
@@ -436,10 +436,10 @@ def test_neighbour_that_offers_without_end_leaves_room_for_what_others_offer() -
         assert batch is not None
         flooding.batch_processed(peer, batch, (), wires.now, is_complete=True)
 
-    for number in range(HAS_MAX // ROWS_MAX + 2):
-        offer("b", *((f"{number}-{row}", LINKS, 1, 1) for row in range(ROWS_MAX)))
+    for number in range(MAX_HAS // MAX_ROWS + 2):
+        offer("b", *((f"{number}-{row}", LINKS, 1, 1) for row in range(MAX_ROWS)))
     before = flooding.statistics()["wanted"]
-    assert before <= HAS_MAX
+    assert before <= MAX_HAS
     offer("c", ("d", LINKS, 1, 1))
     assert flooding.statistics()["wanted"] == before + 1
 

@@ -35,7 +35,7 @@ def test_links_that_no_route_uses_are_listed_too_but_not_in_a_large_mesh(monkeyp
     made = world((0, 1), (0, 2), (1, 2))
     report(made, "")
     assert [line.neighbours for line in lines(made).values()] == [("n1", "n2"), ("n0", "n2"), ("n0", "n1")]
-    monkeypatch.setattr(listing, "MOST_WITH_NEIGHBOURS", 2)
+    monkeypatch.setattr(listing, "MAX_WITH_NEIGHBOURS", 2)
     assert not any(line.neighbours for line in lines(made).values())
 
 

@@ -11,7 +11,7 @@ import pytest
 from majula.identity.trust import Introduction, Rejected
 from majula.messages import link
 from majula.routing.announcements import LINKS, LOAD, STATE, Announcement, announce, read
-from majula.routing.anti_entropy import BATCH_BLOBS, HAS_MAX, ROWS_MAX, Batch, Greet, Row, Session
+from majula.routing.anti_entropy import BATCH_BLOBS, MAX_HAS, MAX_ROWS, Batch, Greet, Row, Session
 from majula.routing.effects import Put, ReportEvent, SendToRole
 from majula.routing.link_state import Adjacency, LinkState, Load, encode_links, encode_load
 from majula.routing.node import RouterCore
@@ -135,8 +135,8 @@ def test_what_this_nodes_key_has_signed_in_the_same_life_is_overtaken_whatever_s
 def test_what_a_neighbour_wants_is_noted_up_to_a_bound() -> None:
     liar = Liar()
     for batch in range(16):
-        liar.batch(wants=tuple((f"n{batch}-{number}", STATE, 1, 1) for number in range(ROWS_MAX)))
-    assert len(liar.session.peer_has) <= HAS_MAX
+        liar.batch(wants=tuple((f"n{batch}-{number}", STATE, 1, 1) for number in range(MAX_ROWS)))
+    assert len(liar.session.peer_has) <= MAX_HAS
 
 
 def test_an_endless_name_is_not_kept() -> None:

@@ -4,7 +4,7 @@ import io
 import json
 
 from majula.admin.machine.background import reasons_in
-from majula.runner.plain_lines import LONGEST_BYTES, JsonLines, as_events, plain_text
+from majula.runner.plain_lines import MAX_BYTES, JsonLines, as_events, plain_text
 from majula.telemetry.lines import render
 
 EVENT = render("json", stamp="", event="node.ready", level="info", node="n", role="runner", pid=1, reason="", fields={}).decode()
@@ -21,7 +21,7 @@ def test_text_gets_the_fields_of_any_line_and_a_line_of_the_log_stays():
 def test_long_text_is_split_into_atomic_lines_and_nothing_is_lost():
     text = "\N{SNOWMAN}{" * 2_000
     lines = as_events(text, "n")
-    assert max(map(len, lines)) < LONGEST_BYTES
+    assert max(map(len, lines)) < MAX_BYTES
     assert "".join(map(plain_text, lines)) == text
 
 

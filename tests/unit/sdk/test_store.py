@@ -21,7 +21,7 @@ from majula.errors import (
     RemoteError,
     Unavailable,
 )
-from majula.store.operations import ERROR_CHARACTERS, LONGEST_DELAY_S, FetchAnswer, FetchedMessage, NewMessage
+from majula.store.operations import ERROR_CHARACTERS, MAX_DELAY_S, FetchAnswer, FetchedMessage, NewMessage
 from tests.unit.sdk.handlers import Handler
 from tests.unit.sdk.scripted import Scripted, client, fetched, idle
 
@@ -71,7 +71,7 @@ async def test_invalid_arguments_do_not_wait_for_a_store(client):
         client.store.consume("c", print, start="last"),
         client.store.consume("c", print, concurrency=0),
         *(client.store.consume("c", print, handler_timeout_s=wrong) for wrong in (0, -1, nan, inf, "5", True)),
-        *(client.store.append("t", 1, delay_s=wrong) for wrong in (-1, nan, inf, LONGEST_DELAY_S + 1, "5", None, True)),
+        *(client.store.append("t", 1, delay_s=wrong) for wrong in (-1, nan, inf, MAX_DELAY_S + 1, "5", None, True)),
         client.store.append_many([NewMessage("t"), NewMessage("t", delay_s=timedelta(1))]),
         client.store.peek(0),
         client.store.peek(limit=257),

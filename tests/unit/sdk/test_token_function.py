@@ -47,7 +47,7 @@ def service(gateway, monkeypatch):
     monkeypatch.setattr(session_core, "RETRY_FIRST_S", 0.001)
     monkeypatch.setattr(session_core, "RENEWAL_S", 0.0)
     monkeypatch.setattr(renewal, "SHORTEST_PAUSE_S", 0.001)
-    monkeypatch.setattr(renewal, "LONGEST_PAUSE_S", 0.002)
+    monkeypatch.setattr(renewal, "MAX_PAUSE_S", 0.002)
     expire_in(gateway, None)
     return Service(gateway)
 
@@ -184,7 +184,7 @@ async def test_a_sleep_of_the_machine_counts_towards_the_renewal(clients, gatewa
 
 def test_pauses_follow_the_remaining_life_within_their_bounds(monkeypatch):
     monkeypatch.setattr(renewal, "SHORTEST_PAUSE_S", 1.0)
-    monkeypatch.setattr(renewal, "LONGEST_PAUSE_S", 30.0)
+    monkeypatch.setattr(renewal, "MAX_PAUSE_S", 30.0)
     for random in map(Random, range(20)):
         assert 300 <= renewal.renewal_pause_s(600, random) <= 400
         assert renewal.renewal_pause_s(0, random) == 1

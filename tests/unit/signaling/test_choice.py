@@ -4,7 +4,7 @@ import pytest
 
 from majula.link.dialing import metered_search_pause_s
 from majula.link.settings import KnownServer, SignalingClientSettings
-from majula.signaling.choice import CHECK_S, FIRST_PAUSE_S, LASTING_FAILURES, LONGEST_PAUSE_S, ServerChoice
+from majula.signaling.choice import CHECK_S, FIRST_PAUSE_S, LASTING_FAILURES, MAX_PAUSE_S, ServerChoice
 
 LISTED = {"vps": "vps.test:1000", "vps2": "[2001:db8::2]:2000", "vps3": "vps3.test:3000"}
 ADVICE = "port 443: it does not answer; run `majula proxies enable`"
@@ -65,7 +65,7 @@ def test_server_that_has_only_lost_the_race_is_tried_again_soon():
     assert choice.first.check_at == FIRST_PAUSE_S
 
 
-@pytest.mark.parametrize(("is_metered", "first_s", "last_s"), [(False, 2.0, LONGEST_PAUSE_S), (True, 10.0, 5 * LONGEST_PAUSE_S)])
+@pytest.mark.parametrize(("is_metered", "first_s", "last_s"), [(False, 2.0, MAX_PAUSE_S), (True, 10.0, 5 * MAX_PAUSE_S)])
 def test_pauses_at_a_running_server_double(is_metered, first_s, last_s):
     server = choice_at(is_metered=is_metered).first
     pauses_s = []

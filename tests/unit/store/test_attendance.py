@@ -6,7 +6,7 @@ import pytest
 
 from majula.store.attendance import Attendance
 from majula.store.engine import Contents, Work
-from majula.store.operations import LONGEST_RETRY_S, MOST_UNSETTLED, ConsumerLine, FetchedMessage, SettleRequest
+from majula.store.operations import MAX_RETRY_S, MAX_UNSETTLED, ConsumerLine, FetchedMessage, SettleRequest
 from majula.store.settings import StoreSettings
 
 
@@ -106,7 +106,7 @@ def test_retry_that_another_node_has_delivered_again_counts_only_after_the_longe
     queue.settle("retry", "1.1", delay_s=20)
     queue.after(25, unsettled=1, deliveries=1)
     elsewhere = {"unsettled": 1, "deliveries": 2, "activity": "later", "step_s": 3}
-    assert not queue.after(LONGEST_RETRY_S, **elsewhere)
+    assert not queue.after(MAX_RETRY_S, **elsewhere)
     assert queue.after(310, **elsewhere)
 
 
@@ -121,8 +121,8 @@ def test_empty_fetch_shows_that_no_earlier_retry_is_due():
 
 def test_node_remembers_only_so_many_deliveries():
     queue = Queue(engine="nats")
-    queue.fetch(*range(MOST_UNSETTLED + 5))
-    assert f"{MOST_UNSETTLED:,} jobs" in queue.after(340, unsettled=MOST_UNSETTLED + 5)
+    queue.fetch(*range(MAX_UNSETTLED + 5))
+    assert f"{MAX_UNSETTLED:,} jobs" in queue.after(340, unsettled=MAX_UNSETTLED + 5)
 
 
 def test_delivery_that_was_settled_at_another_node_is_not_counted():
@@ -178,7 +178,7 @@ def test_due_jobs_count_at_once_if_the_engine_shows_that_no_lease_runs(engine, u
 def test_new_and_unsettled_jobs_are_all_due_after_the_longest_pause():
     queue = Queue(engine="nats")
     queue.after(340, due=5, unsettled=2)
-    assert queue.after(LONGEST_RETRY_S, step_s=LONGEST_RETRY_S, due=5, unsettled=2).startswith("7 jobs")
+    assert queue.after(MAX_RETRY_S, step_s=MAX_RETRY_S, due=5, unsettled=2).startswith("7 jobs")
 
 
 # --- new jobs behind retries

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from majula.errors import Conflict
-from majula.store.attempts import MOST_EXCUSED, NO_REASON
+from majula.store.attempts import MAX_EXCUSED, NO_REASON
 from majula.store.engine import BURY_AGAIN_S
 from majula.store.settings import FORWARDER
 from majula.store.tables import Tables
@@ -181,7 +181,7 @@ def test_job_with_unlimited_attempts_survives_any_number_of_failures_and_silence
     store = open_store(attempts=0)
     store.append(b"a")
     assert store.settle(store.fetch(), "retry") == []
-    for announces in [True] * (MOST_EXCUSED + 2) + [False] * 2:
+    for announces in [True] * (MAX_EXCUSED + 2) + [False] * 2:
         assert [one.cause_of_death for one in store.fetch(announces=announces)] == [""]
         store.now += 30
 
@@ -189,7 +189,7 @@ def test_job_with_unlimited_attempts_survives_any_number_of_failures_and_silence
 def test_job_whose_worker_answers_at_last_is_not_given_up_for_its_many_silences(open_store):
     store = open_store()
     store.append(b"a")
-    for _ in range(MOST_EXCUSED):
+    for _ in range(MAX_EXCUSED):
         store.fetch(announces=True)
         store.now += 30
     assert store.settle(store.fetch(announces=True), "retry") == []

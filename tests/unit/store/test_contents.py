@@ -8,7 +8,7 @@ import pytest
 
 from majula.store import tables
 from majula.store.engine import Contents, Work, waiting_in
-from majula.store.operations import MOST_UNSETTLED, ConsumerLine
+from majula.store.operations import MAX_UNSETTLED, ConsumerLine
 from majula.store.settings import FORWARDER
 from majula.store.tables import Tables
 from tests.unit.store.rig import unread
@@ -52,7 +52,7 @@ def test_each_consumer_of_a_log_has_its_own_backlog_and_age(open_store):
     assert log.contents().consumers == (
         ConsumerLine("behind", backlog=2, unsettled=0, oldest_s=20),
         ConsumerLine("done", backlog=0, unsettled=0, oldest_s=0),
-        ConsumerLine("failing", backlog=4, unsettled=2, oldest_s=40, most_unsettled=MOST_UNSETTLED + 1),
+        ConsumerLine("failing", backlog=4, unsettled=2, oldest_s=40, most_unsettled=MAX_UNSETTLED + 1),
         ConsumerLine("holding", backlog=3, unsettled=2, oldest_s=30),
     )
 

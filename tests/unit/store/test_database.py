@@ -11,7 +11,7 @@ import pytest
 
 from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, TooLarge, Unavailable
 from majula.store.engine import Record
-from majula.store.operations import MOST_CONSUMERS, MOST_UNSETTLED
+from majula.store.operations import MAX_CONSUMERS, MAX_UNSETTLED
 from majula.store.shares import Fetched
 from majula.store.tables import Tables
 from tests.small_disk import fill, mounted
@@ -103,14 +103,14 @@ def test_leases_survive_a_restart_and_end_on_time_although_the_clock_went_back(o
 
 def test_consumer_at_its_limit_of_unsettled_messages_still_gets_redeliveries(open_store):
     store = open_store()
-    store.append(*[b"a"] * (MOST_UNSETTLED + 1))
+    store.append(*[b"a"] * (MAX_UNSETTLED + 1))
     found = [one for _ in range(5) for one in store.fetch()]
-    assert len(found) == MOST_UNSETTLED
+    assert len(found) == MAX_UNSETTLED
     store.settle(found[:1], "retry")
     again = store.fetch()
     assert attempts(again) == [(1, 2)]
     store.settle(again)
-    assert attempts(store.fetch()) == [(MOST_UNSETTLED + 1, 1)]
+    assert attempts(store.fetch()) == [(MAX_UNSETTLED + 1, 1)]
 
 
 @pytest.mark.parametrize("kind", ["queue", "log"])
@@ -139,7 +139,7 @@ def test_refused_request_changes_nothing_and_those_of_the_same_commit_succeed(op
 
 def test_consumers_are_bounded(open_store):
     store = open_store(kind="log")
-    requests = [lambda tables, at=at: tables.fetch(f"c{at}", 1, 1, "new") for at in range(MOST_CONSUMERS + 1)]
+    requests = [lambda tables, at=at: tables.fetch(f"c{at}", 1, 1, "new") for at in range(MAX_CONSUMERS + 1)]
     assert [type(result) for result in store.database.commit(requests, *store.clocks)[-2:]] == [Fetched, LimitReached]
 
 

@@ -11,7 +11,7 @@ import pytest
 from majula.errors import DiskFull, NotFound, Unavailable
 from majula.store import file
 from majula.store.engine import Record
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.operations import MAX_UNSETTLED
 from majula.store.progress import MAX_LEASES
 from majula.store.tables import Tables
 from majula.system import files
@@ -181,7 +181,7 @@ def test_retry_on_a_full_disk_is_changed_neither_by_a_late_heartbeat_nor_by_a_do
 
 def test_retry_on_a_full_disk_is_no_running_job(failed):
     contents = failed.contents()
-    assert (contents.work.due, contents.work.has_worker, contents.consumers[0].most_unsettled) == (0, False, MOST_UNSETTLED)
+    assert (contents.work.due, contents.work.has_worker, contents.consumers[0].most_unsettled) == (0, False, MAX_UNSETTLED)
 
 
 def test_retries_from_before_and_since_the_disk_was_full_come_once_in_the_order_of_their_times(open_store, disk):
@@ -203,7 +203,7 @@ def test_retries_from_before_and_since_the_disk_was_full_come_once_in_the_order_
 def test_all_leases_fit_into_the_reserve_when_they_are_given_up_with_long_errors(open_store, disk, character):
     store = open_store()
     store.append(*[b"job"] * MAX_LEASES)
-    held = [Worker(store, f"w{number}").fetch_all() for number in range(MAX_LEASES // MOST_UNSETTLED)]
+    held = [Worker(store, f"w{number}").fetch_all() for number in range(MAX_LEASES // MAX_UNSETTLED)]
     use_up(disk, store)
     for jobs in held:
         dead = store.settle(jobs, "give_up", error=character * 1_000)

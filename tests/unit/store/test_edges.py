@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from majula.errors import InvalidRequest, Unavailable
 from majula.store import file, lineage, tables
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.operations import MAX_UNSETTLED
 from majula.store.settings import FORWARDER
 from majula.store.tables import Tables
 from tests.unit.store.rig import attempts, backup, damaged, drain, kill, sql_edit
@@ -50,7 +50,7 @@ def test_last_failure_of_an_expired_message_is_no_damage(opened):
 
 def test_consumer_at_its_limit_is_not_woken_by_messages_that_it_cannot_get(opened):
     store = opened(ack_s=30)
-    store.append(*[b"held"] * MOST_UNSETTLED)
+    store.append(*[b"held"] * MAX_UNSETTLED)
     store.append(b"due", delay_s=1)
     store.fetch_all()
     store.now += 2

@@ -7,7 +7,7 @@ import pytest
 from majula.errors import Conflict, DiskFull, InvalidRequest, LimitReached, TooLarge, Unavailable
 from majula.store.engine import Contents, HeldBack, Work
 from majula.store.health import APPENDS, StoreHealth
-from majula.store.operations import MOST_CONSUMERS, ConsumerLine
+from majula.store.operations import MAX_CONSUMERS, ConsumerLine
 from majula.store.settings import StoreSettings
 
 BROKEN = Unavailable("disk I/O error")
@@ -238,7 +238,7 @@ def test_problem_of_jetstream_is_never_that_of_its_requests():
 
 def test_only_so_many_failing_consumers_are_tracked_besides_appends_until_they_are_forgotten():
     health = health_of()
-    names = [f"c{number}" for number in range(MOST_CONSUMERS)]
+    names = [f"c{number}" for number in range(MAX_CONSUMERS)]
     for now in (0, 3):
         for name in (*names, "surplus", APPENDS):
             health.failed(name, BROKEN, now)

@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from majula.store.nats_attempts import MOST_UNEXPLAINED, ConsumerAttempts, Receipt
+from majula.store.nats_attempts import MAX_UNEXPLAINED, ConsumerAttempts, Receipt
 
 
 def delivery(number):
@@ -36,7 +36,7 @@ def test_next_delivery_does_not_inherit_that_lease(reported):
 
 def test_job_that_may_kill_its_node_is_not_withheld():
     table = ConsumerAttempts(limit=1, crashed_mark=2)
-    receipt = delivery(2 + MOST_UNEXPLAINED)
+    receipt = delivery(2 + MAX_UNEXPLAINED)
     assert table.withhold(receipt, now=0, reports_until=10) == 0
     assert "may kill its node" in table.arrived(receipt, size_bytes=1)[1]
 

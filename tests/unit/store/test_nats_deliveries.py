@@ -8,7 +8,7 @@ import pytest
 
 from majula.store import nats_attempts
 from majula.store.attempts import ALONE, OUT, SILENT, WAITING
-from majula.store.nats_attempts import MOST_UNEXPLAINED, ConsumerAttempts, Receipt
+from majula.store.nats_attempts import MAX_UNEXPLAINED, ConsumerAttempts, Receipt
 
 
 @pytest.fixture
@@ -135,7 +135,7 @@ def test_message_is_blamed_for_a_crash_only_at_first_sight_after_many_deliveries
     table = ConsumerAttempts(limit, crashed_mark)
     if is_known:
         deliver(table, 1)
-    attempts, cause = table.arrived(delivery(limit + MOST_UNEXPLAINED + beyond), size_bytes=1)
+    attempts, cause = table.arrived(delivery(limit + MAX_UNEXPLAINED + beyond), size_bytes=1)
     assert ("may kill its node" in cause, attempts.error) == (dies, cause)
 
 
@@ -291,7 +291,7 @@ def test_node_forgets_the_unsettled_message_that_it_has_used_least_recently(tabl
 
 
 def test_node_remembers_only_the_latest_finished_messages(table, monkeypatch):
-    monkeypatch.setattr(nats_attempts, "MOST_UNSETTLED", 2)
+    monkeypatch.setattr(nats_attempts, "MAX_UNSETTLED", 2)
     for sequence in (1, 2, 3):
         table.settled(delivery(1, sequence), "done")
     assert [table.can_be_returned(delivery(1, sequence)) for sequence in (1, 2, 3)] == [True, False, False]

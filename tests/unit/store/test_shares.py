@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from majula.errors import DiskFull
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.operations import MAX_UNSETTLED
 from majula.store.settings import FORWARDER
 from tests.small_disk import mounted
 
@@ -147,7 +147,7 @@ def test_shares_keep_to_the_limit_of_unsettled_messages(open_store):
     store.append(*[b"d"] * 700, delay_s=1)
     store.append(*[b"n"] * 700)
     store.now += 1
-    assert len(store.fetch_all()) == MOST_UNSETTLED
+    assert len(store.fetch_all()) == MAX_UNSETTLED
 
 
 def test_postponed_jobs_do_not_keep_a_full_disk_from_being_emptied(open_store, tmp_path):

@@ -7,8 +7,8 @@ import sqlite3
 import pytest
 
 from majula.errors import DiskFull
-from majula.store.attempts import MOST_EXCUSED, SILENT
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.attempts import MAX_EXCUSED, SILENT
+from majula.store.operations import MAX_UNSETTLED
 from majula.store.tables import Tables
 from tests.small_disk import mounted
 from tests.unit.store.rig import attempts, unread
@@ -60,7 +60,7 @@ def test_delayed_message_is_old_from_when_it_is_due(opened):
 @pytest.mark.parametrize("kind", ["queue", "log"])
 def test_retries_hold_up_no_new_message_however_many_wait(opened, kind):
     store = opened(kind=kind)
-    store.append(*[b"failing"] * 3 * MOST_UNSETTLED)
+    store.append(*[b"failing"] * 3 * MAX_UNSETTLED)
     while found := store.fetch():
         store.settle(found, "retry", 600)
     store.append(b"new")
@@ -273,10 +273,10 @@ def test_job_that_kills_its_workers_before_they_say_a_word_ends_too(opened):
     store = opened()
     store.append(b"a")
     causes = []
-    for _ in range(MOST_EXCUSED + 2):
+    for _ in range(MAX_EXCUSED + 2):
         causes += [bool(one.cause_of_death) for one in store.fetch(announces=True)]
         store.now += 30
-    assert causes == [False] * (MOST_EXCUSED + 1) + [True]
+    assert causes == [False] * (MAX_EXCUSED + 1) + [True]
 
 
 def test_many_dead_letters_that_are_refused_leave_time_for_other_messages(opened):
@@ -298,6 +298,6 @@ def test_retries_on_a_full_disk_leave_the_reserve_to_the_consumer(opened, tmp_pa
                 store.append(*[bytes(200)] * 100)
         while found := store.fetch(50):
             store.settle(found, "retry", error="x" * 100)
-        assert store.ask(Tables.contents).consumers[0].unsettled == MOST_UNSETTLED
+        assert store.ask(Tables.contents).consumers[0].unsettled == MAX_UNSETTLED
         assert store.ask(lambda tables: tables.purge(1 << 40))
         store.database.close()

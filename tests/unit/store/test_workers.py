@@ -8,7 +8,7 @@ from majula.actors.store import sqlite
 from majula.actors.store.sqlite import SqliteEngine
 from majula.store import workers
 from majula.store.engine import HeldBack, Record
-from majula.store.operations import MOST_UNSETTLED
+from majula.store.operations import MAX_UNSETTLED
 from majula.store.progress import MAX_LEASES
 from majula.store.records import fetched
 from majula.store.settings import StoreSettings
@@ -459,20 +459,20 @@ def test_worker_is_known_by_its_name_or_else_by_what_its_requests_share(first, s
 @pytest.mark.parametrize("restarts", [False, True])
 def test_each_worker_has_its_own_limit_of_leases_under_a_total(store, restarts):
     store.append(*[b"job"] * (MAX_LEASES + 1))
-    for count in range(1, MAX_LEASES // MOST_UNSETTLED + 1):
+    for count in range(1, MAX_LEASES // MAX_UNSETTLED + 1):
         worker = Worker(store, f"w{count}")
-        assert len(worker.fetch_all()) == MOST_UNSETTLED
+        assert len(worker.fetch_all()) == MAX_UNSETTLED
         if restarts:
             store.restart()
         (line,) = store.contents().consumers
-        assert (worker.fetch(), line.unsettled, line.most_unsettled) == ([], count * MOST_UNSETTLED, count * MOST_UNSETTLED)
+        assert (worker.fetch(), line.unsettled, line.most_unsettled) == ([], count * MAX_UNSETTLED, count * MAX_UNSETTLED)
     assert Worker(store, "last").ask()[:2] == ([], 30)
 
 
 def test_worker_at_its_limit_leaves_lapsed_leases_to_others(store, ann, bob):
     hold(bob)
     store.now += 10
-    store.append(*[b"job"] * MOST_UNSETTLED)
+    store.append(*[b"job"] * MAX_UNSETTLED)
     held = ann.fetch_all()
     store.now += 21
     assert ann.ask(wait_s=60) == ([], 9, True, False)
@@ -481,7 +481,7 @@ def test_worker_at_its_limit_leaves_lapsed_leases_to_others(store, ann, bob):
 
 
 def test_lapsed_leases_do_not_count_against_the_limit_of_their_worker(store, ann):
-    store.append(*[b"job"] * MOST_UNSETTLED)
+    store.append(*[b"job"] * MAX_UNSETTLED)
     ann.fetch_all()
     store.now += 31
     assert attempts(ann.fetch(1)) == [(1, 2)]
@@ -491,7 +491,7 @@ def test_fetches_of_a_worker_at_its_limit_are_no_sign_that_it_works(open_store):
     store = open_store(ack_s=3_600)
     hung = Worker(store, "hung")
     ann = Worker(store, "ann")
-    store.append(*[b"job"] * MOST_UNSETTLED)
+    store.append(*[b"job"] * MAX_UNSETTLED)
     hung.fetch_all()
     fail(ann)
     store.now += workers.MAX_FIRST_BUSY_S

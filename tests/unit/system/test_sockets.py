@@ -144,7 +144,7 @@ if sys.platform == "win32":
             writer.close()
 
     async def test_silent_connections_make_room_for_the_owner(path: Path, monkeypatch) -> None:
-        for name, value in {"PROOF_S": 3_600.0, "MOST_UNPROVEN": 2, "_GRACE_S": 0.2}.items():
+        for name, value in {"PROOF_S": 3_600.0, "MAX_UNPROVEN": 2, "_GRACE_S": 0.2}.items():
             monkeypatch.setattr(windows_local, name, value)
         with closing(await sockets.serve_local(asyncio.get_running_loop(), Echo, sockets.bind_local(path, 8), 8)):
             silent = [await asyncio.open_connection("127.0.0.1", port_of(path)) for _ in range(3)]

@@ -16,7 +16,7 @@ from majula.transfer.exclusions import Exclusions
 from majula.transfer.folders import Tree, status_of
 from majula.transfer.protocol import (
     BLOCK_BYTES,
-    MOST_NAMED,
+    MAX_NAMED,
     VERSION,
     Change,
     Entries,
@@ -324,10 +324,10 @@ def test_folder_that_can_be_read_only_in_part_stays_private(ends, monkeypatch):
 
 def test_report_is_bounded_and_errors_go_first():
     progress = Progress()
-    for number in range(2 * MOST_NAMED):
+    for number in range(2 * MAX_NAMED):
         progress.leave_out(str(number), "socket", is_error=False)
     progress.leave_out("log", "changed")
-    assert (len(progress.omissions), progress.omissions[0].path, progress.left_out) == (MOST_NAMED, "log", 2 * MOST_NAMED + 1)
+    assert (len(progress.omissions), progress.omissions[0].path, progress.left_out) == (MAX_NAMED, "log", 2 * MAX_NAMED + 1)
 
 
 @pytest.mark.parametrize("tick", [100, 10**7, 10**9, 2 * 10**9])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from majula.tunnel.udp_flows import IDLE_S, INTERACTIVE_BYTES, MOST, Flow, Flows
+from majula.tunnel.udp_flows import IDLE_S, INTERACTIVE_BYTES, MAX_FLOWS, Flow, Flows
 from majula.wire.mesh import BULK, INTERACTIVE
 
 
@@ -27,11 +27,11 @@ def test_flow_is_over_when_it_was_idle_for_a_minute() -> None:
 def test_new_client_takes_the_place_of_the_one_that_was_idle_for_longest_in_its_rule() -> None:
     flows: Flows[Flow] = Flows()
     other = added(flows, "other", 0)
-    first, second = [added(flows, "dns", key) for key in range(MOST)][:2]
+    first, second = [added(flows, "dns", key) for key in range(MAX_FLOWS)][:2]
     flows.used(first, 1.0)
-    assert flows.add(Flow("dns", MOST), 2.0) is second
+    assert flows.add(Flow("dns", MAX_FLOWS), 2.0) is second
     assert flows.find("dns", 0) is first and flows.find("other", 0) is other
-    assert len(flows) == MOST + 1
+    assert len(flows) == MAX_FLOWS + 1
 
 
 def test_large_transfer_no_longer_overtakes_others_until_it_pauses() -> None:

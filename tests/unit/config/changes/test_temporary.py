@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from majula.config.changes.temporary import MOST, TemporaryTunnels
+from majula.config.changes.temporary import MAX_TUNNELS, TemporaryTunnels
 from majula.config.schema.tunnel import Tunnel, TunnelListen, TunnelRule
 from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
 from majula.messages.operations import Caller
@@ -182,7 +182,7 @@ def test_port_of_a_tunnel_of_the_file_is_in_use() -> None:
 
 def test_number_of_tunnels_is_limited() -> None:
     tunnels = NONE
-    for port in range(2_000, 2_000 + MOST):
+    for port in range(2_000, 2_000 + MAX_TUNNELS):
         tunnels = opened(tunnels, TunnelOpenRequest("b", "1", str(port)))
     opened(tunnels, TunnelOpenRequest("b", "1", "2000"))
     with pytest.raises(LimitReached):
