@@ -145,7 +145,7 @@ def contests_of(chosen: list[str]) -> list[list[Side]]:
 
 def _hold_contest(scope: Scope, record: BeforeRun, sides: list[Side], number: int, arguments: argparse.Namespace) -> None:
     """One round of these sides."""
-    busy_cores = machine.wait_until_quiet(patience_s=arguments.patience)
+    busy_cores = machine.wait_until_quiet(timeout_s=arguments.patience)
     workers = {side.name: _start(scope, side, number, arguments) for side in sides}
     slices: dict[str, list[Part]] = {side.name: [] for side in sides}
     try:

@@ -20,7 +20,7 @@ _ENDLESS_BYTES = 1 << 40
 _LARGEST_BYTES = 1_000_000
 _SHORT_BYTES, _SHORT_AT_ONCE = 30_000, 20
 _ROW_BYTES = 20_000
-_PATIENCE_S, _DRAIN_S = 120.0, 20.0
+_TIMEOUT_S, _DRAIN_S = 120.0, 20.0
 
 
 class Bulk(NamedTuple):
@@ -41,7 +41,7 @@ class Bulk(NamedTuple):
 async def _copy(bulk: Bulk) -> None:
     source, name = bulk.source, secrets.token_hex(4)
     with (source.share / name).open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, round(2 * (_PATIENCE_S + bulk.seconds) * bulk.bytes_per_s))  # holes are not sent
+        os.posix_fallocate(file.fileno(), 0, round(2 * (_TIMEOUT_S + bulk.seconds) * bulk.bytes_per_s))  # holes are not sent
     line = await source.client.upload(bulk.target.node.node_id, name, name).start()
     bulk.has_begun.set()
     try:
@@ -62,7 +62,7 @@ async def _short_downloads(bulk: Bulk) -> None:
 async def _calls(bulk: Bulk) -> None:
     name, message = f"take{secrets.token_hex(4)}", bulk.message
     await bulk.target.client.register(name, lambda _: None, sync=True)
-    await _repeat(bulk, lambda: bulk.source.client.call(name, message, timeout_s=_PATIENCE_S), 2)
+    await _repeat(bulk, lambda: bulk.source.client.call(name, message, timeout_s=_TIMEOUT_S), 2)
 
 
 async def _publications(bulk: Bulk) -> None:
@@ -112,7 +112,7 @@ async def _snapshot(bulk: Bulk) -> None:
     written = (await group.status()).at
     await target.client.raft(name).join()
     bulk.has_begun.set()
-    async with asyncio.timeout(_PATIENCE_S):
+    async with asyncio.timeout(_TIMEOUT_S):
         while True:
             with suppress(majula.MajulaError):  # it has no state yet
                 if (await target.client.raft(name).status(node=target.node.node_id)).at >= written:

@@ -29,7 +29,7 @@ from tests.releases import unpack
 
 DEFAULT, COMPACT, SINGLE = "default", "compact", "single"
 _NODES = 3
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,7 +97,7 @@ def _watch(checkout: Path, more: str, arguments: argparse.Namespace) -> Figures:
 
 async def _write(address: str) -> None:
     """Return when the group has taken a write: then the nodes are linked, and it has a leader."""
-    async with asyncio.timeout(_PATIENCE_S), majula.connect(address) as client:
+    async with asyncio.timeout(_TIMEOUT_S), majula.connect(address) as client:
         while True:
             try:
                 await client.raft("bench").put("key", b"value")

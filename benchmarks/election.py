@@ -32,7 +32,7 @@ from majula.api.sdk.election import Duty
 from majula.testing.processes import send
 
 _NODES = 3
-_PATIENCE_S = 60.0
+_TIMEOUT_S = 60.0
 _WAITERS = 10
 _HELD, _HELD_S = 100, 6.0
 _FEW, _MANY = 90, 900
@@ -78,16 +78,16 @@ def run(arguments: argparse.Namespace) -> None:
     record = ElectionRun(machine=machine.describe(), began=report.now())
     with Scope(pinned_cores=arguments.pin) as scope:
         measuring = _hand_overs(raft.start_nodes(scope), arguments.secs)
-        record.hand_overs = majula.run(asyncio.wait_for(measuring, 2 * arguments.secs + _PATIENCE_S))
+        record.hand_overs = majula.run(asyncio.wait_for(measuring, 2 * arguments.secs + _TIMEOUT_S))
     for fault, rounds in _ROUNDS_PER_FAULT.items() if arguments.rounds else ():
         with Scope(pinned_cores=arguments.pin) as scope:
             times = range(math.ceil(arguments.rounds / rounds))
             if fault == ETCD:
                 ports = raft.SYSTEMS["etcd"](scope)
-                found = [asyncio.run(asyncio.wait_for(_etcd(scope, ports, number), _PATIENCE_S)) for number in times]
+                found = [asyncio.run(asyncio.wait_for(_etcd(scope, ports, number), _TIMEOUT_S)) for number in times]
             else:
                 nodes = linked_nodes.start(scope, _NODES, linked_nodes.ring(_NODES))
-                found = [majula.run(asyncio.wait_for(_majula(scope, nodes, fault, number), _PATIENCE_S)) for number in times]
+                found = [majula.run(asyncio.wait_for(_majula(scope, nodes, fault, number), _TIMEOUT_S)) for number in times]
         record.seconds[fault] = found
         print(f"{fault}, ms:", *(f"{seconds * 1e3:.0f}" for seconds in found), flush=True)
     path = arguments.out or report.RESULTS / f"election-{record.began}.json"
@@ -106,7 +106,7 @@ def _cost_of_holding() -> dict[str, float]:
     with Scope(grace_s=0.3) as scope, Scope(grace_s=0.3) as idle_scope:
         nodes, idle_nodes = raft.start_nodes(scope), raft.start_nodes(idle_scope)
         groups = [[os.getpid(), *_pids(nodes)], _pids(idle_nodes)]
-        held, idle = majula.run(asyncio.wait_for(_hold(nodes, groups), _PATIENCE_S))
+        held, idle = majula.run(asyncio.wait_for(_hold(nodes, groups), _TIMEOUT_S))
     if held <= idle:
         raise StartFailed(f"the locks cost less than the noise: {held:.1f} % of a core with them, {idle:.1f} % without")
     return {"% of a core": held - idle, "% of the idle nodes": idle}
@@ -116,8 +116,8 @@ def _cost_of_releasing(take: _Take) -> dict[str, float]:
     """The CPU of a program's node, and of all three, while it ends 900 duties. growth: the cost of each, beside that with 90."""
     with Scope(grace_s=0.3) as scope:
         nodes = raft.start_nodes(scope)
-        few_s, _ = majula.run(asyncio.wait_for(_release(nodes, take, _FEW), _PATIENCE_S))
-        many_s, mesh_s = majula.run(asyncio.wait_for(_release(nodes, take, _MANY), 3 * _PATIENCE_S))
+        few_s, _ = majula.run(asyncio.wait_for(_release(nodes, take, _FEW), _TIMEOUT_S))
+        many_s, mesh_s = majula.run(asyncio.wait_for(_release(nodes, take, _MANY), 3 * _TIMEOUT_S))
     return {"node CPU s": many_s, "growth": (many_s / _MANY) / (few_s / _FEW), "CPU s of three nodes": mesh_s}
 
 
@@ -230,7 +230,7 @@ async def _take_turns(client: majula.Client, ends_at: float, waits: list[float])
 async def _majula(scope: Scope, nodes: list[node.Node], fault: str, number: int) -> float:
     group, name, harmed = f"duty{number}", f"n{number % _NODES}", nodes[number % _NODES]
     holder = scope.worker(python("benchmarks.election_holder", "majula", harmed.tcp, group), name="holder")
-    holder.line(_PATIENCE_S)
+    holder.line(_TIMEOUT_S)
     if fault == GATEWAY:
         roles = ask(scope.directory / name / "run" / "control.sock", {"command": "status"})["status"]["roles"]
         pids = [role["pid"] for role in roles if role["role"].startswith("gateway:") and role["pid"] > 0]
@@ -256,7 +256,7 @@ async def _majula(scope: Scope, nodes: list[node.Node], fault: str, number: int)
     if fault in (NODE, SILENT):
         harmed.process.wait()
         harmed.process = scope.spawn(harmed.process.args, name=name)  # type: ignore[arg-type]
-    wait_until(lambda: node.is_ready(harmed.port), harmed.process, scope.log(name), timeout_s=_PATIENCE_S, poll_s=0.02)
+    wait_until(lambda: node.is_ready(harmed.port), harmed.process, scope.log(name), timeout_s=_TIMEOUT_S, poll_s=0.02)
     return took_s
 
 
@@ -270,7 +270,7 @@ async def _etcd(scope: Scope, ports: list[str], number: int) -> float:
 
     key = f"duty{number}"
     holder = scope.worker(python("benchmarks.election_holder", "etcd", ports[number % _NODES], key), name="holder")
-    holder.line(_PATIENCE_S)
+    holder.line(_TIMEOUT_S)
     async with aetcd.Client(host="127.0.0.1", port=int(ports[(number + 1) % _NODES])) as client:
         watch = await client.watch(key.encode(), kind=aetcd.EventKind.DELETE)
         await asyncio.sleep(random.uniform(0, TIMEOUT_S / 3))  # anywhere between two renewals

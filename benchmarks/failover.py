@@ -21,7 +21,7 @@ from benchmarks.scope import Scope, StartFailed
 from majula.errors import MajulaError
 
 _EVERY_S = 0.005
-_PATIENCE_S = 20.0
+_TIMEOUT_S = 20.0
 _USE_BYTES = 20_000  # through the relay: heartbeats alone take minutes for so much
 _HEARTBEATS = {"default": "", "fast": "mesh: {heartbeat_s: 0.1, dead_after_s: 0.3}\n"}
 _TARGETS = {"default": targets.FAILOVER, "fast": targets.FAILOVER_FAST}
@@ -85,7 +85,7 @@ def _try(scope: Scope, heartbeats: str) -> Trial:
     ports, relay_port = linked_nodes.ports(3), node.free_port()
     dials = [linked_nodes.Dial(1, 0, f"127.0.0.1:{relay_port}"), linked_nodes.Dial(2, 0), linked_nodes.Dial(2, 1)]
     nodes = linked_nodes.start(scope, 3, dials, channel_ports=ports, more=_HEARTBEATS[heartbeats])
-    return asyncio.run(asyncio.wait_for(_cut(nodes, heartbeats, relay_port, ports[0]), 3 * _PATIENCE_S))
+    return asyncio.run(asyncio.wait_for(_cut(nodes, heartbeats, relay_port, ports[0]), 3 * _TIMEOUT_S))
 
 
 async def _cut(nodes: list[node.Node], heartbeats: str, relay_port: int, target: int) -> Trial:
@@ -112,7 +112,7 @@ async def _cut(nodes: list[node.Node], heartbeats: str, relay_port: int, target:
 
         async def call(number: int) -> None:
             try:
-                await near.call("bench.echo", number, timeout_s=_PATIENCE_S)
+                await near.call("bench.echo", number, timeout_s=_TIMEOUT_S)
             except MajulaError:
                 return  # one clear error is allowed; it is no answer
             answered[number] = clock()
@@ -124,7 +124,7 @@ async def _cut(nodes: list[node.Node], heartbeats: str, relay_port: int, target:
                 await asyncio.sleep(4 * _EVERY_S)
 
         loops = [tasks.create_task(publish()), tasks.create_task(begin_calls())]
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             while relay.forwarded_bytes < _USE_BYTES or len(arrived) < 100 or len(answered) < 20:
                 await asyncio.sleep(0.05)
         cut_at = clock()
@@ -133,7 +133,7 @@ async def _cut(nodes: list[node.Node], heartbeats: str, relay_port: int, target:
         def first(begun: dict[int, float], done: dict[int, float]) -> float | None:
             return min((at for number, at in done.items() if begun[number] > cut_at), default=None)
 
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             while (topic_at := first(published, arrived)) is None or (call_at := first(called, answered)) is None:
                 await asyncio.sleep(0.05)
         for loop in loops:

@@ -26,7 +26,7 @@ GROUP, OTHER_GROUP = "first", "second"
 SERVICE_PORT, TUNNEL_PORT, _LINK_PORT = 7001, 7002, 7003
 _QUESTION_BYTES = 8
 _BLOCK = bytes(256 << 10)
-_PATIENCE_S = 60.0
+_TIMEOUT_S = 60.0
 _NO_UDP = "table ip router { chain through { type filter hook forward priority 0; ip protocol udp drop; }; }"
 
 
@@ -120,7 +120,7 @@ async def linked(
 
 
 async def until_writable(client: majula.Client, group: str) -> None:
-    async with asyncio.timeout(_PATIENCE_S):
+    async with asyncio.timeout(_TIMEOUT_S):
         while True:
             with suppress(majula.MajulaError):  # it has no leader yet
                 await client.raft(group).put("key", 0)
@@ -195,7 +195,7 @@ async def download(place: Place, size: int, address: tuple[str, int] = ("127.0.0
 
 async def until_served(place: Place, address: tuple[str, int]) -> None:
     """Wait until this address leads to a service."""
-    async with asyncio.timeout(_PATIENCE_S):
+    async with asyncio.timeout(_TIMEOUT_S):
         while True:
             with suppress(ConnectionError):  # the port is not open yet, or its link is not up
                 await download(place, 1, address)

@@ -24,7 +24,7 @@ from majula.testing import free_ports
 
 _SERVER = "vps"
 _SETTLE_S, _IDLE_S = 30.0, 20.0
-_ROUND_S, _PATIENCE_S = 5.0, 120.0
+_ROUND_S, _TIMEOUT_S = 5.0, 120.0
 _FORK_S = 2.0
 # They begin together and end by themselves: among them, this process would need minutes to start or end them. Each has a session
 # of its own, because Linux may share the processors among sessions.
@@ -123,7 +123,7 @@ class _Fleet:
     def recover(self, event: str, ended: float) -> Recovery:
         """ended: the monotonic time at which the event was over."""
         command = self.mesh.at(_SERVER, python("benchmarks.fleet", *self._members))
-        answered = int(self.mesh.scope.worker(command, name="caller").line(2 * _PATIENCE_S))
+        answered = int(self.mesh.scope.worker(command, name="caller").line(2 * _TIMEOUT_S))
         after_s = time.monotonic() - ended
         print(f"{event}: {answered} answer after {after_s:.1f} s", flush=True)
         idle = self._watch()
@@ -187,7 +187,7 @@ def render(record: FleetRun) -> str:
 
 async def _call_all(members: list[str]) -> None:
     """The program at the server. Prints how many have answered in its last round."""
-    give_up_at = time.monotonic() + _PATIENCE_S
+    give_up_at = time.monotonic() + _TIMEOUT_S
     async with majula.connect() as client:
         while True:
             calls = (client.call("add", {"a": 1, "b": 2}, provider="init", node=one, timeout_s=_ROUND_S) for one in members)

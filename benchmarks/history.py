@@ -32,7 +32,7 @@ _FILL = 250
 _APPENDS_BEFORE = 200
 _APPEND_PAUSE_S = 0.01
 _POLL_S = 0.05
-_PATIENCE_S = 600.0
+_TIMEOUT_S = 600.0
 # A followed log gets one block of the index in all, because a step costs more the fuller its block is.
 _FOLLOWED_SLICES = 16
 _SLICE_APPENDS = 4_096
@@ -102,7 +102,7 @@ async def _append_beside_follower_us(address: str, part: str, pids: list[int]) -
                 for _ in range(_SLICE_APPENDS // operations.MAX_MESSAGES):
                     await log.append_many(majula.NewMessage(topic(), _PAYLOAD) for _ in range(operations.MAX_MESSAGES))
             await log.append("end", _PAYLOAD)
-            await follower.receive(timeout_s=_PATIENCE_S)
+            await follower.receive(timeout_s=_TIMEOUT_S)
             return (machine.cpu_s(pids) - before_s) / _SLICE_APPENDS * 1e6
 
 
@@ -186,7 +186,7 @@ class _Log:
 
 
 async def _measure(started: node.Node, sizes: tuple[int, int]) -> list[LogFigures]:
-    async with asyncio.timeout(_PATIENCE_S), majula.connect(started.unix) as client, aiohttp.ClientSession() as http:
+    async with asyncio.timeout(_TIMEOUT_S), majula.connect(started.unix) as client, aiohttp.ClientSession() as http:
         logs = [_Log(client, size) for size in sizes]
         for log in logs:
             await log.fill()

@@ -31,7 +31,7 @@ _SERVERS = "servers"
 _LINKS_S, _LINKS_SETTLE_S = 60.0, 10.0
 _READINGS_S, _READINGS_SETTLE_S = 300.0, 60.0  # a member's periodic traffic has periods of minutes
 _SERVERS_S = 1_200.0  # the pauses of a metered member grow for the first half
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 _CASES = [(protocol, use) for use in ("nothing", "tunnel connection", "Raft group") for protocol in ("tcp", "kcp")]
 
 
@@ -143,8 +143,8 @@ def _start(stack: ExitStack, scope: Scope, protocol: str, use: str) -> tuple[int
         own = {at: f"raft: [{{group: idle, peers: [n0, n1], dbpath: '{scope.directory}/n{at}/idle'}}]\n" for at in (0, 1)}
     nodes = linked_nodes.start(scope, 2, linked_nodes.line(2), channel_ports=ports, protocol=protocol, own=own)
     if use == "tunnel connection":
-        wait_until(lambda: tunnel.leads_there(entry), nodes[0].process, scope.log("n0"), timeout_s=_PATIENCE_S, poll_s=0.1)
-        connection = stack.enter_context(socket.create_connection(("127.0.0.1", entry), _PATIENCE_S))
+        wait_until(lambda: tunnel.leads_there(entry), nodes[0].process, scope.log("n0"), timeout_s=_TIMEOUT_S, poll_s=0.1)
+        connection = stack.enter_context(socket.create_connection(("127.0.0.1", entry), _TIMEOUT_S))
         connection.sendall(bytes(tunnel.QUESTION_BYTES))
     return ports[0], nodes[0]
 

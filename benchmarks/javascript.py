@@ -29,7 +29,7 @@ from benchmarks.scope import ROOT, Scope, StartFailed, Worker, wait_until
 _PLAYER = Path(__file__).with_name("javascript_player.mjs")
 _NATS_PACKAGE = ROOT / "api/javascript/node_modules/@nats-io/nats-core/package.json"
 _NATS_CONFIG = 'listen: "127.0.0.1:-1"\nwebsocket {{ listen: "127.0.0.1:{port}", no_tls: true }}\n'
-_PATIENCE_S = 30.0  # more than the player's own, so that the player can say what was lost
+_TIMEOUT_S = 30.0  # more than the player's own, so that the player can say what was lost
 
 # The size is that of the player's object in JSON.
 _OBJECTS = Case(name="objects", title="topic of objects", kind="topic", size_bytes=110, subscribers=1, processes=1)
@@ -112,7 +112,7 @@ def _take_turn(program: str, system: str, number: int, arguments: argparse.Names
     with Scope(pinned_cores=arguments.pin) as scope:
         server = _SERVERS[system](scope)
         for name in arguments.cases:
-            busy_cores = machine.wait_until_quiet(patience_s=arguments.patience)
+            busy_cores = machine.wait_until_quiet(timeout_s=arguments.patience)
             outcome = _run_case(scope, program, system, server, _CASES[name], seconds=arguments.secs)
             records.append(CaseRecord(variant=system, case=name, round=number, outcome=outcome, busy_before_cores=busy_cores))
             print(f"{number + 1}/{arguments.rounds}  {system:7} {_CASES[name].title:18} {in_words(outcome)}", flush=True)
@@ -139,8 +139,8 @@ def _run_case(scope: Scope, program: str, system: str, server: Server, case: Cas
         for role in ("subscribe", "publish") if case.is_stream else ("serve", "call"):
             command = [program, str(_PLAYER), msgspec.json.encode(task | {"role": role}).decode()]
             players.append(scope.worker(command, name=f"{case.name}-{role}"))
-            players[-1].line(2 * seconds + _PATIENCE_S)
-        return _measure(case, server.tree(scope), *players, timeout_s=seconds + _PATIENCE_S)
+            players[-1].line(2 * seconds + _TIMEOUT_S)
+        return _measure(case, server.tree(scope), *players, timeout_s=seconds + _TIMEOUT_S)
     except StartFailed as failure:
         return Failed(str(failure))
     finally:

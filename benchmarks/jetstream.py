@@ -22,7 +22,7 @@ from benchmarks.scope import Scope
 _PAYLOAD = bytes(128)
 _IN_FLIGHT = 64
 _BATCH = 100
-_PATIENCE_S = 60.0
+_TIMEOUT_S = 60.0
 APPEND, CONSUME = "append", "fetch and settle"
 PLAIN, MAJULA = "nats-py", "Majula"
 
@@ -78,20 +78,20 @@ async def _compare(record: JetStreamRun, address: str, urls: list[str], pids: li
 
     count = arguments.messages
     async with majula.connect(address) as client, await nats.connect(urls) as plain:
-        store, stream = client.store("bench"), plain.jetstream(timeout=_PATIENCE_S)
-        await store.fetch("reader", timeout_s=_PATIENCE_S)
+        store, stream = client.store("bench"), plain.jetstream(timeout=_TIMEOUT_S)
+        await store.fetch("reader", timeout_s=_TIMEOUT_S)
         await stream.add_stream(name="plain", subjects=["plain.>"], num_replicas=3)
         reader = await stream.pull_subscribe("plain.>", "reader")
 
         async def consume_plain() -> int:
-            *others, last = await reader.fetch(_BATCH, _PATIENCE_S)
+            *others, last = await reader.fetch(_BATCH, _TIMEOUT_S)
             for message in others:
                 await message.ack()
-            await last.ack_sync(_PATIENCE_S)
+            await last.ack_sync(_TIMEOUT_S)
             return len(others) + 1
 
         async def consume_store() -> int:
-            messages = await store.fetch("reader", limit=_BATCH, wait_s=_PATIENCE_S)
+            messages = await store.fetch("reader", limit=_BATCH, wait_s=_TIMEOUT_S)
             await store.settle("reader", messages)
             return len(messages)
 
@@ -129,5 +129,5 @@ async def _take_over(address: str, kill_leader: Callable[[], None]) -> float:
     async with majula.connect(address) as client:
         kill_leader()
         began = time.perf_counter()
-        await client.store("bench").append("t", _PAYLOAD, timeout_s=_PATIENCE_S)
+        await client.store("bench").append("t", _PAYLOAD, timeout_s=_TIMEOUT_S)
         return time.perf_counter() - began

@@ -43,7 +43,7 @@ LONG_JOBS = 4
 
 _MAIL_S, _FEED_S = 0.01, 0.5
 _STAGGER_S = 8.0  # or all variants would start their processes at the same moment
-_PATIENCE_S, _VARIANT_S = 120.0, 1_200.0
+_TIMEOUT_S, _VARIANT_S = 120.0, 1_200.0
 
 
 class Scale(NamedTuple):
@@ -148,18 +148,18 @@ class _Scenario:
             worker.terminate()
         self._workers = [self._start_worker() for _ in old]
         for worker in old:
-            await asyncio.to_thread(worker.wait, _PATIENCE_S)
+            await asyncio.to_thread(worker.wait, _TIMEOUT_S)
         return Event(now, now)
 
     async def _restart(self) -> Event:
         began_at = time.monotonic()
         self._node.process.terminate()
-        await asyncio.to_thread(self._node.process.wait, _PATIENCE_S)
+        await asyncio.to_thread(self._node.process.wait, _TIMEOUT_S)
         await asyncio.sleep(self._scale.away_s)
         zero_at = time.monotonic()
         process = self._scope.spawn(self._node.process.args, name="n0")
         await asyncio.to_thread(
-            wait_until, lambda: node.is_ready(self._node.port), process, self._scope.log("n0"), timeout_s=_PATIENCE_S, poll_s=0.05
+            wait_until, lambda: node.is_ready(self._node.port), process, self._scope.log("n0"), timeout_s=_TIMEOUT_S, poll_s=0.05
         )
         return Event(began_at, zero_at, store_away_s=time.monotonic() - began_at)
 
@@ -189,7 +189,7 @@ class _Scenario:
         mean_s = _MAIL_S if store == MAILS else self._scale.job_s
         jobs = [majula.NewMessage(kind, mean_s * random.uniform(0.8, 1.2), id=next(self._ids)) for kind in kinds]
         self._ledger.appended_at |= {job.id: time.monotonic() for job in jobs}
-        await client.store(store).append_many(jobs, timeout_s=_PATIENCE_S)
+        await client.store(store).append_many(jobs, timeout_s=_TIMEOUT_S)
 
     def _read_ledger(self) -> None:
         with (self._scope.directory / LEDGER).open("rb") as file:
@@ -205,15 +205,15 @@ class _Scenario:
     async def _wait_until_busy(self) -> None:
         """Until all long jobs run, and each worker has finished a short one."""
         idle = {worker.pid for worker in self._workers}
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             while idle or len(self._long_runs()) < LONG_JOBS:
                 await asyncio.sleep(_FEED_S)
                 idle -= {run.worker for run in self._ledger.finished if run.kind == "short"}
 
     async def _wait_until_empty(self, client: majula.Client) -> None:
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             for name in (BUSY, MAILS):
-                while await client.store(name).peek(limit=1, timeout_s=_PATIENCE_S):
+                while await client.store(name).peek(limit=1, timeout_s=_TIMEOUT_S):
                     await asyncio.sleep(_FEED_S)
 
 

@@ -29,7 +29,7 @@ from tests.netns.path import Impairment
 from tests.netns.space import CommandFailed, Space
 
 _WARM_UP_S = 1.5
-_PATIENCE_S = 60.0
+_TIMEOUT_S = 60.0
 _PORT = 7000
 
 
@@ -164,7 +164,7 @@ async def _measure(network: Network, name: str, links: tuple[str, ...], seconds:
     for link in set(links) - {"kcp"}:
         _set_congestion_control(near, addresses[1], link)
         _set_congestion_control(far, addresses[0], link)
-    async with asyncio.timeout(_PATIENCE_S + seconds), AsyncExitStack() as stack:
+    async with asyncio.timeout(_TIMEOUT_S + seconds), AsyncExitStack() as stack:
         pairs = [await stack.enter_async_context(_linked(link, near, far, addresses[1])) for link in links]
         for sender, _ in pairs:
             if case.frame_bytes:

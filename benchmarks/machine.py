@@ -75,9 +75,9 @@ def busy_s() -> float:
     return times.user + times.nice + times.system + times.irq + times.softirq + times.steal
 
 
-def wait_until_quiet(*, limit_cores: float = 0.3, patience_s: float = 8.0) -> float:
-    """Wait until the machine uses less than `limit_cores`, at most `patience_s`; returns how many cores were in use at last."""
-    give_up_at = time.monotonic() + patience_s
+def wait_until_quiet(*, limit_cores: float = 0.3, timeout_s: float = 8.0) -> float:
+    """Wait until the machine uses less than `limit_cores`, at most `timeout_s`; returns how many cores were in use at last."""
+    give_up_at = time.monotonic() + timeout_s
     while True:
         before, at = busy_s(), time.monotonic()
         time.sleep(0.15)

@@ -25,7 +25,7 @@ from benchmarks.scope import Scope, Worker, python
 
 BATCH = 20
 _WARM_UP_BATCHES = 3
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 _SENTENCE = 'Zoë said: "the valve in C:\\plant\\hall is at 21 °C", and 李 agreed.\n'
 
 _CLIENTS = {"msgpack": "Python", "json": 'codec="json"', "plain": "plain JSON", "javascript": "JavaScript"}
@@ -88,7 +88,7 @@ def run(arguments: argparse.Namespace) -> None:
             file.write_text(json.dumps(_value(payload, record.size_bytes)))
             publisher = _start(scope, Task("publish", sender, server.websocket, payload, str(file)))
             subscriber = _start(scope, Task("subscribe", receiver, server.websocket, payload, str(file)))
-            codecs_us = [float(publisher.line(_PATIENCE_S)), _translation_us(file), float(subscriber.line(_PATIENCE_S))]
+            codecs_us = [float(publisher.line(_TIMEOUT_S)), _translation_us(file), float(subscriber.line(_TIMEOUT_S))]
             cpus_us = _measure(publisher, scope.tree(server.process.pid), subscriber, rounds=arguments.rounds)
             scope.end([publisher.process, subscriber.process])
             record.paths[f"{payload}: {_CLIENTS[sender]} to {_CLIENTS[receiver]}"] = [
@@ -137,8 +137,8 @@ def _measure(publisher: Worker, node_pids: list[int], subscriber: Worker, *, rou
     batches_s = []
     for _ in range(_WARM_UP_BATCHES + rounds):
         before = [machine.cpu_s(pids) for pids in sides]
-        publisher.next_line(_PATIENCE_S)
-        subscriber.line(_PATIENCE_S)
+        publisher.next_line(_TIMEOUT_S)
+        subscriber.line(_TIMEOUT_S)
         batches_s.append([machine.cpu_s(pids) - before_s for pids, before_s in zip(sides, before, strict=True)])
     return [statistics.median(side_s) / BATCH * 1e6 for side_s in zip(*batches_s[_WARM_UP_BATCHES:], strict=True)]
 

@@ -23,7 +23,7 @@ from benchmarks.scope import Scope, python
 
 BARE, PUBLICATION, CALL = "bare aiohttp", "publication", "call"
 _NAME, _TEXT = "bench.http", "x" * 128
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 
 
 class HttpRun(msgspec.Struct, kw_only=True):
@@ -45,7 +45,7 @@ def run(arguments: argparse.Namespace) -> None:
     with Scope(pinned_cores=arguments.pin) as scope:
         started, port = node.start(scope, has_accounts=True), node.free_port()
         partner = scope.worker(python("benchmarks.plain_http", str(port), started.unix), name="partner")
-        partner.line(_PATIENCE_S)
+        partner.line(_TIMEOUT_S)
         api, pids = f"{started.http}/majula/v1", scope.tree(started.process.pid)
         works = {
             BARE: (f"http://127.0.0.1:{port}/topics/{_NAME}/messages", {"message": _TEXT}, [partner.pid]),

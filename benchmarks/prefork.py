@@ -32,7 +32,7 @@ _SYNCS = {
 }
 _PAYLOAD = "x" * 128
 _BATCH = 250
-_PATIENCE_S = 300.0
+_TIMEOUT_S = 300.0
 
 
 def measure(pinned_cores: frozenset[int] | None, rounds: int, jobs: int = JOBS) -> dict[str, list[float]]:
@@ -66,7 +66,7 @@ def _celery_on_redis_rate(options: list[str], scope: Scope, jobs: int) -> float:
     socket = scope.directory / "redis.sock"
     command = ["redis-server", "--port", "0", "--unixsocket", str(socket), "--dir", str(scope.directory), *options]
     server = scope.spawn(command, name="redis")
-    wait_until(socket.exists, server, scope.log("redis"), timeout_s=_PATIENCE_S)
+    wait_until(socket.exists, server, scope.log("redis"), timeout_s=_TIMEOUT_S)
     return _celery_rate(scope, f"redis+socket://{socket}", jobs)
 
 
@@ -82,7 +82,7 @@ def _work_off(scope: Scope, system: str, address: str, jobs: int) -> float:
     ledger.touch()
     command = python("benchmarks.prefork_worker", system, address, str(CHILDREN))
     worker = scope.spawn(command, name="worker", environment={LEDGER: str(ledger)})
-    wait_until(lambda: ledger.stat().st_size >= jobs * LINE_BYTES, worker, scope.log("worker"), timeout_s=_PATIENCE_S, poll_s=0.1)
+    wait_until(lambda: ledger.stat().st_size >= jobs * LINE_BYTES, worker, scope.log("worker"), timeout_s=_TIMEOUT_S, poll_s=0.1)
     scope.end([worker])
     return _rate(ledger)
 

@@ -38,7 +38,7 @@ from majula.proxy.operations import Proxy, ProxySetRequest, ProxyTarget, ProxyTa
 from majula.testing.processes import is_alive
 
 _BY_SSH = "nginx before ssh -L"
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 _NGINX = """{user} daemon off; pid nginx.pid; worker_processes auto; events {{ worker_connections 8192; }}
 http {{ access_log off; client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
     map $http_upgrade $upgrading {{ websocket upgrade; }}
@@ -135,7 +135,7 @@ class Rig:
         await self._until(lambda lines: all(line.has_passed and line.state == "up" for line in lines))
 
     async def _until(self, is_true: Callable[[Sequence[ProxyTargetLine]], bool]) -> None:
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             while not is_true((await self.client.ask(operations.LIST, operations.ProxiesRequest())).proxies[0].targets):
                 await asyncio.sleep(0.01)
 
@@ -143,7 +143,7 @@ class Rig:
         """Port and pid of a service in Python. It answers with its port, and echoes on WebSockets."""
         port = port or node.free_port()
         worker = self.scope.worker(python("benchmarks.proxy", str(port), str(delay_s), str(compute_s)), name="service")
-        worker.line(_PATIENCE_S)
+        worker.line(_TIMEOUT_S)
         return port, worker.pid
 
 
@@ -155,7 +155,7 @@ def _start_nginx(scope: Scope, before: str = "") -> tuple[int, int]:
     location, user = _PASS if before else f"return 200 {'x' * 128};", "" if os.geteuid() else "user root;"
     (folder / "conf").write_text(_NGINX.format(user=user, upstream=upstream, port=port, location=location))
     process = scope.spawn(["nginx", "-e", "stderr", "-p", str(folder), "-c", "conf"], name="nginx")
-    wait_until((folder / "nginx.pid").exists, process, scope.log("nginx"), timeout_s=_PATIENCE_S)
+    wait_until((folder / "nginx.pid").exists, process, scope.log("nginx"), timeout_s=_TIMEOUT_S)
     return port, process.pid
 
 
@@ -202,7 +202,7 @@ async def _publish_at_linked_node(rig: Rig, service: int) -> None:
     """Returns once the service answers at the proxy."""
     async with majula.connect(rig.nodes[0].unix) as rig.client, aiohttp.ClientSession() as session:
         await rig.publish({service: 1}, "n1")
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             while not (await session.head(f"http://127.0.0.1:{rig.port}/")).ok:
                 await asyncio.sleep(0.05)
 
@@ -250,7 +250,7 @@ async def loaded(port: int, clients: int, *, keeps: bool = False, method: str = 
         yield load
     finally:
         is_over = True
-        await asyncio.wait_for(running, _PATIENCE_S)
+        await asyncio.wait_for(running, _TIMEOUT_S)
         load.times.append(time.monotonic())
 
 
@@ -285,7 +285,7 @@ async def _changes(rig: Rig, changes: int) -> Figures:
 async def _echoes(socket: aiohttp.ClientWebSocketResponse) -> bool:
     try:
         await socket.send_str("x")
-        return bool((await socket.receive(_PATIENCE_S)).data == "x")
+        return bool((await socket.receive(_TIMEOUT_S)).data == "x")
     except OSError:
         return False
 

@@ -24,7 +24,7 @@ from benchmarks.scope import Scope, StartFailed, Worker, python
 from benchmarks.turn import SLICE_S, Part, Slices, TurnOrder
 
 _MEMBERS = 3
-_PATIENCE_S = 60.0
+_TIMEOUT_S = 60.0
 
 
 class Sample(msgspec.Struct, frozen=True):
@@ -59,9 +59,9 @@ def run(arguments: argparse.Namespace) -> None:
         for system in random.sample(systems, len(systems)):
             with Scope(pinned_cores=arguments.pin) as scope:
                 addresses = SYSTEMS[system](scope)
-                busy_cores = machine.wait_until_quiet(patience_s=arguments.patience)
+                busy_cores = machine.wait_until_quiet(timeout_s=arguments.patience)
                 client = _start_client(scope, system, addresses, arguments.secs)
-                figures = msgspec.json.decode(client.next_line(arguments.secs + _PATIENCE_S), type=Figures)
+                figures = msgspec.json.decode(client.next_line(arguments.secs + _TIMEOUT_S), type=Figures)
             record.samples.append(Sample(number, system, figures, busy_cores))
             print(
                 f"{number + 1}  {system:11} {figures.puts_per_s:6.0f} puts/s  "
@@ -78,7 +78,7 @@ def take_turn(order: TurnOrder) -> Slices:
     with Scope(grace_s=0.3) as scope:  # a leader would wait for seconds to hand over to members that end too
         client = _start_client(scope, order.way, SYSTEMS[order.way](scope), 4 * SLICE_S)
         for _ in range(order.slices):
-            figures = msgspec.json.decode(client.next_line(_PATIENCE_S), type=Figures)
+            figures = msgspec.json.decode(client.next_line(_TIMEOUT_S), type=Figures)
             yield [
                 Part("puts", {"puts/s": figures.puts_per_s}),
                 Part("put", {"p50 us": figures.put_us}),

@@ -27,7 +27,7 @@ VALUE = secrets.token_bytes(128)
 IN_FLIGHT = 64
 _KEYS = 1_000
 _WARM_UP_S = 1.0
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 
 
 class Figures(msgspec.Struct, frozen=True):
@@ -104,7 +104,7 @@ class _Majula:
 @asynccontextmanager
 async def _majula(addresses: list[str]) -> AsyncIterator[Store]:
     """Addresses of the nodes n0, n1 ..."""
-    async with majula.connect(addresses[0]) as client, asyncio.timeout(_PATIENCE_S):
+    async with majula.connect(addresses[0]) as client, asyncio.timeout(_TIMEOUT_S):
         while not (leader := next((line.leader for line in (await client.raft_groups()).groups), "")):
             await asyncio.sleep(0.05)
     async with majula.connect(addresses[int(leader.removeprefix("n"))]) as client:
@@ -132,7 +132,7 @@ async def _etcd(addresses: list[str]) -> AsyncIterator[Store]:
     """Ports of the members."""
     import aetcd  # noqa: PLC0415 - each system's package is wanted only where that is measured
 
-    async with aetcd.Client(port=int(addresses[0])) as client, asyncio.timeout(_PATIENCE_S):
+    async with aetcd.Client(port=int(addresses[0])) as client, asyncio.timeout(_TIMEOUT_S):
         leader = None
         while leader is None:
             with suppress(aetcd.ConnectionFailedError):
@@ -181,10 +181,10 @@ async def _pysyncobj(addresses: list[str], *, has_batches: bool, leads: bool = T
         values = ReplDict()
         conf = SyncObjConf(journalFile=str(Path(folder) / "journal"), appendEntriesUseBatch=has_batches)
         if not leads:
-            conf.raftMinTimeout = _PATIENCE_S
-            conf.raftMaxTimeout = conf.connectionTimeout = 2 * _PATIENCE_S
+            conf.raftMinTimeout = _TIMEOUT_S
+            conf.raftMaxTimeout = conf.connectionTimeout = 2 * _TIMEOUT_S
         member = SyncObj(own, others, conf=conf, consumers=[values])
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(_TIMEOUT_S):
             while not member.isReady() or (leads and member.getStatus()["leader"] != member.selfNode):
                 await asyncio.sleep(0.05)
         yield _Pysyncobj(member, values)

@@ -24,7 +24,7 @@ from benchmarks.scope import Scope, wait_until
 from majula.errors import MajulaError
 from tests.cluster.rigs.hanging_disk import HANGING_DISK
 
-_PATIENCE_S = 60.0
+_TIMEOUT_S = 60.0
 _FAULTS = ("process", "node", "disk")
 
 
@@ -56,7 +56,7 @@ def run(arguments: argparse.Namespace) -> None:
         nodes = raft.start_nodes(scope)
         for number in range(arguments.rounds):
             for killed in _FAULTS:
-                seconds, errors = majula.run(asyncio.wait_for(_kill(scope, nodes, killed), 2 * _PATIENCE_S))
+                seconds, errors = majula.run(asyncio.wait_for(_kill(scope, nodes, killed), 2 * _TIMEOUT_S))
                 record.kills.append(Kill(killed, seconds, errors))
                 print(f"{number + 1}/{arguments.rounds}  {killed:8} {seconds * 1e3:5.0f} ms  {errors} errors", flush=True)
     path = arguments.out or report.RESULTS / f"raftfailover-{record.began}.json"
@@ -109,13 +109,13 @@ async def _kill(scope: Scope, nodes: list[node.Node], fault: str) -> tuple[float
         process.wait()
         name, port = f"n{leader}", nodes[leader].port
         nodes[leader].process = scope.spawn(process.args, name=name)  # type: ignore[arg-type]
-        wait_until(lambda: node.is_ready(port), nodes[leader].process, scope.log(name), timeout_s=_PATIENCE_S)
+        wait_until(lambda: node.is_ready(port), nodes[leader].process, scope.log(name), timeout_s=_TIMEOUT_S)
     return took_s, errors
 
 
 async def _until_complete(client: majula.Client) -> int:
     """The number of the node that leads all others, none of them missing or behind."""
-    async with asyncio.timeout(_PATIENCE_S):
+    async with asyncio.timeout(_TIMEOUT_S):
         while True:
             try:
                 for line in (await client.raft_groups()).groups:

@@ -80,7 +80,7 @@ def run(arguments: argparse.Namespace) -> None:
     record = SlowRun(machine=machine.describe(), began=report.now())
     for number in range(arguments.rounds):
         for is_slow in random.sample([False, True], 2):
-            machine.wait_until_quiet(patience_s=arguments.patience)
+            machine.wait_until_quiet(timeout_s=arguments.patience)
             with Scope(pinned_cores=arguments.pin) as scope:
                 started = node.start(scope, limits=_LIMITS)
                 asyncio.run(_phase(scope, started, record, number, seconds=arguments.secs, is_slow=is_slow))

@@ -57,7 +57,7 @@ def run(arguments: argparse.Namespace) -> None:
     record = SlowNodeRun(machine=machine.describe(), began=report.now())
     for number in range(arguments.rounds):
         for is_silent in random.sample([False, True], 2):
-            machine.wait_until_quiet(patience_s=arguments.patience)
+            machine.wait_until_quiet(timeout_s=arguments.patience)
             with Scope(pinned_cores=arguments.pin) as scope:
                 ports, relay_port = linked_nodes.ports(3), node.free_port()
                 dials = [linked_nodes.Dial(1, 0), linked_nodes.Dial(2, 0, f"127.0.0.1:{relay_port}")]

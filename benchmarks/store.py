@@ -35,7 +35,7 @@ _SINGLES = 1_000
 _FETCHES = 200
 _BATCH = 100
 _FILL = 250
-_PATIENCE_S = 60.0
+_TIMEOUT_S = 60.0
 _TURN_APPENDS, _TURN_BACKLOG = 2_048, 25_000
 
 
@@ -179,7 +179,7 @@ async def _compare(record: StoreRun, address: str, urls: list[str], pids: list[i
 
     count = arguments.messages
     async with majula.connect(address) as client, await nats.connect(urls) as plain:
-        store, stream = client.store("bench"), plain.jetstream(timeout=_PATIENCE_S)
+        store, stream = client.store("bench"), plain.jetstream(timeout=_TIMEOUT_S)
         await stream.add_stream(name="plain", subjects=["plain.>"])
         systems = {
             PLAIN: partial(append_all, lambda id: stream.publish("plain.t", _PAYLOAD, headers={"Nats-Msg-Id": id})),
@@ -251,7 +251,7 @@ async def _work_beside_delayed(record: StoreRun, address: str) -> None:
 
         async def fill(batches: int) -> None:
             for _ in range(batches):
-                await stores[1].append_many((delayed() for _ in range(_FILL)), timeout_s=_PATIENCE_S)
+                await stores[1].append_many((delayed() for _ in range(_FILL)), timeout_s=_TIMEOUT_S)
 
         await asyncio.gather(*(fill(_DELAYED // _FILL // 8) for _ in range(8)))
         spent_s: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))

@@ -33,7 +33,7 @@ QUESTION_BYTES = 8
 _WARM_UP_BYTES = 32 << 20
 _DOWNLOAD_MB, _ECHOES = 400, 2_000
 _SLICE_MB, _SLICE_ECHOES = 100, 200
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 
 
 class Sample(msgspec.Struct, frozen=True):
@@ -66,7 +66,7 @@ def run(arguments: argparse.Namespace) -> None:
     record = TunnelRun(machine=machine.describe(), began=report.now())
     for number in range(arguments.rounds):
         for way in random.sample(list(WAYS), len(WAYS)):
-            machine.wait_until_quiet(patience_s=arguments.patience)
+            machine.wait_until_quiet(timeout_s=arguments.patience)
             with Scope(pinned_cores=arguments.pin) as scope:
                 port, processes = WAYS[way](scope, start_service(scope))
                 sample = measure(scope, port, processes, number, way, size=arguments.mb * 1_000_000, echoes=arguments.echoes)
@@ -134,7 +134,7 @@ def start_nodes(scope: Scope, service: int, mesh: str = "") -> tuple[int, list[n
     own = settings(port, service)
     dials = [linked_nodes.Dial(1, 0)]
     nodes = linked_nodes.start(scope, 2, dials, channel_ports=ports, more=mesh, own=own)
-    wait_until(lambda: leads_there(port), nodes[0].process, scope.log("n0"), timeout_s=_PATIENCE_S, poll_s=0.1)
+    wait_until(lambda: leads_there(port), nodes[0].process, scope.log("n0"), timeout_s=_TIMEOUT_S, poll_s=0.1)
     return port, nodes
 
 
@@ -154,7 +154,7 @@ def start_sshd(scope: Scope, settings: Mapping[str, str]) -> tuple[int, int, str
     port = node.free_port()
     of_server, of_client = openssh.configure(scope.directory, port, settings)
     server = scope.spawn([sshd, "-D", "-e", "-f", str(of_server)], name="sshd")
-    wait_until(lambda: _listens(port), server, scope.log("sshd"), timeout_s=_PATIENCE_S)
+    wait_until(lambda: _listens(port), server, scope.log("sshd"), timeout_s=_TIMEOUT_S)
     return server.pid, port, str(of_client)
 
 
@@ -164,7 +164,7 @@ def start_forwarding(scope: Scope, service: int) -> tuple[int, Sequence[int]]:
     port = node.free_port()
     command = ["ssh", "-N", "-F", of_client, "-L", f"127.0.0.1:{port}:127.0.0.1:{service}"]
     client = scope.spawn([*command, "-p", str(listening), f"{getpass.getuser()}@127.0.0.1"], name="ssh")
-    wait_until(lambda: _listens(port), client, scope.log("ssh"), timeout_s=_PATIENCE_S, poll_s=0.1)
+    wait_until(lambda: _listens(port), client, scope.log("ssh"), timeout_s=_TIMEOUT_S, poll_s=0.1)
     return port, [server, client.pid]
 
 
@@ -213,7 +213,7 @@ def measure(scope: Scope, port: int, processes: Sequence[int], number: int, way:
 def download(port: int, size: int) -> float:
     """Seconds from the question to the last byte."""
     block = bytearray(_BLOCK_BYTES)
-    with socket.create_connection(("127.0.0.1", port), _PATIENCE_S) as connection:
+    with socket.create_connection(("127.0.0.1", port), _TIMEOUT_S) as connection:
         began = time.perf_counter()
         connection.sendall(size.to_bytes(QUESTION_BYTES, "little"))
         got = 0
@@ -228,7 +228,7 @@ def download(port: int, size: int) -> float:
 def echo(port: int, count: int) -> list[float]:
     """Seconds of each byte there and back."""
     found = []
-    with socket.create_connection(("127.0.0.1", port), _PATIENCE_S) as connection:
+    with socket.create_connection(("127.0.0.1", port), _TIMEOUT_S) as connection:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.sendall(bytes(QUESTION_BYTES))  # a size of 0: echo
         for _ in range(count):
@@ -245,7 +245,7 @@ def echo(port: int, count: int) -> list[float]:
 
 def start_service(scope: Scope) -> int:
     """Its port. It answers eight bytes, a length, with so many bytes, and echoes what follows a length of 0."""
-    return int(scope.worker(python("benchmarks.tunnel"), name="service").line(_PATIENCE_S))
+    return int(scope.worker(python("benchmarks.tunnel"), name="service").line(_TIMEOUT_S))
 
 
 class _Service(socketserver.BaseRequestHandler):

@@ -34,7 +34,7 @@ _WARM_UP_S = 1.5
 _PAUSE_S = 0.05
 _ROUND_TRIP_MS = 100.0
 _SSHD_PORT, _FORWARDED_PORT = 7022, 7023
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 _TURN_QUEUE_MS, _TURN_S, _TURN_MB = 100.0, 4.0, 60
 _LINE_MBIT, _LINE_MB = 20.0, 15
 _LINE_CONGESTION = {"line": "cubic", "linebbr": "bbr"}
@@ -325,11 +325,11 @@ def _start_ssh(scope: Scope, near: Place, far: Place) -> list[str]:
         raise StartFailed("sshd is not in the PATH: install the package openssh-server")
     of_server, of_client = openssh.configure(scope.directory, _SSHD_PORT, {"ListenAddress": f"{far.address}:{_SSHD_PORT}"})
     server = scope.spawn([*far.space.prefix, str(shutil.which("sshd")), "-D", "-e", "-f", str(of_server)], name="sshd")
-    wait_until(lambda: "listening" in scope.log("sshd").read_text(), server, scope.log("sshd"), timeout_s=_PATIENCE_S)
+    wait_until(lambda: "listening" in scope.log("sshd").read_text(), server, scope.log("sshd"), timeout_s=_TIMEOUT_S)
     control = scope.directory / "ssh.sock"
     ssh = ["ssh", "-F", str(of_client), "-p", str(_SSHD_PORT), "-S", str(control)]
     ports = f"127.0.0.1:{_FORWARDED_PORT}:127.0.0.1:{SERVICE_PORT}"
     forward = ["-M", "-N", "-L", ports, "-R", ports, far.address]
     client = scope.spawn([*near.space.prefix, *ssh, *forward], name="ssh")
-    wait_until(control.exists, client, scope.log("ssh"), timeout_s=_PATIENCE_S)
+    wait_until(control.exists, client, scope.log("ssh"), timeout_s=_TIMEOUT_S)
     return ssh

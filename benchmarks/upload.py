@@ -35,7 +35,7 @@ _ROUND_TRIP_MS = 50
 _SERVICE_PORT, _STALLED_PORT, _LINK_PORT = 7001, 7002, 7003
 _CONNECTIONS = 4
 _STREAMS = 64
-_PATIENCE_S = 120
+_TIMEOUT_S = 120
 
 
 class Trial(msgspec.Struct):
@@ -120,7 +120,7 @@ class _Site(NamedTuple):
         """The command that uploads the file."""
         files = ["--cacert", f"{self.scope.directory}/ca.pem", "--upload-file", f"{self.scope.directory}/film"]
         url = f"https://{self.place.address}{path}"
-        return ["curl", "-fsS", "--noproxy", "*", "--max-time", str(_PATIENCE_S), *files, *options, url]
+        return ["curl", "-fsS", "--noproxy", "*", "--max-time", str(_TIMEOUT_S), *files, *options, url]
 
     def nginx_mb(self) -> float:
         master = int((self.node.run_dir / "nginx/nginx.pid").read_text())

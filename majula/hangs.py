@@ -25,7 +25,7 @@ class Activity(NamedTuple):
     """A number that changes with each module that it loads."""
 
 
-class Patience:
+class HangTimeout:
     """One wait for a process. It counts intervals and reads no clock, so a machine that has slept has missed only one.
 
     Args:

@@ -23,7 +23,7 @@ LARGE_BODY_BYTES: Final = 64 << 10
 HOLDING_BYTES: Final = 32 << 10
 """A connection that holds less is never ended for memory. It would free little more than a new one takes."""
 
-PROVIDER_PATIENCE_S: Final = 2.0
+PROVIDER_TIMEOUT_S: Final = 2.0
 
 # Shares of the mark.
 WATCHING: Final = 0.5
@@ -34,7 +34,7 @@ _EXHAUSTED = 1.1
 _MUCH_IN_SOCKETS = 1 / 8
 _SPARED_HOLDINGS = 1 / 16
 _SPARED_BODIES = 1 / 64
-_PATIENCES_S = ((_EXHAUSTED, 0.05), (1.0, 0.25), (_ENDING, 2.0), (SHORT, 10.0))
+_STALL_TIMEOUTS_S = ((_EXHAUSTED, 0.05), (1.0, 0.25), (_ENDING, 2.0), (SHORT, 10.0))
 
 # A peak can be over before anybody reads the status. The finding stays this long, which also keeps it from flapping.
 _FINDING_S = 10.0
@@ -54,7 +54,7 @@ class Holding(NamedTuple):
     """A number that changes with any other progress of the peer."""
     cut_off: Callable[[Overloaded, float], None]
     """Ends it at this time, and tells the peer the reason where that is possible."""
-    patience_s: float = 0.0
+    stall_timeout_s: float = 0.0
     """It may stall for so long, however short memory is."""
 
 
@@ -138,10 +138,10 @@ class Shedding:
 
     def _choose(self, ranked: list[tuple[float, Holding]]) -> list[Holding]:
         """Return the first holdings of the ranking whose end lets the node take large bodies again."""
-        patience_s = next((patience_s for share, patience_s in _PATIENCES_S if self.is_above(share)), inf)
+        stall_timeout_s = next((stall_timeout_s for share, stall_timeout_s in _STALL_TIMEOUTS_S if self.is_above(share)), inf)
         if self.is_exhausted and self.is_above(_EXHAUSTED):
-            patience_s = 0.0  # Enough slow peers fill the memory although each of them moves.
-        stalled = [holding for stalled_s, holding in ranked if stalled_s >= max(patience_s, holding.patience_s)]
+            stall_timeout_s = 0.0  # Enough slow peers fill the memory although each of them moves.
+        stalled = [holding for stalled_s, holding in ranked if stalled_s >= max(stall_timeout_s, holding.stall_timeout_s)]
         sizes = sorted(holding.held_bytes for holding in stalled)
 
         # If the stalled ones hold little, the memory is elsewhere. Their end would not cure that, and might hit a healthy one.

@@ -23,7 +23,7 @@ import pytest
 import trustme
 
 from majula.testing.processes import free_ports
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 _HOST = "127.0.0.1"
 _FORMING_S = 15  # a cluster forms within seconds, or not for a minute
@@ -62,7 +62,7 @@ class NatsServer:
         file.write_text(json.dumps(self.settings, indent=1))
         with (self.folder / "log").open("wb") as log:
             self._process = subprocess.Popen([program, "-c", file], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        _wait(lambda: "Server is ready" in self.log or self._process.poll() is not None, PATIENCE_S)
+        _wait(lambda: "Server is ready" in self.log or self._process.poll() is not None, TIMEOUT_S)
         assert "Server is ready" in self.log, self.log
 
     def kill(self) -> None:
@@ -83,7 +83,7 @@ class NatsServer:
 
     def monitor(self, path: str) -> dict[str, Any]:
         """A page of the monitoring port, such as `/connz?subs=1`."""
-        connection = http.client.HTTPConnection(_HOST, self.monitor_port, timeout=PATIENCE_S)
+        connection = http.client.HTTPConnection(_HOST, self.monitor_port, timeout=TIMEOUT_S)
         try:
             connection.request("GET", path)
             return json.load(connection.getresponse())

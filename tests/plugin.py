@@ -22,9 +22,9 @@ from tests.crashes import STATE_LOG, CrashCheck, unwatch_log, watch_log
 from tests.forks.plugin import Forks
 from tests.node_starts import NodeStarts
 from tests.parts import Parts
-from tests.patience import PATIENCE_S
 from tests.skips import SkipCheck
 from tests.systems.selection import Selection
+from tests.waiting import TIMEOUT_S
 from tests.workers import Workers
 
 # The assertions of rigs show their values too.
@@ -45,7 +45,7 @@ sys.dont_write_bytecode = False
 os.environ.pop("NOTIFY_SOCKET", None)  # if a service runs the tests, their nodes must not speak for it
 os.environ.setdefault("MAJULA_MEMORY_MIB", "8192")  # the usual budgets and layout, also on a small machine
 
-node.PATIENCE_S = PATIENCE_S
+node.PATIENCE_S = TIMEOUT_S
 
 # The short profile gives a commit the same verdict in every run; `--hypothesis-profile=long` looks further, at random.
 # How long an example takes depends on what else runs, so no time is judged.

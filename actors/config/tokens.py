@@ -22,7 +22,7 @@ from typing import NamedTuple
 import msgspec
 
 from majula import roles
-from majula.actors.io.late_write import PATIENCE_S, LateWrite
+from majula.actors.io.late_write import WRITE_TIMEOUT_S, LateWrite
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import serves
 from majula.auth import operations as auth
@@ -276,7 +276,7 @@ class TokenWriter:
         """What stays when this token is revoked."""
         await self._disk.wait()
         with suppress(TimeoutError):
-            async with asyncio.timeout(0 if self._disk.is_stalled else PATIENCE_S):
+            async with asyncio.timeout(0 if self._disk.is_stalled else WRITE_TIMEOUT_S):
                 await self._reading.acquire()
             try:
                 return await asyncio.to_thread(self._files.left_by, token, time.time())

@@ -27,7 +27,7 @@ from majula.actors.identity.renewal import AuthorityClient, keep_renewing, renew
 from majula.actors.identity.rights import NamedRights
 from majula.actors.identity.servers import Servers
 from majula.actors.identity.trust import TrustSender
-from majula.actors.io.late_write import PATIENCE_S, LateWrite
+from majula.actors.io.late_write import WRITE_TIMEOUT_S, LateWrite
 from majula.actors.io.node_requests import NodeRequests
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
@@ -334,7 +334,7 @@ class IdentityActor(MajulaActor):
     async def _turn_unless_stalled(self) -> AsyncIterator[None]:
         async with AsyncExitStack() as held:
             with suppress(TimeoutError):
-                async with asyncio.timeout(PATIENCE_S):
+                async with asyncio.timeout(WRITE_TIMEOUT_S):
                     await held.enter_async_context(self._changing)
             yield
 

@@ -7,7 +7,7 @@ import logging
 import time
 from pathlib import Path
 
-from majula.actors.io.late_write import PATIENCE_S
+from majula.actors.io.late_write import WRITE_TIMEOUT_S
 from majula.actors.io.waiting import until_set
 from majula.datadir import load_file, store_file, without_checksum
 from majula.errors import ConfigError, Unavailable
@@ -75,7 +75,7 @@ class LastSeenFile:
 
     async def _is_disk_free(self) -> bool:
         """Wait for the last write, but not for long: a disk that stalls must not hold up a stop."""
-        return self._storing is None or bool((await asyncio.wait([self._storing], timeout=PATIENCE_S))[0])
+        return self._storing is None or bool((await asyncio.wait([self._storing], timeout=WRITE_TIMEOUT_S))[0])
 
     def _store(self, content: bytes) -> None:
         try:

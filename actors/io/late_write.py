@@ -12,7 +12,7 @@ from majula.errors import MajulaError, Unavailable
 from majula.storage import failed_write, reason_of
 
 # A synced write takes milliseconds, and up to a second on a busy SD card. An operation has 10 s, and may wait for several.
-PATIENCE_S = 2.0
+WRITE_TIMEOUT_S = 2.0
 RETRY_S = 2.0
 
 
@@ -40,7 +40,7 @@ class LateWrite:
     @property
     def is_stalled(self) -> bool:
         """Whether the present write takes too long."""
-        return self._loop.time() - self._began_at >= PATIENCE_S
+        return self._loop.time() - self._began_at >= WRITE_TIMEOUT_S
 
     def problem(self, *, after_s: float = 0.0) -> str:
         """Why the state is not on disk: the last write has failed, or the present one takes longer than `after_s`."""
@@ -56,11 +56,11 @@ class LateWrite:
         """The state has changed."""
         self._is_due.set()
 
-    async def wait(self, patience_s: float = 0.0) -> MajulaError | None:
+    async def wait(self, timeout_s: float = 0.0) -> MajulaError | None:
         """Write the present state, and return why it is not on disk. Of all who meet a stall, only the first ones wait."""
         self.begin()
         written, now = self._next, self._loop.time()
-        await asyncio.wait([written], timeout=max(0.0, min(now, self._began_at) + (patience_s or PATIENCE_S) - now))
+        await asyncio.wait([written], timeout=max(0.0, min(now, self._began_at) + (timeout_s or WRITE_TIMEOUT_S) - now))
         return written.result() if written.done() else _stalled()
 
     async def _keep_writing(self) -> None:

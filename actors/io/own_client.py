@@ -14,7 +14,7 @@ from majula.errors import Conflict, ConnectionLost
 from majula.gateway.capacity import ROLE_AGENT
 
 # A gateway that does not come up is its supervisor's problem. The actor waits, so that it does not use up its own restarts.
-_PATIENCE_S: Final = 86_400.0
+_TIMEOUT_S: Final = 86_400.0
 
 
 async def connect_own(
@@ -50,7 +50,7 @@ async def connect_own(
         token="",
         agent=ROLE_AGENT,
         on_state=report,
-        timeout_s=_PATIENCE_S,
+        timeout_s=_TIMEOUT_S,
         concurrency=concurrency,
         buffer_bytes=buffer_bytes,
     )

@@ -31,7 +31,7 @@ _log = logging.getLogger(__name__)
 
 LOOKUP_S = 11.0
 """Timeout of a lookup. glibc waits up to 5 s for each name server that is dead, and knows three."""
-PATIENCE_S = 1.0
+TIMEOUT_S = 1.0
 """A dial waits so long for DNS if it has another address to try."""
 RECHECK_S = 10.0
 """The pause between the lookups of a name that DNS does not resolve. They end the finding."""
@@ -175,7 +175,7 @@ class ServerName:
             return await look_up(host)
         await self._is_loaded.wait()
         self._is_wanted.set()
-        await until_set(self._has_ended, PATIENCE_S if self._answer or self._proven else None)
+        await until_set(self._has_ended, TIMEOUT_S if self._answer or self._proven else None)
         if addresses := self._answer or self._proven:
             return addresses
         assert self._failure is not None

@@ -26,13 +26,13 @@ from majula.operations import rfc3339
 from majula.proxy.acme import (
     CHALLENGE_PATH,
     CHALLENGE_ROOT,
-    PATIENCE_S,
+    ORDER_TIMEOUT_S,
     NextOrder,
     Order,
     OrderHistory,
     OrderResult,
     limits_of,
-    patience_s,
+    order_timeout_s,
     usual_spelling,
     why_unobtainable,
     why_unusable,
@@ -42,7 +42,7 @@ from majula.proxy.installation import find_obstacle
 from majula.proxy.settings import AcmeSettings
 from majula.storage import sync_directory, write_beside
 
-_ORDER_S = 2 * PATIENCE_S
+_ORDER_S = 2 * ORDER_TIMEOUT_S
 _ERROR_CHARACTERS = 600
 
 
@@ -124,8 +124,8 @@ class AcmeAccount:
         if due:
             _, _, host = min(due)
             self._ordering = host
-            patience = patience_s((held.certificate for held in hosts.values()), now)
-            self._task = self._actor.spawn(self._order(host, hosts[host], patience), name="proxy.order")
+            timeout_s = order_timeout_s((held.certificate for held in hosts.values()), now)
+            self._task = self._actor.spawn(self._order(host, hosts[host], timeout_s), name="proxy.order")
 
     def stop(self) -> None:
         if self._task is not None:
@@ -134,11 +134,11 @@ class AcmeAccount:
     def is_ordering(self) -> bool:
         return bool(self._ordering)
 
-    async def _order(self, host: str, held: Held, patience: float) -> None:
+    async def _order(self, host: str, held: Held, timeout_s: float) -> None:
         settings, account_file = self.settings, f"{self._folder}/account.key"
         order = Order(host, settings.email, settings.directory, settings.ca_file, account_file, self._challenges, self.file(host))
         order = replace(
-            order, unfinished=self._history.of(host).unfinished, patience_s=patience, other_servers=self.other_servers
+            order, unfinished=self._history.of(host).unfinished, order_timeout_s=timeout_s, other_servers=self.other_servers
         )
         self._history = self._history.begun(host, self._limits, time.time())
         result = OrderResult()

@@ -60,7 +60,7 @@ class _Ordering:
     def __init__(self, order: Order) -> None:
         self._order = order
         self._placed = order.unfinished
-        self._deadline = time.monotonic() + order.patience_s
+        self._deadline = time.monotonic() + order.timeout_s
         self._is_logged_in = False
         self._status = 200  # of the last response
         self._retry_after_s = 0.0  # likewise

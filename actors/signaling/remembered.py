@@ -17,7 +17,7 @@ import msgspec
 
 from majula import roles
 from majula.actors.io.dialing import joined
-from majula.actors.io.late_write import PATIENCE_S
+from majula.actors.io.late_write import WRITE_TIMEOUT_S
 from majula.actors.io.waiting import until_set
 from majula.actors.signaling.client import SignalingClient
 from majula.actorsystem.actor import MajulaActor
@@ -92,7 +92,7 @@ class AddressFile:
     async def _is_disk_free(self) -> bool:
         """Wait for the last write, but not for long: a disk that stalls must not hold up a stop."""
         if self._storing is not None:
-            await asyncio.wait([self._storing], timeout=PATIENCE_S)
+            await asyncio.wait([self._storing], timeout=WRITE_TIMEOUT_S)
         return self._storing is None or self._storing.done()
 
     async def _store(self, peers: Remembered) -> None:

@@ -19,7 +19,7 @@ from majula.identity.trust import Trust
 from majula.link.handshake import NONCE_BYTES, State
 from majula.link.settings import KnownServer
 from majula.rates import Bucket
-from majula.routing.claimants import Patience
+from majula.routing.claimants import ProbeTimeout
 from majula.signaling.protocol import begin_handshake, continue_handshake
 from majula.system.sockets import LINGER_RESET, limit_backoff, limit_silence, tcp_progress
 from majula.wire.mesh import HelloLink
@@ -27,7 +27,7 @@ from majula.wire.websocket import CONTROL_BURST, CONTROL_PER_S
 
 _QUEUE_BYTES = 256 * 1024  # an eighth of a second at the default rate of the relay
 # With short pauses, the kernel would give up after 15 s. The pings decide that.
-_KERNEL_PATIENCE_MS = 900_000
+_KERNEL_TIMEOUT_MS = 900_000
 
 
 class HandshakeRefused(ConnectionRefusedError):
@@ -115,7 +115,7 @@ class SignalingSocket:
             return
         with suppress(OSError):  # a Unix socket, or a system without these figures
             rtt_us, *_ = tcp_progress(connection)
-            limit_silence(connection, _KERNEL_PATIENCE_MS)
+            limit_silence(connection, _KERNEL_TIMEOUT_MS)
             limit_backoff(connection, 4 * rtt_us / 1e6)
 
     async def _count_control(self) -> None:
@@ -140,13 +140,13 @@ class SignalingSocket:
         """Ping the other end while `run` runs. False: it is silent, or the connection has ended."""
         if self._has_ended:
             return False
-        patience, payload = Patience(time.monotonic(), rtt_s=self.rtt_s), secrets.token_bytes(8)
+        timeout, payload = ProbeTimeout(time.monotonic(), rtt_s=self.rtt_s), secrets.token_bytes(8)
         answer = self._probes[payload] = asyncio.get_running_loop().create_future()
         self._owed_probes.append(payload)
         self._has_waiting.set()
         try:
-            while not answer.done() and not patience.is_over(time.monotonic(), self._heard_at):
-                await asyncio.wait([answer], timeout=patience.deadline(self._heard_at) - time.monotonic())
+            while not answer.done() and not timeout.is_over(time.monotonic(), self._heard_at):
+                await asyncio.wait([answer], timeout=timeout.deadline(self._heard_at) - time.monotonic())
         finally:
             self._probes.pop(payload, None)
         return answer.done() and answer.result()

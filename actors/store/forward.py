@@ -59,7 +59,7 @@ class Target(Protocol):
     def pause_s(self, error: MajulaError) -> float:
         """The time from this failure to the next attempt."""
 
-    def patience_s(self, error: MajulaError) -> float:
+    def failure_timeout_s(self, error: MajulaError) -> float:
         """How long such a failure may last before it is a finding; inf: it is an outage."""
 
 
@@ -77,7 +77,7 @@ class Forwarder:
         self._now = asyncio.get_running_loop().time
         self._batch_bytes = _FIRST_BYTES
         self._failure: MajulaError | None = None
-        self._failing_since = inf  # with the same patience
+        self._failing_since = inf  # with the same timeout
         self._stuck_since = inf
 
     @property
@@ -88,7 +88,7 @@ class Forwarder:
 
     def _lasting_failure(self) -> str:
         failure = self._failure
-        if failure is not None and self._now() >= self._failing_since + self._target.patience_s(failure):
+        if failure is not None and self._now() >= self._failing_since + self._target.failure_timeout_s(failure):
             return failure.message
         if self._now() >= self._stuck_since + OUTAGE_S:
             cause = "the last batch is not confirmed yet" if failure is None else failure.message
@@ -174,7 +174,7 @@ class Forwarder:
         self._stuck_since = inf
 
     async def _pause_after(self, error: MajulaError) -> None:
-        if self._failure is None or self._target.patience_s(error) != self._target.patience_s(self._failure):
+        if self._failure is None or self._target.failure_timeout_s(error) != self._target.failure_timeout_s(self._failure):
             self._failing_since = self._now()
         self._failure = error
         self._stuck_since = min(self._stuck_since, self._now())

@@ -80,7 +80,7 @@ class StreamTarget:
     def pause_s(self, error: MajulaError) -> float:
         return _PAUSE_S
 
-    def patience_s(self, error: MajulaError) -> float:
+    def failure_timeout_s(self, error: MajulaError) -> float:
         return 0.0
 
 
@@ -153,7 +153,7 @@ class MeshTarget:
         # A part is random, so that the devices of a fleet do not return together.
         return min(_PAUSE_S * 2.0 ** min(self._failures - 1, 16), max_pause_s) * _random.uniform(0.75, 1.0)
 
-    def patience_s(self, error: MajulaError) -> float:
+    def failure_timeout_s(self, error: MajulaError) -> float:
         if isinstance(error, NoRoute) or not isinstance(error, CallerError | DiskFull):
             return inf
         return _RESTART_S if isinstance(error, NotFound | LimitReached) else 0.0

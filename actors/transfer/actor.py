@@ -272,10 +272,10 @@ class TransferActor(MajulaActor):
             await self._rights_known.wait()  # its right may have been withdrawn while this actor was away
         await self._paths_known.wait()
         try:
-            async with asyncio.timeout(self._settings.give_up_s) as patience:
+            async with asyncio.timeout(self._settings.give_up_s) as deadline:
                 while not job.has_ended:
                     there = self._peers.get(peer)
-                    error = await self._attempt(job, patience) if there else ConnectionLost(self._unreachable(peer))
+                    error = await self._attempt(job, deadline) if there else ConnectionLost(self._unreachable(peer))
                     if error is None:
                         job.attempt_finished()
                         if job.state != "done" and not job.request.dry_run:
@@ -292,17 +292,17 @@ class TransferActor(MajulaActor):
             )
         await self._ended(job)
 
-    async def _attempt(self, job: Job, patience: asyncio.Timeout) -> MajulaError | None:
+    async def _attempt(self, job: Job, deadline: asyncio.Timeout) -> MajulaError | None:
         """Try the transfer once, and return its error.
 
-        patience: is moved with each progress, and does not run while the transfer is queued.
+        deadline: is moved with each progress, and does not run while the transfer is queued.
         """
-        left_s = (patience.when() or 0.0) - self.loop.time()
-        patience.reschedule(None)
+        left_s = (deadline.when() or 0.0) - self.loop.time()
+        deadline.reschedule(None)
         if self._slots.locked():
             job.state = "queued"
         async with self._slots:
-            patience.reschedule(self.loop.time() + left_s)
+            deadline.reschedule(self.loop.time() + left_s)
             if not job.error:
                 job.state = "running"
             progress = Progress()
@@ -319,7 +319,7 @@ class TransferActor(MajulaActor):
                         job.enter("running")
                         await self._store(job)
                     if progress.moved_bytes > measured_bytes:
-                        patience.reschedule(now + self._settings.give_up_s)
+                        deadline.reschedule(now + self._settings.give_up_s)
                     if has_ended:
                         return result.result()
                     job.measure(progress.moved_bytes - measured_bytes, now - measured_at)

@@ -27,7 +27,7 @@ class StreamSide:
 
     def __init__(self, streams: LinkedStreams, stream: Stream, request: TunnelRequest, tunnel: ActiveTunnel | None) -> None:
         self._streams, self.stream, self.request, self.tunnel = streams, stream, request, tunnel
-        stream.is_patient = not request.is_for_visitors  # a visitor would rather get an error, and ask again
+        stream.waits_long = not request.is_for_visitors  # a visitor would rather get an error, and ask again
         self.socket: TunnelSocket | None = None
         self.task: asyncio.Task[None] | None = None
         self._unread = 0

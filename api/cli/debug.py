@@ -81,8 +81,8 @@ def _print_queues(answer: telemetry.QueuesAnswer) -> None:
 @mesh_options
 def tap(options: NodeOptions, role: str, for_s: float, limit: int) -> None:
     """Record the messages of ROLE for some seconds. Payloads are never shown."""
-    patient = options._replace(timeout_s=options.timeout_s + for_s)
-    show(patient, telemetry.TAP, telemetry.TapRequest(role, for_s, limit), _print_tap)
+    extended = options._replace(timeout_s=options.timeout_s + for_s)
+    show(extended, telemetry.TAP, telemetry.TapRequest(role, for_s, limit), _print_tap)
 
 
 def _print_tap(answer: telemetry.TapAnswer) -> None:

@@ -34,7 +34,7 @@ from majula.system.terminal import held_interrupts
 
 Echo = Callable[[str], None]
 
-_PATIENCE_S = 120.0
+_TIMEOUT_S = 120.0
 """The timeout of the whole show, of each request, and of each node's end: a guard against a hang, also on a slow and busy
 machine."""
 
@@ -80,7 +80,7 @@ class _Node:
     async def connect(self, client_id: str) -> majula.Client:
         address = (await self.status()).unix_socket
         assert address is not None  # else the client would look for any node
-        return majula.connect(address, client_id=client_id, token="", timeout_s=_PATIENCE_S)
+        return majula.connect(address, client_id=client_id, token="", timeout_s=_TIMEOUT_S)
 
     async def pid_of(self, role: str, *, other_than: int = 0) -> int:
         """The process of a role, once it runs."""
@@ -101,7 +101,7 @@ class _Node:
     def wait(self) -> int:
         """Wait for the end of the process, and return its exit code."""
         try:
-            return self._process.wait(_PATIENCE_S)
+            return self._process.wait(_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             self._process.kill()
             return self._process.wait()
@@ -142,13 +142,13 @@ async def _run(echo: Echo, *, keep: bool) -> None:
 
 async def _until(interrupted: asyncio.Future[int], work: Coroutine[None, None, None]) -> None:
     working = asyncio.create_task(work)
-    await asyncio.wait((working, interrupted), timeout=_PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait((working, interrupted), timeout=_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
     working.cancel()
     await asyncio.gather(working, return_exceptions=True)
     if interrupted.done():
         return
     if working.cancelled():
-        raise DeadlineExceeded(f"the demo has not finished within {_PATIENCE_S:g} s")
+        raise DeadlineExceeded(f"the demo has not finished within {_TIMEOUT_S:g} s")
     working.result()
 
 
@@ -199,15 +199,15 @@ async def _show(home: _Node, laptop: _Node, echo: Echo) -> None:
 
 async def _show_link(weather: majula.Client, reader: majula.Client, echo: Echo) -> None:
     for client in (weather, reader):
-        while not await client.routes(timeout_s=_PATIENCE_S):  # noqa: ASYNC110  # each turn asks the node
+        while not await client.routes(timeout_s=_TIMEOUT_S):  # noqa: ASYNC110  # each turn asks the node
             await asyncio.sleep(_POLL_S)
-    links = [(link.peer, link.is_encrypted) for link in await reader.links(timeout_s=_PATIENCE_S) if link.state == "up"]
+    links = [(link.peer, link.is_encrypted) for link in await reader.links(timeout_s=_TIMEOUT_S) if link.state == "up"]
     _expect("the links of laptop, and whether they use TLS", links, [("home", True)])
     echo("laptop is linked to home, with TLS; the program `weather` is at home, `reader` at laptop\n")
 
 
 async def _show_topics(weather: majula.Client, reader: majula.Client, echo: Echo) -> None:
-    readings = await reader.subscribe("weather.*", sync=True, timeout_s=_PATIENCE_S)
+    readings = await reader.subscribe("weather.*", sync=True, timeout_s=_TIMEOUT_S)
     await weather.publish("weather.oslo", {"celsius": -3})
     message = await anext(readings)
     _expect("the publication", (message.topic, message.payload), ("weather.oslo", {"celsius": -3}))
@@ -221,12 +221,12 @@ async def _show_calls(weather: majula.Client, reader: majula.Client, echo: Echo)
             raise CallRefused(f"{celsius} is below absolute zero")
         return {"fahrenheit": celsius * 9 / 5 + 32}
 
-    await weather.register("convert", convert, sync=True, timeout_s=_PATIENCE_S)
-    result = await reader.call("convert", {"celsius": 28}, timeout_s=_PATIENCE_S)
+    await weather.register("convert", convert, sync=True, timeout_s=_TIMEOUT_S)
+    result = await reader.call("convert", {"celsius": 28}, timeout_s=_TIMEOUT_S)
     _expect("the result", result, {"fahrenheit": 82.4})
     echo(f"call     convert(celsius=28) -> {result}")
     try:
-        result = await reader.call("convert", {"celsius": -300}, timeout_s=_PATIENCE_S)
+        result = await reader.call("convert", {"celsius": -300}, timeout_s=_TIMEOUT_S)
     except InvalidRequest as error:
         echo(f"         convert(celsius=-300) -> {error.code}: {error.message}")
     else:
@@ -235,7 +235,7 @@ async def _show_calls(weather: majula.Client, reader: majula.Client, echo: Echo)
 
 async def _show_messages(weather: majula.Client, reader: majula.Client, echo: Echo) -> None:
     text = "is it raining in oslo?"
-    state = await reader.send("weather", text, node="home", ttl_s=_PATIENCE_S)
+    state = await reader.send("weather", text, node="home", ttl_s=_TIMEOUT_S)
     message = await anext(weather.messages())
     _expect("the private message", (message.payload, state), (text, "delivered"))
     echo(f"message  weather got {message.payload!r} from {message.source}: {state}")
@@ -248,7 +248,7 @@ async def _show_tunnel(weather: majula.Client, reader: majula.Client, echo: Echo
 
     async with await asyncio.start_server(shout, "127.0.0.1", 0) as service:
         port = service.sockets[0].getsockname()[1]
-        await weather.expose(str(port), timeout_s=_PATIENCE_S)
+        await weather.expose(str(port), timeout_s=_TIMEOUT_S)
         async with reader.tunnel("home", port) as address:
             incoming, outgoing = await asyncio.open_connection(*address.split(":"))
             outgoing.write(b"hello\n")
@@ -259,8 +259,8 @@ async def _show_tunnel(weather: majula.Client, reader: majula.Client, echo: Echo
 
 
 async def _show_key(weather: majula.Client, reader: majula.Client, echo: Echo) -> None:
-    written = await reader.raft(_GROUP).put("unit", "celsius", timeout_s=_PATIENCE_S)
-    entry = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
+    written = await reader.raft(_GROUP).put("unit", "celsius", timeout_s=_TIMEOUT_S)
+    entry = await weather.raft(_GROUP).get("unit", timeout_s=_TIMEOUT_S)
     _expect("the key", (entry.value, written.durable), ("celsius", "2/2"))
     echo(f"key      reader put unit={entry.value} into a Raft group, on the disks of both nodes; weather read it")
 
@@ -276,7 +276,7 @@ async def _show_restart(home: _Node, weather: majula.Client, echo: Echo) -> None
     entry = None
     while entry is None:
         try:
-            entry = await weather.raft(_GROUP).get("unit", timeout_s=_PATIENCE_S)
+            entry = await weather.raft(_GROUP).get("unit", timeout_s=_TIMEOUT_S)
         except ConnectionLost, Unavailable:  # if the whole process has died, its clients and laptop must connect again
             await asyncio.sleep(_POLL_S)
     _expect("the key", entry.value, "celsius")

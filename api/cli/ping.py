@@ -136,8 +136,8 @@ def _links(number: int) -> str:
 @mesh_options
 def trace(options: NodeOptions, target: str, wait_s: float) -> None:
     """List the nodes on the path to TARGET, and each round trip."""
-    patient = options._replace(timeout_s=options.timeout_s + wait_s)
-    answer: routing.TraceAnswer = ask(patient, routing.TRACE, routing.TraceRequest(target, wait_s))
+    extended = options._replace(timeout_s=options.timeout_s + wait_s)
+    answer: routing.TraceAnswer = ask(extended, routing.TRACE, routing.TraceRequest(target, wait_s))
     if options.as_json:
         print_json(answer)
         return

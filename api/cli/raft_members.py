@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from majula.operations import ConfigChangeAnswer
 
 _NODE = click.argument("node", shell_complete=complete_node)
-_PATIENT = {"default_map": {"timeout_s": 60.0}}
+_LONG_TIMEOUT = {"default_map": {"timeout_s": 60.0}}
 """A longer default for `--timeout`: these commands wait for other nodes, and for copies and elections."""
 
 _NAMED = 8
@@ -47,7 +47,7 @@ There may be one for each: by default no node of a mesh grants `admin:raft` to a
 """
 
 
-@click.command(cls=Command, context_settings=_PATIENT)
+@click.command(cls=Command, context_settings=_LONG_TIMEOUT)
 @click.argument("group")
 @click.argument("nodes", metavar="NODE...", nargs=-1, required=True, shell_complete=complete_node)
 @node_options
@@ -67,7 +67,7 @@ def members() -> None:
     """
 
 
-@members.command(context_settings=_PATIENT)
+@members.command(context_settings=_LONG_TIMEOUT)
 @click.argument("group")
 @_NODE
 @node_options
@@ -80,7 +80,7 @@ def add(options: NodeOptions, group: str, node: str) -> None:
     _change(options, group, lambda raft: raft.add_member(node, timeout_s=options.timeout_s), node)
 
 
-@members.command(context_settings=_PATIENT)
+@members.command(context_settings=_LONG_TIMEOUT)
 @click.argument("group")
 @_NODE
 @node_options
@@ -120,7 +120,7 @@ def confirm(options: NodeOptions, group: str) -> None:
     print_answer(options, answer, partial(_print_membership, node=answer.states[0].node))
 
 
-@click.command(cls=Command, context_settings=_PATIENT)
+@click.command(cls=Command, context_settings=_LONG_TIMEOUT)
 @click.argument("group")
 @click.argument("peers", metavar="[PEER]...", nargs=-1, shell_complete=complete_node)
 @click.option("--remove", is_flag=True, help="Delete the entry, after `members remove`. The copy stays on disk.")
@@ -158,7 +158,7 @@ def configure(options: NodeOptions, group: str, *, new: bool, **fields: Any) -> 
     )
 
 
-@click.command(cls=Command, context_settings=_PATIENT)
+@click.command(cls=Command, context_settings=_LONG_TIMEOUT)
 @click.argument("group")
 @click.option("--dbpath", default="", metavar="PATH", help="Directory below the node's data_dir. Default: raft/GROUP.")
 @DRY_RUN
@@ -192,7 +192,7 @@ def leave(options: NodeOptions, group: str, dry_run: bool) -> None:
     )
 
 
-@click.command(cls=Command, context_settings=_PATIENT)
+@click.command(cls=Command, context_settings=_LONG_TIMEOUT)
 @click.argument("group")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @DRY_RUN

@@ -24,7 +24,7 @@ from majula.api.cli.lazy import LazyGroup
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import can_ask, payload_as_json, payload_as_text, print_json, print_table, printable, seconds, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
-from majula.api.cli.store_creation import create_patiently
+from majula.api.cli.store_creation import create_when_possible
 from majula.api.cli.store_erasure import erase_carefully
 from majula.api.cli.traffic import HEADER, RAW, SKIP_BLANK
 from majula.api.cli.user_command import CLIENT_ID, find_command
@@ -108,7 +108,9 @@ def create(options: NodeOptions, name: str, dry_run: bool, **settings: Any) -> N
             change = partial(configure, client, name, settings, node=options.node, timeout_s=options.timeout_s)
             if dry_run:
                 return await change(dry_run=True)
-            return await create_patiently(name, change, partial(client.status, node=options.node, timeout_s=options.timeout_s))
+            return await create_when_possible(
+                name, change, partial(client.status, node=options.node, timeout_s=options.timeout_s)
+            )
 
     print_answer(options, asyncio.run(run()), show_changes)
 
@@ -243,7 +245,7 @@ def append(
                 own_id = f"{id}.{number}" if id and lines else id
                 with naming_line(number):
                     sequence = await target.append(
-                        topic, payload, id=own_id, headers=pairs, delay_s=delay_s, timeout_s=_patience_s(options)
+                        topic, payload, id=own_id, headers=pairs, delay_s=delay_s, timeout_s=_timeout_s(options)
                     )
                 if options.as_json:
                     print_json({"sequence": sequence}, is_line=True)
@@ -254,7 +256,7 @@ def append(
         asyncio.run(run())
 
 
-def _patience_s(options: NodeOptions) -> float:
+def _timeout_s(options: NodeOptions) -> float:
     return min(options.timeout_s, stores.DUPLICATES_S)
 
 
@@ -365,10 +367,10 @@ def _print_messages(
             while left != 0 and (left_s := ends_at - time.monotonic()) > 0:
                 limit = min(left or _BATCH, _BATCH)
                 wait_s = min(left_s, _WAIT_S)
-                messages = await source.fetch(consumer, limit=limit, wait_s=wait_s, start=start, timeout_s=_patience_s(options))
+                messages = await source.fetch(consumer, limit=limit, wait_s=wait_s, start=start, timeout_s=_timeout_s(options))
                 for message in messages:
                     _print_message(options, message)
-                await source.settle(consumer, messages, timeout_s=_patience_s(options))
+                await source.settle(consumer, messages, timeout_s=_timeout_s(options))
                 if left is not None:
                     left -= len(messages)
                 if not messages:
@@ -767,7 +769,7 @@ def forget(options: NodeOptions, name: str, consumer: str) -> None:
 
     async def run() -> None:
         async with connect(options) as client:
-            await client.store(name).forget(consumer, timeout_s=_patience_s(options))
+            await client.store(name).forget(consumer, timeout_s=_timeout_s(options))
 
     asyncio.run(run())
     if options.as_json:

@@ -21,7 +21,7 @@ MAX_START_S = 70.0  # After this time a supervisor gives an import up.
 POLL_S = 0.5
 
 
-async def create_patiently(
+async def create_when_possible(
     name: str, change: Callable[..., Awaitable[ConfigChangeAnswer]], status: Callable[[], Awaitable[StatusAnswer]]
 ) -> ConfigChangeAnswer:
     """Create a store. If the node has stored the change but not confirmed it, wait until the store runs.

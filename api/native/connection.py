@@ -297,7 +297,7 @@ class NativeConnection(asyncio.Protocol):
                 unsent_bytes=self._count_unsent(),
                 progress=self._resumptions,
                 cut_off=self._reset,
-                patience_s=session.patience_s,
+                stall_timeout_s=session.stall_timeout_s,
             )
         # A client that the gateway holds back cannot complete its frame. For the others, only a whole frame is progress:
         # frames that grow side by side would fill the memory before any of them stalls.
@@ -308,7 +308,7 @@ class NativeConnection(asyncio.Protocol):
                 unsent_bytes=0,
                 progress=session.received_frames,
                 cut_off=self._cut_off,
-                patience_s=session.patience_s,
+                stall_timeout_s=session.stall_timeout_s,
             )
         return None
 

@@ -47,7 +47,7 @@ from majula.store.operations import How, NewMessage, Selection, Start
 from majula.wire.outcomes import UNKNOWN
 from majula.wire.values import Encoded
 
-PATIENCE_S = 15.0
+STORE_TIMEOUT_S = 15.0
 """How long a request is repeated. It outlasts the restart of a store, and an election in JetStream."""
 
 _PAUSES = Retry(attempts=1 << 30, limit_s=0.5)
@@ -178,7 +178,7 @@ class Store:
         id: str = "",
         headers: dict[str, str] | None = None,
         delay_s: float = 0.0,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> int:
         """Store a message, and return its sequence number once the store has confirmed it.
 
@@ -200,7 +200,7 @@ class Store:
         (sequence,) = await self.append_many([NewMessage(topic, payload, None, headers, id, delay_s)], timeout_s=timeout_s)
         return sequence
 
-    async def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = PATIENCE_S) -> list[int]:
+    async def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = STORE_TIMEOUT_S) -> list[int]:
         """Store up to 256 messages in order, with one call, and return their sequence numbers. It raises the errors of `append`.
 
         Args:
@@ -234,7 +234,7 @@ class Store:
         processes: bool = False,
         initializer: Initializer | None = None,
         jobs_per_child: int | None = None,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
 
@@ -340,7 +340,7 @@ class Store:
         start: Start = "first",
         worker: str = "",
         numbered: bool = False,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> Fetched:
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
 
@@ -366,7 +366,7 @@ class Store:
         return await self._fetch(request, wait_s + check_timeout(timeout_s))
 
     async def peek(
-        self, start: int = 1, *, limit: int = 100, only: Selection | None = None, timeout_s: float = PATIENCE_S
+        self, start: int = 1, *, limit: int = 100, only: Selection | None = None, timeout_s: float = STORE_TIMEOUT_S
     ) -> list[StoredMessage]:
         """Show the messages that the store keeps, in order, and take none. It needs the right to fetch.
 
@@ -447,7 +447,7 @@ class Store:
         on_gap: GapCallback | None = None,
         type: Any = None,
         on_error: UnfitCallback | None = None,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> Follower:
         """Iterate over the stored messages of a topic in a log, and then over its new ones, each once and in order.
 
@@ -481,7 +481,7 @@ class Store:
         return Follower(self._client._feeds.open(request, check_timeout(timeout_s)), reader, on_gap)
 
     async def history(
-        self, topic: str, *, before: str | None = None, limit: int = 50, type: Any = None, timeout_s: float = PATIENCE_S
+        self, topic: str, *, before: str | None = None, limit: int = 50, type: Any = None, timeout_s: float = STORE_TIMEOUT_S
     ) -> History:
         """Read earlier messages of a topic in a log, as for scrolling back. Rights and errors are those of `follow`.
 
@@ -518,7 +518,7 @@ class Store:
         delay_s: float = 0.0,
         error: str = "",
         worker: str = "",
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> None:
         """Tell the store what became of fetched messages. The first verdict on a delivery stands, also within `consume`.
 
@@ -547,7 +547,7 @@ class Store:
             error = error[: declared.ERROR_CHARACTERS].encode("utf-8", "replace").decode()
             await self._call("settle", msgspec.structs.replace(request, error=error), timeout_s)
 
-    async def forget(self, consumer: str, *, timeout_s: float = PATIENCE_S) -> None:
+    async def forget(self, consumer: str, *, timeout_s: float = STORE_TIMEOUT_S) -> None:
         """Delete the progress of a consumer, but no message. Stop its workers first: their next fetch creates it anew."""
         check_store_name(consumer, what="consumer")
         await self._call("forget", declared.ForgetRequest(consumer), timeout_s)

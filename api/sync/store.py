@@ -11,7 +11,7 @@ from majula.api.sdk import store as asynchronous
 from majula.api.sdk.follower import GapCallback, History, UnfitCallback
 from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage
 from majula.api.sdk.requests import ASK_S
-from majula.api.sdk.store import PATIENCE_S
+from majula.api.sdk.store import STORE_TIMEOUT_S
 from majula.api.sync.consumer import Consumer
 from majula.api.sync.follower import Follower
 from majula.api.sync.session import Wrapper
@@ -39,7 +39,7 @@ class Store(Wrapper[asynchronous.Store]):
         id: str = "",
         headers: dict[str, str] | None = None,
         delay_s: float = 0.0,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> int:
         """Store a message, and return its sequence number once the store has confirmed it.
 
@@ -60,7 +60,7 @@ class Store(Wrapper[asynchronous.Store]):
         """
         return self._thread.wait(self._async.append(topic, payload, id=id, headers=headers, delay_s=delay_s, timeout_s=timeout_s))
 
-    def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = PATIENCE_S) -> list[int]:
+    def append_many(self, messages: Iterable[NewMessage], *, timeout_s: float = STORE_TIMEOUT_S) -> list[int]:
         """Store up to 256 messages in order, with one call, and return their sequence numbers. It raises the errors of `append`.
 
         Args:
@@ -83,7 +83,7 @@ class Store(Wrapper[asynchronous.Store]):
         processes: bool = False,
         initializer: Initializer | None = None,
         jobs_per_child: int | None = None,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> Consumer:
         """Begin to hand the messages to `handler`, and return. It goes on across restarts of the store and lost connections.
 
@@ -148,7 +148,7 @@ class Store(Wrapper[asynchronous.Store]):
         start: Start = "first",
         worker: str = "",
         numbered: bool = False,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> Fetched:
         """Take messages, for a program that settles them itself. The list may be empty although messages wait.
 
@@ -171,7 +171,7 @@ class Store(Wrapper[asynchronous.Store]):
         )
 
     def peek(
-        self, start: int = 1, *, limit: int = 100, only: Selection | None = None, timeout_s: float = PATIENCE_S
+        self, start: int = 1, *, limit: int = 100, only: Selection | None = None, timeout_s: float = STORE_TIMEOUT_S
     ) -> list[StoredMessage]:
         """Show the messages that the store keeps, in order, and take none. It needs the right to fetch.
 
@@ -246,7 +246,7 @@ class Store(Wrapper[asynchronous.Store]):
         on_gap: GapCallback | None = None,
         type: Any = None,
         on_error: UnfitCallback | None = None,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> Follower:
         """Iterate over the stored messages of a topic in a log, and then over its new ones, each once and in order.
 
@@ -287,7 +287,7 @@ class Store(Wrapper[asynchronous.Store]):
         )
 
     def history(
-        self, topic: str, *, before: str | None = None, limit: int = 50, type: Any = None, timeout_s: float = PATIENCE_S
+        self, topic: str, *, before: str | None = None, limit: int = 50, type: Any = None, timeout_s: float = STORE_TIMEOUT_S
     ) -> History:
         """Read earlier messages of a topic in a log, as for scrolling back. Rights and errors are those of `follow`.
 
@@ -311,7 +311,7 @@ class Store(Wrapper[asynchronous.Store]):
         delay_s: float = 0.0,
         error: str = "",
         worker: str = "",
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = STORE_TIMEOUT_S,
     ) -> None:
         """Tell the store what became of fetched messages. The first verdict on a delivery stands, also within `consume`.
 
@@ -333,6 +333,6 @@ class Store(Wrapper[asynchronous.Store]):
             self._async.settle(consumer, messages, how, delay_s=delay_s, error=error, worker=worker, timeout_s=timeout_s)
         )
 
-    def forget(self, consumer: str, *, timeout_s: float = PATIENCE_S) -> None:
+    def forget(self, consumer: str, *, timeout_s: float = STORE_TIMEOUT_S) -> None:
         """Delete the progress of a consumer, but no message. Stop its workers first: their next fetch creates it anew."""
         self._thread.wait(self._async.forget(consumer, timeout_s=timeout_s))

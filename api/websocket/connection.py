@@ -474,7 +474,7 @@ class WebSocketConnection(asyncio.Protocol):
             return None
         unsent_bytes = count_unsent(self._transport, in_kernel_too=in_kernel_too)
         held_bytes = unsent_bytes + self._reader.held_bytes
-        patience_s = self._session.patience_s if self._session is not None else 0.0
+        stall_timeout_s = self._session.stall_timeout_s if self._session is not None else 0.0
         if unsent_bytes >= HOLDING_BYTES:
             return Holding(
                 owner=self,
@@ -482,7 +482,7 @@ class WebSocketConnection(asyncio.Protocol):
                 unsent_bytes=self._count_unsent(),
                 progress=self._resumptions,
                 cut_off=self._reset,
-                patience_s=patience_s,
+                stall_timeout_s=stall_timeout_s,
             )
         # A client that the gateway holds back cannot complete its message. For the others, only a whole message is progress:
         # messages that grow side by side would fill the memory before any of them stalls.
@@ -494,7 +494,7 @@ class WebSocketConnection(asyncio.Protocol):
                 unsent_bytes=0,
                 progress=received_frames,
                 cut_off=self._cut_off,
-                patience_s=patience_s,
+                stall_timeout_s=stall_timeout_s,
             )
         return None
 

@@ -129,13 +129,13 @@ class _Series:
     def _play(self, scene: str, pair: Pair, crowd: Crowd) -> bool:
         """Returns whether the scene has done no harm."""
         script = getattr(Scene, scene)
-        patience_s = self._arguments.patience
+        timeout_s = self._arguments.patience
         with contextlib.ExitStack() as stack:
             if scene == "idle":
                 scope = stack.enter_context(Scope(pinned_cores=self._arguments.pin))
                 script = partial(script, empty=self._start_pair(scope))
-                patience_s += IDLE_S
-            outcome = asyncio.run(Scene(pair, crowd).play(script, patience_s))
+                timeout_s += IDLE_S
+            outcome = asyncio.run(Scene(pair, crowd).play(script, timeout_s))
         self._add(scene, outcome)
         return not outcome.harms(self._record.clients)
 

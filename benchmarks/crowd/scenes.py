@@ -109,16 +109,16 @@ class Scene:
         self._idle_percent: float | None = None
         self._start_clocks()
 
-    async def play(self, script: Callable[[Self], Awaitable[None]], patience_s: float) -> Outcome:
-        """A scene that fails or outlasts `patience_s` has an outcome too, which says how far it got."""
+    async def play(self, script: Callable[[Self], Awaitable[None]], timeout_s: float) -> Outcome:
+        """A scene that fails or outlasts `timeout_s` has an outcome too, which says how far it got."""
         failure = ""
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 await script(self)
         except* (majula.MajulaError, ConnectionError, StartFailed) as errors:
             failure = repr(errors.exceptions[0])
         except* TimeoutError:
-            failure = f"not finished within {patience_s:g} s"
+            failure = f"not finished within {timeout_s:g} s"
             if complaints := text_of(self._crowd.log).splitlines():
                 failure += f" (the crowd's last error: {complaints[-1]})"
         reading = self._meter.read()

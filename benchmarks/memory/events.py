@@ -24,7 +24,7 @@ ECHO, _DOWNLOAD = b"e", b"d"
 """The first byte of a connection to the source says what it wants."""
 SERVED, HELD, TOLD, CUT, UNANSWERED = "served", "held to the end", "cut and told why", "cut without a word", "unanswered"
 
-_PATIENCE_S = 25.0
+_TIMEOUT_S = 25.0
 _UPLOAD_STALL_S = 7.0  # below `limits.body_stall_s`, after which the node would end the upload anyway
 _LAST_BYTES = 1_000
 _MESSAGES_PER_PAGE = 3
@@ -97,7 +97,7 @@ class Event:
         publisher = await self._connect()
         async with self._opened(self._order.port, subscribe):
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_PATIENCE_S):
+                async with asyncio.timeout(_TIMEOUT_S):
                     for number in list(range(self._order.clients)) * _MESSAGES_PER_PAGE:
                         await self._publish_large(publisher, f"page.{number}")
             await asyncio.sleep(self._order.hold_s / 2)  # the pages have stalled since the first round
@@ -129,7 +129,7 @@ class Event:
         headers = ("Content-Type: application/json", f"Content-Length: {len(body)}", "Connection: close")
         with contextlib.closing(SlowSocket()) as request:
             try:
-                async with asyncio.timeout(_PATIENCE_S):
+                async with asyncio.timeout(_TIMEOUT_S):
                     with contextlib.suppress(ConnectionError):  # a refusal may come before the body is sent
                         await request.connect(self._order.port)
                         await request.send(http_head(f"POST /majula/v1/{path}", self._order.port, self._token, *headers))
@@ -157,7 +157,7 @@ class Event:
 
         async def enter(client: SlowSocket, number: int) -> None:
             try:
-                async with asyncio.timeout(_PATIENCE_S):
+                async with asyncio.timeout(_TIMEOUT_S):
                     await client.connect(port)
                     await greet(client, number)
             except OSError:

@@ -98,7 +98,7 @@ def measure(
             record,
             [variants[name] for name in arguments.only],
             arguments.cases,
-            patience_s=arguments.patience,
+            timeout_s=arguments.patience,
             pinned_cores=arguments.pin,
             say=lambda line: print(line, flush=True),
         )

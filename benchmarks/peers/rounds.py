@@ -29,14 +29,14 @@ def run_rounds(
     variants: Sequence[Variant],
     cases: Sequence[str],
     *,
-    patience_s: float,
+    timeout_s: float,
     pinned_cores: frozenset[int] | None,
     say: Say,
 ) -> None:
     """Fill `run` round by round; what is in it when an exception comes out is complete as far as it goes.
 
     Args:
-        patience_s: how long to wait before each case for the rest of the machine to be quiet.
+        timeout_s: how long to wait before each case for the rest of the machine to be quiet.
         say: gets a line for each case.
     """
     order = list(variants)
@@ -46,7 +46,7 @@ def run_rounds(
         for variant in order:
             wanted = [CASES[name] for name in variant.cases if name in cases]
             try:
-                _run_variant(run, number, variant, wanted, patience_s=patience_s, pinned_cores=pinned_cores, say=say)
+                _run_variant(run, number, variant, wanted, timeout_s=timeout_s, pinned_cores=pinned_cores, say=say)
             except StartFailed as failure:
                 run.servers.append(ServerRecord(variant=variant.name, round=number, failure=str(failure)))
                 say(f"{number + 1}/{run.rounds}  {variant.name:18} did not start: {last_line(str(failure))}")
@@ -58,7 +58,7 @@ def _run_variant(
     variant: Variant,
     cases: Sequence[Case],
     *,
-    patience_s: float,
+    timeout_s: float,
     pinned_cores: frozenset[int] | None,
     say: Say,
 ) -> None:
@@ -75,7 +75,7 @@ def _run_variant(
             )
         )
         for case in cases:
-            busy_cores = machine.wait_until_quiet(patience_s=patience_s)
+            busy_cores = machine.wait_until_quiet(timeout_s=timeout_s)
             outcome = _run_case(scope, server, variant, case, run.seconds)
             run.cases.append(
                 CaseRecord(variant=variant.name, case=case.name, round=number, outcome=outcome, busy_before_cores=busy_cores)

@@ -12,7 +12,7 @@ from benchmarks.readings.cases import DEVICE_STORE, OTHERS_TOPIC, SERVER_STORE, 
 from benchmarks.readings.network import DEVICE, SERVER, SERVER_ADDRESS
 from benchmarks.readings.programs import READY
 from benchmarks.readings.site import Site
-from benchmarks.routine.mesh import PATIENCE_S
+from benchmarks.routine.mesh import TIMEOUT_S
 from benchmarks.scope import StartFailed, python, tail
 from majula.routing.operations import NodesAnswer
 
@@ -65,9 +65,9 @@ class MajulaSite(Site):
         command = self.spawn_piped(machine, "command", [_MAJULA, *words.split()])
         what = f"{self.name}: `majula {words}` at {machine}"
         try:
-            output = command.communicate(given.encode(), PATIENCE_S)[0].decode()
+            output = command.communicate(given.encode(), TIMEOUT_S)[0].decode()
         except subprocess.TimeoutExpired:
-            raise StartFailed(f"{what} has not ended within {PATIENCE_S:g} s: {tail(log)}") from None
+            raise StartFailed(f"{what} has not ended within {TIMEOUT_S:g} s: {tail(log)}") from None
         if command.returncode != 0:
             raise StartFailed(f"{what} has failed: {output}{tail(log)}")
         return output

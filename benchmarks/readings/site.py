@@ -16,7 +16,7 @@ from pathlib import Path
 
 from benchmarks.readings.cases import READING, Case
 from benchmarks.readings.network import DEVICE, INTERFACE, SERVER
-from benchmarks.routine.mesh import PATIENCE_S, comes_true
+from benchmarks.routine.mesh import TIMEOUT_S, comes_true
 from benchmarks.scope import Scope, StartFailed, tail, wait_until
 from tests.netns.space import Space
 
@@ -99,7 +99,7 @@ class Site(ABC):
 
     @staticmethod
     def wait_for_log(process: subprocess.Popen[bytes], log: Path, text: str) -> None:
-        wait_until(lambda: text in log.read_text(), process, log, timeout_s=PATIENCE_S, poll_s=0.05)
+        wait_until(lambda: text in log.read_text(), process, log, timeout_s=TIMEOUT_S, poll_s=0.05)
 
     def _missing(self) -> Counter[str]:
         lines = self.log(SERVER, "receiver").read_text().splitlines()

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from benchmarks.peers.variants import nats_server
 from benchmarks.routine.features import BY_NATS, FEATURES, MACHINES, MAJULA, NATS, SSH, VISITS
-from benchmarks.routine.mesh import PATIENCE_S, Mesh, Program, comes_true
+from benchmarks.routine.mesh import TIMEOUT_S, Mesh, Program, comes_true
 from benchmarks.scope import Scope, StartFailed, wait_until
 from majula.config.values import PUBLIC_PORT
 from majula.testing import free_ports
@@ -177,7 +177,7 @@ class LineMesh(Mesh):
 
     def _start(self, machine: str, command: list[str], name: str, says_when_ready: str) -> None:
         process, log = self.scope.spawn(self.at(machine, command), name=name), self.scope.log(name)
-        wait_until(lambda: says_when_ready in log.read_text(), process, log, timeout_s=PATIENCE_S)
+        wait_until(lambda: says_when_ready in log.read_text(), process, log, timeout_s=TIMEOUT_S)
 
     def _login(self, port: int) -> list[str]:
         return self._ssh("-p", str(port), "127.0.0.1", "cat")

@@ -26,13 +26,13 @@ from majula.testing import free_ports
 from tests.netns.long_run.features import GROUP, SITE, STORE
 from tests.netns.long_run.records import Idle, Record
 
-PATIENCE_S = 90.0
+TIMEOUT_S = 90.0
 _POLL_S = 0.1
 _MAJULA = str(Path(sysconfig.get_path("scripts"), "majula"))
 _decode = msgspec.json.Decoder(Record | Rerouted | Told).decode
 
 
-def comes_true(is_true: Callable[[], object], within_s: float = PATIENCE_S) -> bool:
+def comes_true(is_true: Callable[[], object], within_s: float = TIMEOUT_S) -> bool:
     give_up_at = time.monotonic() + within_s
     while not is_true():
         if time.monotonic() > give_up_at:
@@ -70,7 +70,7 @@ class Program:
 
     def terminate(self) -> None:
         self._process.terminate()
-        if self._process.wait(PATIENCE_S) != 0:
+        if self._process.wait(TIMEOUT_S) != 0:
             raise self._failure("has not drained")
 
     @contextmanager
@@ -179,7 +179,7 @@ class Mesh:
 
     def finish(self, command: subprocess.Popen[bytes], given: str = "") -> str:
         """The output of a command. Raises StartFailed if it fails."""
-        output = command.communicate(given.encode(), PATIENCE_S)[0].decode()
+        output = command.communicate(given.encode(), TIMEOUT_S)[0].decode()
         if command.returncode != 0:
             raise StartFailed(f"{command.args!r} has failed: {output}{tail(self.scope.log('commands'))}")
         return output

@@ -10,7 +10,7 @@ from benchmarks.crowd.counts import Tally
 from benchmarks.crowd.scenes import BROADCASTS, BURST_MESSAGES, Crowd, FollowScene, Scene
 from benchmarks.crowd.servers import NEAR, MajulaPair
 from benchmarks.scope import Scope
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 CLIENTS = 5
 
@@ -20,19 +20,19 @@ def joined():
     with Scope() as scope:
         pair = MajulaPair(scope, "default")
         crowd = Crowd(scope, pair, CLIENTS)
-        assert asyncio.run(Scene(pair, crowd).play(Scene.arrival, PATIENCE_S)).harms(CLIENTS) == []
+        assert asyncio.run(Scene(pair, crowd).play(Scene.arrival, TIMEOUT_S)).harms(CLIENTS) == []
         yield pair, crowd
 
 
 async def test_each_delivery_of_a_burst_is_counted(joined):
-    outcome = await Scene(*joined).play(Scene.burst, PATIENCE_S)
+    outcome = await Scene(*joined).play(Scene.burst, TIMEOUT_S)
     assert outcome.tally == Tally(subscribed=CLIENTS, delivered=CLIENTS * BURST_MESSAGES)
     assert outcome.cpu_s and outcome.health_s
     assert (outcome.failure, outcome.deaths, outcome.health_failures) == ("", [], 0)
 
 
 async def test_scene_that_does_not_end_is_reported(joined):
-    outcome = await Scene(*joined).play(lambda _: asyncio.Event().wait(), patience_s=0)
+    outcome = await Scene(*joined).play(lambda _: asyncio.Event().wait(), timeout_s=0)
     assert outcome.harms(CLIENTS) == ["not finished within 0 s"]
 
 
@@ -45,7 +45,7 @@ async def test_killed_gateway_is_reported_with_the_clients_that_it_has_cut_off(j
         os.kill(gateway.pid, signal.SIGKILL)
         await scene.join()
 
-    outcome = await Scene(*joined).play(kill_gateway, PATIENCE_S)
+    outcome = await Scene(*joined).play(kill_gateway, TIMEOUT_S)
     assert outcome.tally == Tally(subscribed=CLIENTS, cut_off=CLIENTS)
     (death,) = outcome.deaths
     assert "SIGKILL" in death
@@ -56,7 +56,7 @@ def following():
     with Scope() as scope:
         pair = MajulaPair(scope, "default", kind="follower")
         crowd = Crowd(scope, pair, CLIENTS)
-        assert asyncio.run(FollowScene(pair, crowd).play(FollowScene.join, PATIENCE_S)).harms(CLIENTS) == []
+        assert asyncio.run(FollowScene(pair, crowd).play(FollowScene.join, TIMEOUT_S)).harms(CLIENTS) == []
         yield pair, crowd
 
 
@@ -73,7 +73,7 @@ def following():
 async def test_followers_get_each_message_of_a_step_and_both_nodes_are_measured(following, step, published, appended):
     pair, crowd = following
     sequence = crowd.counts[0].sequence
-    outcome = await FollowScene(pair, crowd).play(step, PATIENCE_S)
+    outcome = await FollowScene(pair, crowd).play(step, TIMEOUT_S)
     assert outcome.harms(CLIENTS) == []
     assert outcome.tally.delivered == CLIENTS * (published + appended)
     assert {count.sequence for count in crowd.counts} == {sequence + appended}
@@ -82,7 +82,7 @@ async def test_followers_get_each_message_of_a_step_and_both_nodes_are_measured(
 
 async def test_followers_get_all_that_is_appended_while_their_node_restarts(following):
     pair, crowd = following
-    outcome = await FollowScene(pair, crowd).play(FollowScene.restart, PATIENCE_S)
+    outcome = await FollowScene(pair, crowd).play(FollowScene.restart, TIMEOUT_S)
     assert outcome.harms(CLIENTS) == []
     assert outcome.tally.delivered > CLIENTS
     assert {count.cut_off for count in crowd.counts} == {1}

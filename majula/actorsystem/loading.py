@@ -15,7 +15,7 @@ from typing import Final
 from majula.actorsystem.activity import count_imports
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.process import describe
-from majula.hangs import Activity, Patience
+from majula.hangs import Activity, HangTimeout
 from majula.system.scheduler import scheduling_of
 
 # As long as the start of a role may take.
@@ -96,9 +96,9 @@ class ActorLoader:
             return
         importing = loop.run_in_executor(executor, importlib.import_module, module_name)
         self._imports[module_name] = importing
-        patience = Patience(MAX_MODULE_S, _CHECK_S)
-        while not (importing.done() or patience.is_spent):
-            patience.miss(Activity(scheduling_of(thread_id), count_imports().count_of(os.getpid())))
+        hang_timeout = HangTimeout(MAX_MODULE_S, _CHECK_S)
+        while not (importing.done() or hang_timeout.is_spent):
+            hang_timeout.miss(Activity(scheduling_of(thread_id), count_imports().count_of(os.getpid())))
             await asyncio.wait([importing], timeout=_CHECK_S)
         executor.shutdown(wait=importing.done())  # An idle thread ends at once, and is gone before the fork.
 

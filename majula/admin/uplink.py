@@ -109,13 +109,13 @@ def warn_of_proxy(problem: str) -> None:
         print(f"warning: the server is reached only without the proxy: {problem}", file=sys.stderr)
 
 
-def await_link(config: NodeConfig, patience_s: float) -> LinkLine | None:
+def await_link(config: NodeConfig, timeout_s: float) -> LinkLine | None:
     """Wait for the link to the public node, as `background.link_of` does.
 
     It waits longer while the relay may still come about.
     """
-    deadline = time.monotonic() + max(_RELAY_S, 2 * patience_s)  # the relay needs more than twice the round trips of a channel
-    link = background.link_of(config, background.uplink_name(config), patience_s)
+    deadline = time.monotonic() + max(_RELAY_S, 2 * timeout_s)  # the relay needs more than twice the round trips of a channel
+    link = background.link_of(config, background.uplink_name(config), timeout_s)
     while link is not None and link.state not in ("up", "refused") and time.monotonic() < deadline:
         if not config.signaling_server.enabled:
             break

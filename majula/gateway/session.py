@@ -17,7 +17,7 @@ from majula.gateway.rates import UNMETERED, Meter
 from majula.gateway.rpc.plans import CallPlan
 from majula.gateway.settings import GatewayLimits
 from majula.rates import Bucket
-from majula.shedding import PROVIDER_PATIENCE_S
+from majula.shedding import PROVIDER_TIMEOUT_S
 from majula.wire.headers import Register
 
 SubscriptionKey = tuple[str, bool, str]
@@ -232,9 +232,9 @@ class Session:
         self.cursor = _AFTER_ALL_ROUNDS
 
     @property
-    def patience_s(self) -> float:
+    def stall_timeout_s(self) -> float:
         """Seconds for which it may stall when memory is short. A provider does not read while it works, and others need it."""
-        return PROVIDER_PATIENCE_S if self.functions else 0.0
+        return PROVIDER_TIMEOUT_S if self.functions else 0.0
 
     def take_backpressure(self) -> Backpressure | None:
         """Return what the transport must wait for before it reads on, and forget it."""

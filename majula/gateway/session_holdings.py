@@ -48,7 +48,7 @@ class SessionHoldings:
                     unsent_bytes=unsent_bytes,
                     progress=outbox.given,
                     cut_off=cut_off,
-                    patience_s=session.patience_s,
+                    stall_timeout_s=session.stall_timeout_s,
                 )
 
     def cut_off(self, session: Session, error: Overloaded, now: float) -> None:

@@ -12,9 +12,9 @@ from typing import Final
 from majula.link.handshake import PROBE
 from majula.link.protocol import LinkProtocol
 from majula.messages import link
-from majula.routing.claimants import PATIENCE_S, Patience
+from majula.routing.claimants import PROBE_TIMEOUT_S, ProbeTimeout
 
-REDIAL_PATIENCE_S: Final = 0.3
+REDIAL_TIMEOUT_S: Final = 0.3
 """A redial with the epoch of the holder is nearly always the holder itself, which has roamed and waits for its link."""
 
 
@@ -25,27 +25,27 @@ class Holder:
         self.protocol, self.host = protocol, host
         heartbeat = protocol.heartbeat
         heartbeat.probe(now)
-        patience_s = REDIAL_PATIENCE_S if is_redial else PATIENCE_S
+        timeout_s = REDIAL_TIMEOUT_S if is_redial else PROBE_TIMEOUT_S
         if PROBE not in protocol.handshake.capabilities:
-            patience_s = max(patience_s, 1.5 * heartbeat.agreed[0])
+            timeout_s = max(timeout_s, 1.5 * heartbeat.agreed[0])
         measured = heartbeat.statistics()
-        self._patience = Patience(now, rtt_s=(measured.rtt_ms + 4 * measured.variation_ms) / 1e3, patience_s=patience_s)
+        self._timeout = ProbeTimeout(now, rtt_s=(measured.rtt_ms + 4 * measured.variation_ms) / 1e3, timeout_s=timeout_s)
 
     @property
     def has_answered(self) -> bool:
-        return self.protocol.ended is None and self.protocol.heartbeat.has_answered(self._patience.began_at)
+        return self.protocol.ended is None and self.protocol.heartbeat.has_answered(self._timeout.began_at)
 
     @property
     def _is_silent(self) -> bool:
         return self.protocol.ended is not None or self.protocol.heartbeat.is_stalled
 
     def is_gone(self, now: float) -> bool:
-        return self._is_silent or self._patience.is_over(now, self.protocol.heartbeat.statistics().heard_at)
+        return self._is_silent or self._timeout.is_over(now, self.protocol.heartbeat.statistics().heard_at)
 
     def next_deadline(self) -> float:
         if self._is_silent:
-            return self._patience.began_at
-        return self._patience.deadline(self.protocol.heartbeat.statistics().heard_at)
+            return self._timeout.began_at
+        return self._timeout.deadline(self.protocol.heartbeat.statistics().heard_at)
 
 
 class PendingKeyClaim:

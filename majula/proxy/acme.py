@@ -21,7 +21,7 @@ from majula.proxy.certificates import Certificate, is_address
 CHALLENGE_ROOT: Final = "challenges"
 """The web root of the node's own orders, in nginx's folder."""
 CHALLENGE_PATH: Final = "/.well-known/acme-challenge/"
-PATIENCE_S: Final = 90.0
+ORDER_TIMEOUT_S: Final = 90.0
 """How long an order polls the authority at most."""
 SLOW_S: Final = 600.0
 """A longer wait for a certificate is reported, also if nothing has failed."""
@@ -100,7 +100,7 @@ class Order(Struct, frozen=True):
     """The certificate to be renewed, whose key is kept."""
     unfinished: Unfinished | None = None
     """An earlier order to continue in place of a new one."""
-    patience_s: float = PATIENCE_S
+    order_timeout_s: float = ORDER_TIMEOUT_S
     other_servers: tuple[str, ...] = ()
     """The nodes that pass challenges on to this one."""
 
@@ -256,13 +256,13 @@ def _max_order_s(certificate: Certificate | None, now: float) -> float:
     """How long an order may stay unfinished before it is given up for a new one."""
     if certificate is None:
         return _DAY_S
-    return min(max(abs(certificate.expires_at - now) / 3, PATIENCE_S), _DAY_S)
+    return min(max(abs(certificate.expires_at - now) / 3, ORDER_TIMEOUT_S), _DAY_S)
 
 
-def patience_s(certificates: Iterable[Certificate | None], now: float) -> float:
+def order_timeout_s(certificates: Iterable[Certificate | None], now: float) -> float:
     """How long the next order may poll. Orders run one at a time, so a stuck one must leave time for every renewal."""
     left_s = (one.expires_at - now for one in certificates if one is not None and one.expires_at > now)
-    return min(max(min(left_s, default=_DAY_S) / 3, 2 * _SHORTEST_PAUSE_S), PATIENCE_S)
+    return min(max(min(left_s, default=_DAY_S) / 3, 2 * _SHORTEST_PAUSE_S), ORDER_TIMEOUT_S)
 
 
 def renewal_at(certificate: Certificate) -> float:

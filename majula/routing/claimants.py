@@ -6,7 +6,7 @@ backup, may be higher or lower. Only the machine that has the place can tell the
 
     the holder answers                        the claimant is refused
     it is gone, or its path is stalled        the claimant is admitted
-    it is silent for `PATIENCE_S`             the claimant is admitted
+    it is silent for `PROBE_TIMEOUT_S`             the claimant is admitted
     bytes come from it, but no answer         the wait goes on: the answer is queued, or these are the last bytes of a dead node
 
 A link probes a holder that it is connected to (`majula.link.connections`), and the signaling server one that is registered. The
@@ -27,7 +27,7 @@ from majula.routing.forwarding import Hop
 from majula.routing.neighbours import Neighbours
 
 # Longer than a link may be silent by default, and short enough that a restarted node has its place within 2 s.
-PATIENCE_S: Final = 1.5
+PROBE_TIMEOUT_S: Final = 1.5
 CLAIMS: Final = 1_024
 """Open claims at one router. The handshake of a further one times out, and is repeated."""
 
@@ -38,17 +38,17 @@ _LATE_S: Final = 0.25
 _PING_S: Final = 0.25  # a ping is lost while the holder's router restarts, or its path changes
 
 
-class Patience:
+class ProbeTimeout:
     """How long a holder may be silent after a probe that was sent `now`."""
 
-    def __init__(self, now: float, *, rtt_s: float, patience_s: float = PATIENCE_S) -> None:
+    def __init__(self, now: float, *, rtt_s: float, timeout_s: float = PROBE_TIMEOUT_S) -> None:
         self.began_at = now
-        self._patience_s = patience_s + min(rtt_s, _MAX_RTT_S)
+        self._timeout_s = timeout_s + min(rtt_s, _MAX_RTT_S)
         self._spared_until = -inf
 
     def deadline(self, heard_at: float) -> float:
         """When to call `is_over`. heard_at: when the holder's last byte came."""
-        return max(max(self.began_at, heard_at) + self._patience_s, self._spared_until)
+        return max(max(self.began_at, heard_at) + self._timeout_s, self._spared_until)
 
     def is_over(self, now: float, heard_at: float) -> bool:
         """Whether the holder has lost its place."""
@@ -68,7 +68,7 @@ class _Open(Struct):
     claimant: Claimant
     ping_at: float
     forget_at: float
-    patience: Patience | None = None
+    timeout: ProbeTimeout | None = None
 
 
 class Claimants:
@@ -109,8 +109,8 @@ class Claimants:
                 admitted.append(self._open.pop(number).claimant)
                 continue
             # The cost of a path is its round trip, or more: relays, weights and losses raise it.
-            one.patience = one.patience or Patience(now, rtt_s=min(hop.cost / 1e3, _MAX_PATH_S))
-            if one.patience.is_over(now, self._heard_at(peer)):
+            one.timeout = one.timeout or ProbeTimeout(now, rtt_s=min(hop.cost / 1e3, _MAX_PATH_S))
+            if one.timeout.is_over(now, self._heard_at(peer)):
                 admitted.append(self._open.pop(number).claimant)
             elif now >= one.forget_at:
                 del self._open[number]
@@ -123,7 +123,7 @@ class Claimants:
         return min((self._deadline(one) for one in self._open.values()), default=inf)
 
     def _deadline(self, one: _Open) -> float:
-        return min(one.ping_at, one.patience.deadline(self._heard_at(one.claimant.claim.peer)) if one.patience else inf)
+        return min(one.ping_at, one.timeout.deadline(self._heard_at(one.claimant.claim.peer)) if one.timeout else inf)
 
     def _heard_at(self, node: str) -> float:
         used = self._neighbours.get(node)

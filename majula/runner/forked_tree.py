@@ -21,7 +21,7 @@ from majula.actorsystem.process import describe
 from majula.actorsystem.rundir import remove_actor_sockets
 from majula.actorsystem.thespian.base import System, starting_activity
 from majula.errors import DeadlineExceeded, Unavailable
-from majula.hangs import Activity, Patience
+from majula.hangs import Activity, HangTimeout
 from majula.messages.base import Address, Message
 from majula.messages.supervision import (
     Ping,
@@ -113,26 +113,26 @@ class ForkedTree(Tree):
 
         Thespian's admin answers no pings. If it is stopped (SIGSTOP) for as many intervals as a child may miss, the tree ends.
         """
-        patience = self._pings.patience()
+        hang_timeout = self._pings.hang_timeout()
         stopped_intervals = 0
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(self._pings.next_at(loop.time()) - loop.time())
             if self._root_pid:
-                self._ping_root(patience)
+                self._ping_root(hang_timeout)
             else:
                 await self._check_root_start()
             stopped_intervals = stopped_intervals + 1 if _is_stopped(self.admin_pid) else 0
             if stopped_intervals >= self._pings.misses:
                 self._ended(f"the actor system's admin (pid {self.admin_pid}) hung: it is stopped")
 
-    def _ping_root(self, patience: Patience) -> None:
+    def _ping_root(self, hang_timeout: HangTimeout) -> None:
         if self._has_answered:
-            patience.reset()
+            hang_timeout.reset()
         else:
-            patience.miss(activity_of(self._root_pid))
-        if patience.is_spent:
-            verdict = patience.verdict(f"{self._pings.misses} pings unanswered")
+            hang_timeout.miss(activity_of(self._root_pid))
+        if hang_timeout.is_spent:
+            verdict = hang_timeout.verdict(f"{self._pings.misses} pings unanswered")
             self._ended(f"the root supervisor (pid {self._root_pid}) {verdict}")
         self._has_answered = False
         self._outside.send(self._root, Ping(0))

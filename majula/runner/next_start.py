@@ -25,7 +25,7 @@ _SETTLED_S: Final = 15.0
 """An installation that has changed within this time may be in the middle of an upgrade."""
 _AGAIN_S: Final = 86_400.0
 _AGAIN_AFTER_FAILURE_S: Final = 60.0
-_PATIENCE_S: Final = 120.0
+_TIMEOUT_S: Final = 120.0
 _BUSY: Final = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE)
 
 # It prints its success: the runner reaps every child, so the exit code may be lost.
@@ -99,7 +99,7 @@ def try_imports(python: str, modules: Sequence[str]) -> str | None:
             capture_output=True,
             errors="replace",
             check=False,
-            timeout=_PATIENCE_S,
+            timeout=_TIMEOUT_S,
         )
     except subprocess.TimeoutExpired:
         return None

@@ -264,8 +264,8 @@ class Node(ABC):
             if not await self._until_second_signal(tree.drain(drain_s)):
                 self._say("node.not_drained", "warning", reason="work was still in flight at the deadline")
         self._state = "stopping"
-        patience_s = sum(child.shutdown_s for child in self._plan.root.children) + _STOP_ALLOWANCE_S
-        if not await self._until_second_signal(tree.stop(patience_s)):
+        timeout_s = sum(child.shutdown_s for child in self._plan.root.children) + _STOP_ALLOWANCE_S
+        if not await self._until_second_signal(tree.stop(timeout_s)):
             self._say("node.killed", "warning", reason="some processes did not stop in time and were killed")
         self._say("node.stopped", "info")
 

@@ -125,9 +125,9 @@ class SingleTree(Tree):
         self._is_ending = True
         return await super().drain(deadline_s)
 
-    async def stop(self, patience_s: float) -> bool:
+    async def stop(self, timeout_s: float) -> bool:
         self._is_ending = True
-        return await super().stop(patience_s)
+        return await super().stop(timeout_s)
 
     def end(self) -> None:
         """Stop the endpoint. The end of the process does the rest."""

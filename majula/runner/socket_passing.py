@@ -17,7 +17,7 @@ from majula.system.sockets import bind_local, peer_uid
 
 # 32 simultaneous requests; each ends after its one packet.
 _MAX_CONNECTIONS = 32
-_PATIENCE_S = 5.0
+_TIMEOUT_S = 5.0
 
 _obstacles = msgspec.msgpack.Decoder(dict[str, str])
 
@@ -65,7 +65,7 @@ class SocketPassing:
             self.refused += 1
             connection.close()
             return
-        self._waiting[connection] = self._loop.call_later(_PATIENCE_S, self._end, connection)
+        self._waiting[connection] = self._loop.call_later(_TIMEOUT_S, self._end, connection)
         self._loop.add_reader(connection.fileno(), self._on_request, connection)
 
     def _on_request(self, connection: socket.socket) -> None:

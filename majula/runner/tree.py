@@ -13,7 +13,7 @@ import msgspec
 from majula import roles
 from majula.actorsystem.asker import Asker
 from majula.errors import MajulaError, Unavailable
-from majula.hangs import Activity, Patience
+from majula.hangs import Activity, HangTimeout
 from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
 from majula.messages.config import Condition, Prepare, Settings
@@ -133,14 +133,14 @@ class Tree(ABC):
             asked.cancel()
         return True
 
-    async def stop(self, patience_s: float) -> bool:
+    async def stop(self, timeout_s: float) -> bool:
         """Make the root supervisor stop every child in reverse order, then itself. False: it was still running after
-        `patience_s`."""
+        `timeout_s`."""
         if not self._root_pid:
             return True  # it has no children yet, and `end` kills it
         self._outside.send(self._root, Stop())
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 await asyncio.wait([self._end])
         except TimeoutError:
             return False
@@ -190,12 +190,12 @@ class Tree(ABC):
 
     async def _limit_start(self) -> None:
         """End the tree if the root supervisor does not get ready."""
-        patience = Patience(_ROOT_STARTS_S, _START_CHECK_S)
-        while not patience.is_spent:
+        hang_timeout = HangTimeout(_ROOT_STARTS_S, _START_CHECK_S)
+        while not hang_timeout.is_spent:
             await asyncio.sleep(_START_CHECK_S)
             if self._root_pid:
                 return
-            patience.miss(self._starting_activity())
+            hang_timeout.miss(self._starting_activity())
         self._ended(f"the root supervisor was not ready within {_ROOT_STARTS_S:g} s")
 
     def _starting_activity(self) -> Activity | None:

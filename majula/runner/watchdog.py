@@ -22,7 +22,7 @@ from queue import Empty, Full, Queue, SimpleQueue
 from threading import Thread
 from typing import IO, Any
 
-from majula.hangs import Activity, Patience
+from majula.hangs import Activity, HangTimeout
 from majula.runner import log_writer, plain_lines
 from majula.system import systemd, terminal
 from majula.system.scheduler import scheduling_of
@@ -90,7 +90,7 @@ class Watchdog:
         _begin(_write_lines, self._to_child, child.stdin)
         _begin(_read_lines, child.stdout, self._events)
         limit_s = _STARTING_TICKS * TICK_S
-        patience = Patience(limit_s, TICK_S)
+        hang_timeout = HangTimeout(limit_s, TICK_S)
         is_killed = False
         reason = ""
         while (line := self._next_event()) != b"":
@@ -98,16 +98,16 @@ class Watchdog:
                 _reap_orphans(child.pid)
             if line == b"alive":
                 limit_s = self._order["hung_ticks"] * TICK_S
-                patience = Patience(limit_s, TICK_S)
+                hang_timeout = HangTimeout(limit_s, TICK_S)
                 continue
             if line is not None:
                 self._take(line)
                 continue
-            if not patience.is_spent:
+            if not hang_timeout.is_spent:
                 # A healthy child often misses one tick, since it speaks only once a tick.
-                patience.miss(Activity(scheduling_of(child.pid)) if patience.missed else None)
-                if patience.is_spent:
-                    reason = patience.verdict(f"no answer for {limit_s:g} s")
+                hang_timeout.miss(Activity(scheduling_of(child.pid)) if hang_timeout.missed else None)
+                if hang_timeout.is_spent:
+                    reason = hang_timeout.verdict(f"no answer for {limit_s:g} s")
                     self._to_child.put(reason.encode())
             elif not is_killed:
                 child.kill()

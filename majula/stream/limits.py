@@ -24,7 +24,7 @@ class StreamLimits(msgspec.Struct, frozen=True):
     hop_bytes: the most bytes on the way to one next hop, beyond what the paths hold. This waits in links, whose mark is 4 MiB.
     without_path_s: a stream whose node is unreachable for so long is reset.
     silent_s: a stream is reset if the node is reachable and the other role says nothing for so long.
-    patient_s: an open stream that `is_patient` outlasts both for so long, unless the node is reachable and the role does not run.
+    long_wait_s: an open stream that `waits_long` outlasts both for so long, unless the role does not run on a reachable node.
     is_bulk: all bytes take the bulk lane; else a stream begins in the interactive one.
     """
 
@@ -34,7 +34,7 @@ class StreamLimits(msgspec.Struct, frozen=True):
     hop_bytes: int = 4 << 20
     without_path_s: float = 30.0
     silent_s: float = 20.0
-    patient_s: float = 0.0
+    long_wait_s: float = 0.0
     is_bulk: bool = False
     first_bytes: int = FIRST_WINDOW_BYTES
 

@@ -32,7 +32,6 @@ class Stream:
         "began_at",
         "inbound",
         "is_in_doubt",
-        "is_patient",
         "is_waiting",
         "kept_bytes",
         "number",
@@ -41,6 +40,7 @@ class Stream:
         "peer",
         "request",
         "state",
+        "waits_long",
         "way_bytes",
     )
 
@@ -54,8 +54,8 @@ class Stream:
         self.outbound, self.inbound = Outbound(streams.limits), Inbound(window)
         self.is_waiting = False
         """Whether the program waits for `Writable`."""
-        self.is_patient = False
-        """Set by the program: once it is open, it waits `patient_s` for the other end."""
+        self.waits_long = False
+        """Set by the program: once it is open, it waits `long_wait_s` for the other end."""
         self.is_in_doubt = False
         """Whether no ACK has come since the path changed. The other end may have given the stream up meanwhile."""
         self.kept_bytes = self.way_bytes = 0

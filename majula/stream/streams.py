@@ -369,9 +369,9 @@ class Streams:
         usual_s = limits.without_path_s if path is None else limits.silent_s
         if away_s < usual_s:
             return
-        patient_s = max(usual_s, limits.patient_s) if path is None or path.has_role else usual_s
+        long_wait_s = max(usual_s, limits.long_wait_s) if path is None or path.has_role else usual_s
         for stream in list(peer.streams.values()):
-            wait_s = patient_s if stream.is_patient and stream.state is State.OPEN else usual_s
+            wait_s = long_wait_s if stream.waits_long and stream.state is State.OPEN else usual_s
             if min(away_s, now - stream.began_at) < wait_s:
                 continue
             if path is None:

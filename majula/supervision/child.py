@@ -6,7 +6,7 @@ from collections import deque
 from math import inf
 
 from majula.findings import Finding
-from majula.hangs import Activity, Patience
+from majula.hangs import Activity, HangTimeout
 from majula.messages.base import Address
 from majula.messages.supervision import ChildSpec, ChildStatus, Death, Figure, RoleState
 from majula.supervision.budget import RestartBudget
@@ -36,10 +36,10 @@ class Child:
         self.pid = 0
         self.ready_at = 0.0
         self.kill_reason = ""  # The reason why the supervisor has killed the child, if it has.
-        self.start_wait = Patience(spec.start_s, settings.pings.interval_s)
+        self.start_wait = HangTimeout(spec.start_s, settings.pings.interval_s)
 
         # The pings, and the content of the last answer.
-        self.ping_wait = settings.pings.patience()
+        self.ping_wait = settings.pings.hang_timeout()
         self.owes_answer = False
         self.heard_at = 0.0
         self.statistics: dict[str, Figure] = {}

@@ -9,7 +9,7 @@ from typing import get_args
 import msgspec
 
 from majula import roles
-from majula.hangs import Patience
+from majula.hangs import HangTimeout
 from majula.messages.base import Address, Role
 from majula.messages.supervision import Children, ChildSpec, Restart, Strategy
 from majula.rates import next_tick
@@ -40,9 +40,9 @@ class PingSettings(msgspec.Struct, frozen=True):
     is_aligned: bool = False
     """Ping at multiples of the interval; see `next_tick`."""
 
-    def patience(self) -> Patience:
+    def hang_timeout(self) -> HangTimeout:
         """A new count of unanswered pings."""
-        return Patience(self.misses * self.interval_s, self.interval_s)
+        return HangTimeout(self.misses * self.interval_s, self.interval_s)
 
     def next_at(self, now: float) -> float:
         """The time of the next ping. From now, not from the last time: after a pause of the whole machine, no pings are sent for

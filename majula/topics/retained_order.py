@@ -467,18 +467,18 @@ class RetainedOrder:
             return True
         return _is_old(order, wall_us) and now >= max(self._records[topic].stored_at, self._begun_at) + REMOVAL_S
 
-    def _patience_s(self) -> float:
+    def _timeout_s(self) -> float:
         return ADOPT_S * (1 + sum(node < self._node for node in self._nodes))
 
     def _adopt_at(self) -> float:
-        return next(iter(self._orphans.values())) + self._patience_s() if self._orphans else inf
+        return next(iter(self._orphans.values())) + self._timeout_s() if self._orphans else inf
 
     def _adopt_since(self, now: float) -> float:
-        """Adopt records that no node has announced since this time. It is computed from the deadline itself: `now - patience`
+        """Adopt records that no node has announced since this time. It is computed from the deadline itself: `now - timeout`
         may round to just below what `next_deadline` returned, and the timer would spin."""
         if not self._orphans or now < self._adopt_at():
             return -inf
-        return max(now - self._patience_s(), next(iter(self._orphans.values())))
+        return max(now - self._timeout_s(), next(iter(self._orphans.values())))
 
     def _has_room(self, topic: str, value_bytes: int) -> bool:
         record = self._records.get(topic)

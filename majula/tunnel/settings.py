@@ -113,5 +113,5 @@ class TunnelSettings(msgspec.Struct, frozen=True, kw_only=True):
             # The total must hold the windows of a crowd that does not read: an older node sends all that it was once allowed to.
             first_bytes=min(max(self.total_bytes // _CROWD, TURN_BYTES), FIRST_WINDOW_BYTES),
             without_path_s=_BRIEF_S if self.no_path_s == NO_PATH_S else self.no_path_s,
-            patient_s=self.no_path_s,
+            long_wait_s=self.no_path_s,
         )

@@ -14,7 +14,7 @@ from majula.nats.settings import NatsSettings
 from majula.store.engine import Record
 from majula.store.settings import StoreSettings
 from majula.wire.headers import RAW
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 
 @contextlib.asynccontextmanager
@@ -22,7 +22,7 @@ async def connection_to(servers, **settings):
     connection = NatsConnection(NatsSettings(servers=tuple(servers.urls), site="test", **settings), name="test")
     running = asyncio.create_task(connection.run())
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await connection.connected()
         yield connection
     finally:
@@ -69,7 +69,7 @@ class Outbox:
         self._tasks.append(asyncio.create_task(self.forwarder.run()))
 
     async def drained(self):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while [line.backlog for line in (await self.engine.contents()).consumers] != [0]:
                 await asyncio.sleep(POLL_S)
 

@@ -9,7 +9,7 @@ from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.loading import load_actor
 from majula.messages.base import Address, Message
 from majula.messages.supervision import Ping, Pong, Start, Started
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 NO_SETTINGS = b"\x80"  # an empty map, in MessagePack
 
@@ -75,7 +75,7 @@ PLACES = {
 def started(system, parent_class):
     """Create a parent, and return its address when it has started."""
     parent = system.createActor(parent_class)
-    assert isinstance(system.ask(parent, Start("parent", "n1", 1, NO_SETTINGS), PATIENCE_S), Started)
+    assert isinstance(system.ask(parent, Start("parent", "n1", 1, NO_SETTINGS), TIMEOUT_S), Started)
     return parent
 
 
@@ -93,14 +93,14 @@ class Alone:
         parent = started(system, parent_class)
 
         order = Create(f"{cls.__module__}.{cls.__name__}", {"role": role, "isolation": isolation})
-        created = system.ask(parent, order, PATIENCE_S)
+        created = system.ask(parent, order, TIMEOUT_S)
         self.address = ActorAddress(created.child)
         self.test_address = created.asker
-        self.pid = system.ask(self.address, Start(role, "n1", 1, NO_SETTINGS), PATIENCE_S).pid
+        self.pid = system.ask(self.address, Start(role, "n1", 1, NO_SETTINGS), TIMEOUT_S).pid
 
     def next(self, kind):
         """Return the next message of this kind, and drop those before it."""
-        while not isinstance(message := self._system.listen(PATIENCE_S), kind):
+        while not isinstance(message := self._system.listen(TIMEOUT_S), kind):
             assert message is not None, f"no message of {kind} has come"
         return message
 

@@ -9,7 +9,7 @@ from majula.messages.base import Address, Message, Role, decode, encode
 from majula.messages.supervision import ChildSpec, Roles
 from tests.actors.probe import Confirmation, Heard, Holds, Listen, Pass, Put, Show
 from tests.actors.supervision.rig import SupervisorRig
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 class ProbeRig(SupervisorRig):
@@ -54,7 +54,7 @@ class ProbeRig(SupervisorRig):
 
     async def held(self, probe: Role, table: str) -> dict[str, bytes]:
         """What the probe holds of a table now. What it has reported may be older: a confirmation comes another way and sooner."""
-        found = await self.outside.ask(self.roles[probe].address, Show(table), PATIENCE_S)
+        found = await self.outside.ask(self.roles[probe].address, Show(table), TIMEOUT_S)
         assert isinstance(found, Holds)
         return found.entries
 

@@ -10,7 +10,7 @@ import pytest
 from majula.actors.io import resolving
 from majula.actors.io.resolving import ServerName
 from majula.signaling import approaches
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 NAME = "vps.test"
 OLD, NEW = "127.0.0.2", "127.0.0.3"
@@ -42,8 +42,8 @@ class Resolver:
 def dns(monkeypatch):
     resolver = Resolver()
     monkeypatch.setattr(socket, "getaddrinfo", resolver.getaddrinfo)
-    monkeypatch.setattr(resolving, "PATIENCE_S", PATIENCE_S)
-    monkeypatch.setattr(resolving, "LOOKUP_S", PATIENCE_S)
+    monkeypatch.setattr(resolving, "TIMEOUT_S", TIMEOUT_S)
+    monkeypatch.setattr(resolving, "LOOKUP_S", TIMEOUT_S)
     monkeypatch.setattr(approaches, "is_this_machine", lambda _: True)  # port 443 is not the test's
     yield resolver
     resolver.release()

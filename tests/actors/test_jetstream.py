@@ -21,7 +21,7 @@ from majula.wire.headers import JSON, RAW
 from tests.actors.jetstream_rig import Outbox, connection_to, fetch, fetch_all, record
 from tests.named import REPOSITORY
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S, POLL_S, until
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 MAX_PAYLOAD = 65_536
 _numbers = count()
@@ -87,8 +87,8 @@ async def test_headers_and_ids_come_back_unchanged_and_command_nothing(open_engi
 
 async def test_messages_of_a_plain_nats_client_are_json_or_else_bytes(open_engine, connection, name):
     engine = await open_engine()
-    await connection.client().request(f"store.{name}.t", b'{"a": 1}', PATIENCE_S)
-    await connection.client().request(f"store.{name}.t", b"{", PATIENCE_S, headers={"Content-Type": "application/json"})
+    await connection.client().request(f"store.{name}.t", b'{"a": 1}', TIMEOUT_S)
+    await connection.client().request(f"store.{name}.t", b"{", TIMEOUT_S, headers={"Content-Type": "application/json"})
     assert as_appended(await fetch_all(engine, 2)) == [Record("t", JSON, b'{"a": 1}'), Record("t", RAW, b"{")]
 
 
@@ -138,7 +138,7 @@ async def test_message_refused_by_a_full_queue_is_stored_when_it_is_repeated_wit
     with pytest.raises(LimitReached, match="is full"):
         await engine.append([late])
     await engine.settle("c", [one.receipt for one in await fetch(engine)], "done", 0)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (await engine.contents()).messages:
             await asyncio.sleep(POLL_S)
     assert await engine.append([late]) == [2]
@@ -461,8 +461,8 @@ async def test_request_that_is_cancelled_as_its_answer_arrives_ends_its_task(con
             super().__setitem__(token, answer)
 
     client = connection.client()
-    await client.request("$JS.API.INFO", timeout=PATIENCE_S)  # the first request replaces the map
+    await client.request("$JS.API.INFO", timeout=TIMEOUT_S)  # the first request replaces the map
     client._resp_map = CancellingAnswers()
-    asking = asyncio.create_task(client.request("$JS.API.INFO", timeout=PATIENCE_S))
+    asking = asyncio.create_task(client.request("$JS.API.INFO", timeout=TIMEOUT_S))
     await asyncio.wait([asking])
     assert asking.cancelled()

@@ -28,7 +28,7 @@ from majula.testing import Node
 from majula.wire.headers import RAW
 from tests.actors.jetstream_rig import connection_to
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S, POLL_S, until
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 _numbers = count()
 
@@ -112,7 +112,7 @@ async def peek(engine, start=1, limit=256, limit_bytes=1 << 20):
 
 
 async def has_pull(api):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not any(one["num_waiting"] for one in (await api.ask("CONSUMER.LIST"))["consumers"]):
             await asyncio.sleep(POLL_S)
 
@@ -176,7 +176,7 @@ async def test_last_error_is_returned_at_whichever_node_and_stays_until_the_lett
 async def test_dead_job_names_no_worker_if_its_last_delivery_went_through_another_node(start_node):
     first, second = await start_node(attempts=2), await start_node(attempts=2)
     await first.append(jobs(1))
-    held = await first.fetch("c", limit=1, limit_bytes=1 << 20, wait_s=PATIENCE_S, start="first", worker=WorkerId(1, "ann"))
+    held = await first.fetch("c", limit=1, limit_bytes=1 << 20, wait_s=TIMEOUT_S, start="first", worker=WorkerId(1, "ann"))
     await settle(first, held, "retry")
     (dead,) = await settle(first, await take(second, 1), "retry")
     assert dead.last_worker == ""
@@ -316,7 +316,7 @@ async def test_call_of_the_worker_ends_a_waiting_fetch_and_leaves_no_pull_that_w
     waiting = asyncio.create_task(fetch(node, wait_s=600, worker_calls=calls))
     await has_pull(api)
     calls.set()
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         assert await waiting == []
         await settle(node, held[:1], "retry")
         assert shape(await fetch(node)) == [(1, 2, "")]
@@ -478,7 +478,7 @@ async def test_repeat_key_takes_the_place_of_the_id_and_is_not_delivered(start_n
 
 def publish(servers, store, messages):
     """Append (topic, header block, data) over a plain socket, which checks nothing."""
-    with socket.create_connection(("127.0.0.1", servers[0].port), PATIENCE_S) as other, other.makefile("rb") as lines:
+    with socket.create_connection(("127.0.0.1", servers[0].port), TIMEOUT_S) as other, other.makefile("rb") as lines:
         other.sendall(b'CONNECT {"headers":true,"verbose":false,"pedantic":false}\r\nSUB confirmed 1\r\n')
         for topic, block, data in messages:
             verb, sizes = (b"HPUB", b"%d %d" % (len(block), len(block + data))) if block else (b"PUB", b"%d" % len(data))
@@ -515,7 +515,7 @@ async def test_each_message_of_another_client_reaches_a_worker_or_the_dead_lette
         await letters.fetch("c")
         publish(servers, name, ODD)
         delivered, buried = [], set()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             start = 1
             while shown := (await client.call(f"@store.{name}.fetch", {"peek": True, "limit": 50, "start": start}))["messages"]:
                 assert shown[0]["sequence"] == start
@@ -542,6 +542,6 @@ async def test_message_beyond_the_bytes_of_a_pull_comes_again_at_a_node_that_doe
     node = await start_node(ack_s=0.3, attempts=0)
     await node.append([*jobs(1, bytes(20_000)), *jobs(1)])
     await settle(node, (await take(node, 2))[1:], "done")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         other = await start_node(ack_s=0.3, attempts=0)
         assert [one.sequence for one in await fetch(other, limit_bytes=10_000, wait_s=600)] == [1]

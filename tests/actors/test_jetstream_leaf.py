@@ -18,7 +18,7 @@ from tests.actors.jetstream_rig import Outbox, connection_to, fetch, fetch_all, 
 from tests.cluster.rigs.relay import Relay
 from tests.named import REPOSITORY
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 STORE = StoreSettings(name="NAME", replicas=1, max_bytes=1 << 20, ack_s=600)
 
@@ -183,7 +183,7 @@ async def test_twin_is_forgotten_when_it_has_been_deleted(sides):
     await until(lambda: _is_heard(sides.hub))
     moved_s = 0.0
     api = StreamApi(sides.at_hub, "NAME", lambda: time.monotonic() + moved_s)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not api.probe.twin:
             await api.listeners()
     with pytest.raises(Unavailable, match="a second stream"):

@@ -20,7 +20,7 @@ from majula.store.settings import StoreSettings
 from tests.actors.jetstream_rig import connection_to, fetch, fetch_all, record
 from tests.cluster.rigs.relay import Relay
 from tests.nats_servers import NatsServers
-from tests.patience import POLL_S, until
+from tests.waiting import POLL_S, until
 
 DAY_S = 86_400
 SECOND = streams.nanoseconds(1)

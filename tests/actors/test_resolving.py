@@ -22,7 +22,7 @@ from majula.identity.files import load_keys
 from majula.signaling import approaches
 from majula.signaling.forward_proxy import ProxyVariables
 from tests.actors.resolver_rig import NAME, NEW, OLD, dns, machine
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 __all__ = ["dns", "machine"]  # fixtures
 
@@ -39,7 +39,7 @@ async def test_lookups_that_hang_share_one_thread_and_leave_the_pool_free(dns, m
     for _ in range(3):
         with pytest.raises(NotResolved, match="no answer within"):
             await look_up(NAME)
-    assert await asyncio.wait_for(asyncio.to_thread(int), PATIENCE_S) == 0
+    assert await asyncio.wait_for(asyncio.to_thread(int), TIMEOUT_S) == 0
     dns.release()
     assert dns.asked == [NAME]
 
@@ -63,7 +63,7 @@ socket.getaddrinfo, resolving.LOOKUP_S = lambda *_, **__: threading.Event().wait
 with contextlib.suppress(resolving.NotResolved):
     asyncio.run(resolving.look_up("vps.test"))
 """
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=PATIENCE_S)
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_S)
 
 
 # --- the remembered address
@@ -92,7 +92,7 @@ async def test_fresh_answer_wins_over_the_remembered_address(dns, machine):
 
 async def test_remembered_address_is_used_beside_a_slow_lookup_whose_answer_serves_the_next_dial(dns, machine, monkeypatch):
     name = await machine.restarted()
-    monkeypatch.setattr(resolving, "PATIENCE_S", 0.001)
+    monkeypatch.setattr(resolving, "TIMEOUT_S", 0.001)
     dns.addresses = [NEW]
     dns.is_answering.clear()
     assert await name.resolve(NAME) == (OLD,)
@@ -190,7 +190,7 @@ async def test_wait_for_dns_does_not_count_as_time_of_a_dial(dns, port, monkeypa
 
     timeout, begun = asyncio.timeout, []
     monkeypatch.setattr(asyncio, "timeout", lambda delay: begun.append(delay) or timeout(delay))
-    lookup_s, dial_s = PATIENCE_S + 1, PATIENCE_S + 2
+    lookup_s, dial_s = TIMEOUT_S + 1, TIMEOUT_S + 2
     monkeypatch.setattr(resolving, "LOOKUP_S", lookup_s)
     monkeypatch.setattr(sockets, "DIAL_S", dial_s)
     dns.addresses = ["127.0.0.1"]
@@ -210,7 +210,7 @@ async def test_failure_of_dns_is_named_once_for_all_ports(dns, monkeypatch):
     monkeypatch.setattr(approaches, "is_this_machine", lambda _: False)
     dns.addresses = []
     with pytest.raises(approaching.NotReached) as raised:
-        await approaching.request(f"http://{NAME}:1/", ProxyVariables(), None, int, tries_443=True, timeout_s=PATIENCE_S)
+        await approaching.request(f"http://{NAME}:1/", ProxyVariables(), None, int, tries_443=True, timeout_s=TIMEOUT_S)
     assert str(raised.value).count(FAILURE) == 1 and raised.value.has_next_step
     assert await sockets.dial(None, None, f"{NAME}:1", context=None) == f"{FAILURE}: {resolving.CHECK_DNS}"
 

@@ -24,12 +24,12 @@ from majula.messages.link import ServersReached
 from majula.signaling import choice
 from majula.signaling.protocol import Refusal, Welcome, encode
 from tests.actors.resolver_rig import machine
-from tests.patience import PATIENCE_S, until
 from tests.unit.link.pair import trust
+from tests.waiting import TIMEOUT_S, until
 
 __all__ = ["machine"]  # a fixture
 
-NEVER_S = 10.0 * PATIENCE_S
+NEVER_S = 10.0 * TIMEOUT_S
 
 
 class Server:

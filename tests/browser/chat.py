@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from tests.named import REPOSITORY
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 def copy_chat(parent):
@@ -20,7 +20,7 @@ def add_user(folder, name):
 
 async def new_profile(browser):
     profile = await browser.new_context(viewport={"width": 480, "height": 320})  # a small page is cheaper to draw
-    profile.set_default_timeout(PATIENCE_S * 1000)
+    profile.set_default_timeout(TIMEOUT_S * 1000)
     return profile
 
 

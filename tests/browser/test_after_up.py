@@ -15,7 +15,7 @@ from majula.testing import Node
 from tests.browser.shown import Console
 from tests.documents.blocks import replaced
 from tests.documents.walking import document, environment_of, put_commands, section, walk
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="package")]
 
@@ -35,13 +35,13 @@ async def node():
 @pytest_asyncio.fixture(loop_scope="package")
 async def page(browser):
     async with await browser.new_page() as opened:
-        opened.set_default_timeout(PATIENCE_S * 1000)
+        opened.set_default_timeout(TIMEOUT_S * 1000)
         yield opened
 
 
 async def test_no_view_of_the_console_is_charted_as_an_error_but_a_refusal_of_a_program_is(node, page):
     async def until_charted(series, action):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not await page.evaluate(CHARTED, [series]):
                 await action()
                 await asyncio.sleep(POLL_S)

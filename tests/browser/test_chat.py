@@ -15,7 +15,7 @@ from tests.browser.chat import add_user, copy_chat, log_in, new_profile, say, un
 from tests.cluster.rigs.relay import Relay
 from tests.documents.terminal import Terminal
 from tests.documents.walking import document, environment_of, put_commands
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -110,7 +110,7 @@ async def until_ready(*tabs):
 
 
 async def with_client(tab, expression, given=None):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         return await tab.evaluate(WITH_CLIENT % expression, given)
 
 
@@ -158,7 +158,7 @@ async def until_back(tabs):
     """Wait until each tab reaches the worker, which refuses an empty text."""
     for tab in tabs.values():
         await until_ready(tab)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while await refusal(tab, "client.call('chat.say', { text: '' })") != "invalid_request":
                 await asyncio.sleep(POLL_S)
 
@@ -352,7 +352,7 @@ async def test_two_users_stay_apart_through_page_changes_restarts_an_outage_and_
 async def until_renewed(tab, times):
     """Only a new token lets the remaining life of a session rise."""
     before_s = await expires_in_s(tab)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while times:
             await asyncio.sleep(POLL_S)
             left_s = await expires_in_s(tab)
@@ -362,7 +362,7 @@ async def until_renewed(tab, times):
 
 
 async def until_expiry(tabs, is_awaited):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         for tab in tabs.values():
             while not is_awaited(await expires_in_s(tab)):
                 await asyncio.sleep(POLL_S)

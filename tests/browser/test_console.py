@@ -17,7 +17,7 @@ from majula.testing import Node
 from majula.testing.processes import free_ports
 from tests.browser.shown import Console
 from tests.cluster.rigs.mesh_rig import PATIENT
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -170,7 +170,7 @@ async def test_messages_come_from_a_publisher_and_go_to_a_subscriber(console, pa
     async with majula.connect(address, client_id="speaker") as speaker, majula.connect(address, client_id="hearer") as hearer:
         await hearer.subscribe("news", sync=True)
         await console.open("clients")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not (await is_busy("speaker", "from_client_per_s") and await is_busy("hearer", "to_client_per_s")):
                 await speaker.publish("news", 1)
                 await asyncio.sleep(POLL_S)

@@ -4,7 +4,7 @@ import pytest
 
 import majula
 from tests.local_gateway import serve_http
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

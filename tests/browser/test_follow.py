@@ -16,7 +16,7 @@ import majula
 from majula.testing import Mesh, free_ports
 from tests.browser.chat import new_profile, until_shown
 from tests.cluster.rigs.relay import Relay
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -60,7 +60,7 @@ class Rooms:
         for number in range(10):
             for user in USERS:
                 text = f"{number} for {user} {when}"
-                await self.log.append(f"room.{user}", text, timeout_s=PATIENCE_S)
+                await self.log.append(f"room.{user}", text, timeout_s=TIMEOUT_S)
                 self.confirmed[user].append(text)
 
     async def until_outage_is_noticed(self):

@@ -14,7 +14,7 @@ import pytest_asyncio
 
 from majula.testing import Node
 from tests.browser.shown import Shown
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="package")]
 
@@ -31,7 +31,7 @@ async def node():
 @pytest_asyncio.fixture(loop_scope="package")
 async def tab(browser):
     page = await browser.new_page()
-    page.set_default_timeout(PATIENCE_S * 1000)
+    page.set_default_timeout(TIMEOUT_S * 1000)
     yield Shown(page)
     await page.close()
 
@@ -55,7 +55,7 @@ async def is_signed_in(page):
 async def test_browser_is_signed_in_by_a_private_file_and_the_address_works_only_once(node, tab, browser, tmp_path):
     command = await start_console(node, BROWSER="echo %s", HOME=str(tmp_path))
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             url, argument = [(await command.stdout.readline()).decode().strip() for _ in range(2)]
         file = Path(unquote(urlsplit(argument).path))
         assert "mjl_" in url and "mjl_" not in argument
@@ -79,7 +79,7 @@ async def test_browser_is_signed_in_by_a_private_file_and_the_address_works_only
     second = await browser.new_page()
     try:
         await second.goto(url)
-        await second.get_by_text("was used already").wait_for(timeout=PATIENCE_S * 1000)
+        await second.get_by_text("was used already").wait_for(timeout=TIMEOUT_S * 1000)
         assert not await is_signed_in(second) and "mjl_" not in second.url
     finally:
         await second.close()

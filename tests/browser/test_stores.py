@@ -12,7 +12,7 @@ from majula import NewMessage
 from majula.testing import Node
 from tests.browser.shown import Console
 from tests.cluster.rigs.findings_rig import Stage
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -253,7 +253,7 @@ async def near(browser, mesh):
 
 async def set_policy(client, **rule):
     policy = [{"nodes": ["*"], "allow": ["*:*"], **rule}] if rule else None
-    await client.change_config({"mesh": {"remote_policy": policy}}, timeout_s=PATIENCE_S)
+    await client.change_config({"mesh": {"remote_policy": policy}}, timeout_s=TIMEOUT_S)
 
 
 async def test_first_view_counts_the_dead_letters_of_another_machine_and_leads_to_them(near, mesh):

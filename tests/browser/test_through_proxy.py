@@ -18,7 +18,7 @@ from aiohttp import web
 from majula.testing import Node, free_ports
 from tests.browser.chat import until_shown
 from tests.cluster.rigs.proxy_rig import Service, run_at
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.compact,
@@ -95,7 +95,7 @@ async def test_user_follows_joins_and_resumes_and_a_webhook_takes_the_same_way(b
                 await http.post(url, data=text, ssl=trust, server_hostname=HOST)
 
         profile = await stack.enter_async_context(await browser.new_context(ignore_https_errors=True))
-        profile.set_default_timeout(PATIENCE_S * 1000)
+        profile.set_default_timeout(TIMEOUT_S * 1000)
         profile.on("weberror", lambda error: errors.append(error.error))
         tab = await profile.new_page()
         await tab.goto(f"https://{HOST}:{port}/")
@@ -113,7 +113,7 @@ async def test_user_follows_joins_and_resumes_and_a_webhook_takes_the_same_way(b
         assert await node.ended() == 0
         await until(partial(tab.evaluate, "follower.problem"))
         await node.start()
-        await asyncio.gather(node.wait_ready(), log.append("room.2", "after the restart", timeout_s=PATIENCE_S))
+        await asyncio.gather(node.wait_ready(), log.append("room.2", "after the restart", timeout_s=TIMEOUT_S))
         await until_shown(tab, [*lines, "after the restart"])
 
         assert (await tab.evaluate(FORGED))[0] == 200

@@ -14,7 +14,7 @@ import majula
 from majula.raft.operations import LIST, GroupsRequest
 from majula.testing.processes import free_ports
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -18,7 +18,7 @@ from majula.api.sdk.election import Duty
 from majula.election import operations as election
 from majula.testing import Node
 from tests.conformance.seed_client import SeedClient
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -19,7 +19,7 @@ from majula.api.cli.main import main
 from majula.errors import Cancelled, Conflict, InvalidRequest, NoSuchNode, NotFound, PermissionDenied
 from tests.cluster.rigs.mesh_rig import PAIR, PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

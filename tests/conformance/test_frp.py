@@ -12,7 +12,7 @@ import pytest_asyncio
 from majula.testing import Mesh, free_ports
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.conformance.seed_client import SeedClient
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -47,7 +47,7 @@ async def program(mesh: Mesh) -> AsyncIterator[SeedClient]:
 
 async def greeting(address: str) -> bytes:
     """What a program gets at this address, once it is open."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         reader, writer = await asyncio.open_connection(*address.split(":"))
         found = await reader.read()
         writer.close()

@@ -25,7 +25,7 @@ from majula.errors import Conflict, DeadlineExceeded, NotFound, PermissionDenied
 from majula.wire.backup import START
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.conformance.seed_client import SeedClient
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -41,7 +41,7 @@ async def mesh(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[MeshRi
     more = {name: f"{start}{name}/orders'}}]" for name in VOTERS}
     async with MeshRig(folder, DIALS, more=more | {"d": PATIENT}) as found:
         client = await found.client("d")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not any(line.leader for line in (await client.raft_groups()).groups):
                 await asyncio.sleep(POLL_S)
             with pytest.raises(NotFound):  # the node waits for a moment before it calls a group unknown
@@ -115,7 +115,7 @@ async def test_keys_to_delete_may_come_from_a_generator(group: majula.RaftGroup)
 
 async def test_watch_begins_with_the_present_values_and_goes_on_with_changes(group: majula.RaftGroup) -> None:
     await group.write({"w/1": 1, "w/2": 2})
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         changes = group.watch("w/")
         assert [(await anext(changes)).value for _ in range(2)] == [1, 2]
         await group.put("other", 0)
@@ -238,7 +238,7 @@ async def test_command_returns_the_bytes_of_a_file(mesh: MeshRig, data: bytes) -
 
 async def test_commands_read_the_nearest_copy(mesh: MeshRig, group: majula.RaftGroup) -> None:
     await group.put("near", 1)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         for name in VOTERS:
             copy = (await mesh.client(name)).raft("orders")
             while not (await copy.get("near", local=True)).revision:
@@ -309,7 +309,7 @@ async def test_watch_from_a_revision_sees_keys_expire(mesh: MeshRig, group: maju
     await command(mesh, "put", "orders", "ttl/cli", "1", "--ttl", "0.1")
     await web.put("/majula/v1/raft/orders/keys/ttl%2Fhttp", json={"value": 1, "ttl_s": 0.1}, raise_for_status=True)
     changes = group.watch("ttl/", after=kept.revision)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         seen = [await anext(changes) for _ in range(6)]
     assert {change.key for change in seen if change.deleted} == {"ttl/sdk", "ttl/cli", "ttl/http"}
     assert (await command(mesh, "renew", "orders", "ttl/kept", "--expected", str(kept.revision))).exit_code == 0
@@ -333,7 +333,7 @@ async def test_scan_keeps_its_revision_while_a_command_deletes_the_prefix(mesh: 
 @pytest.mark.parametrize("wait_s", [None, 0, 1_000])
 async def test_lock_of_an_unknown_group_is_refused(mesh: MeshRig, wait_s: float | None) -> None:
     with pytest.raises(NotFound):
-        async with asyncio.timeout(PATIENCE_S), (await mesh.client("d")).raft("order").lock("door", wait_s=wait_s):
+        async with asyncio.timeout(TIMEOUT_S), (await mesh.client("d")).raft("order").lock("door", wait_s=wait_s):
             pass
     assert "no Raft group 'order'" in (await command(mesh, "lock", "order", "door", "true")).stderr
 
@@ -349,7 +349,7 @@ async def test_lock_passes_to_the_next_holder_and_fences_off_the_former(mesh: Me
             client.raft("orders").put("door", "second", duty=second)
             return second.token
 
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         async with group.lock("door", base_overtime_ms=600_000) as first:
             following = asyncio.create_task(asyncio.to_thread(follow))
             assert (await command(mesh, "put", "orders", "door", "first", "--duty", first.group, first.token)).exit_code == 0
@@ -363,7 +363,7 @@ HOUR = {"base_overtime_ms": 3_600_000}
 
 async def test_try_fails_exactly_while_the_lock_is_held(mesh: MeshRig) -> None:
     groups = [(await mesh.client(name)).raft("orders") for name in "ad"]
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         for holding, trying in [groups, groups[::-1]] * 3:
             async with holding.lock("try", wait_s=0, **HOUR) as lock:
                 with pytest.raises(DeadlineExceeded, match=f"held by {lock.token.partition('-')[2]}"):
@@ -383,7 +383,7 @@ async def test_command_does_not_run_while_the_lock_is_held_beyond_its_wait(
 
 async def test_bounded_wait_gets_a_lock_that_is_released_meanwhile(mesh: MeshRig, group: majula.RaftGroup) -> None:
     client = await mesh.client("a")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         async with group.lock("soon", **HOUR) as first:
             waiting = client.raft("orders").lock("soon", wait_s=1_000, **HOUR)
             getting = asyncio.create_task(waiting.__aenter__())
@@ -414,7 +414,7 @@ async def test_waiter_that_is_cancelled_at_any_moment_leaves_the_lock_free(group
     within_s = 0.002
     for _ in range(25):
         within_s *= 0.7 if await take(within_s) else 1.4  # so it ends about when the lock comes
-        assert await take(PATIENCE_S)
+        assert await take(TIMEOUT_S)
 
 
 async def test_audit_has_the_first_request_of_a_connection_for_a_lock_and_each_removal_by_another(mesh: MeshRig) -> None:
@@ -439,7 +439,7 @@ async def test_waiters_at_all_nodes_take_turns_and_never_overlap(mesh: MeshRig) 
                 await group.put("turn", name, duty=lock)
                 tokens.append(lock.token)
 
-    await asyncio.wait_for(asyncio.gather(*map(take_turns, "abcdabcd")), PATIENCE_S)
+    await asyncio.wait_for(asyncio.gather(*map(take_turns, "abcdabcd")), TIMEOUT_S)
     assert len(tokens) == 64 and tokens == sorted(tokens)
 
 
@@ -450,7 +450,7 @@ async def test_node_joins_as_a_learner_and_leaves_again(
     async with web.get("/majula/join_raft_learner_with_fast_sync", params={"group": "orders", "dbpath": "copy"}) as response:
         assert await response.json() == {"status": "ok", "group": "orders", "dbpath": "copy", "method": "fast_sync"}
     client = await mesh.client("d")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (await client.raft_groups()).groups[0].learners != ("d",):
             await asyncio.sleep(POLL_S)
         while (await group.status(node="d")).at < written.revision:
@@ -459,7 +459,7 @@ async def test_node_joins_as_a_learner_and_leaves_again(
     assert (await group.get("learned", local=True)).value == 1
     program.send("LEAVE_RAFT_LEARNER", args={"group": "orders"}, id=9)
     await program.expect("ACK", id=9)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (await client.raft_groups()).groups[0].learners:
             await asyncio.sleep(POLL_S)
     assert (await group.get("learned")).value == 1

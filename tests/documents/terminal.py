@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from tests.documents.blocks import agrees, replaced
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 _CHANGES_SHELL = ("$ cd ", "$ export ", "$ umask ", "$ . ")
 
@@ -23,14 +23,14 @@ class Terminal:
         folder: the working directory.
         environment: of the commands.
         replace: what stands in the document, and what is run and expected instead.
-        patience_s: guard against a hang.
+        timeout_s: guard against a hang.
     """
 
     def __init__(
-        self, folder: Path, environment: Mapping[str, str], replace: Mapping[str, str], *, patience_s: float = PATIENCE_S
+        self, folder: Path, environment: Mapping[str, str], replace: Mapping[str, str], *, timeout_s: float = TIMEOUT_S
     ) -> None:
         self._folder, self._environment, self._replace = folder, environment, replace
-        self._patience_s = patience_s
+        self._timeout_s = timeout_s
         self._shell = ""
         self._says_more = False
         self._process: asyncio.subprocess.Process | None = None
@@ -75,7 +75,7 @@ class Terminal:
     async def until_prompt(self) -> None:
         """Wait until the last command has ended."""
         if self._process is not None:
-            async with asyncio.timeout(self._patience_s):
+            async with asyncio.timeout(self._timeout_s):
                 await self._process.wait()
 
     async def close(self) -> None:
@@ -83,7 +83,7 @@ class Terminal:
         if self._process is not None and self._process.returncode is None:
             self._signal(signal.SIGTERM)
             try:
-                async with asyncio.timeout(self._patience_s):
+                async with asyncio.timeout(self._timeout_s):
                     await self._process.communicate()
             except TimeoutError:
                 self._signal(signal.SIGKILL)
@@ -93,10 +93,10 @@ class Terminal:
         assert self._process is not None, "a block begins with output, but nothing runs in its terminal"
         assert self._process.stdout is not None
         try:
-            async with asyncio.timeout(self._patience_s):
+            async with asyncio.timeout(self._timeout_s):
                 line = await self._process.stdout.readline()
         except TimeoutError:
-            raise AssertionError(f"the command has not said {expected!r} in {self._patience_s} s") from None
+            raise AssertionError(f"the command has not said {expected!r} in {self._timeout_s} s") from None
         assert line, f"the command ended before it had said {expected!r}"
         return line.decode().rstrip("\n")
 
@@ -104,7 +104,7 @@ class Terminal:
         """The command before has ended, and has said no more than the document says."""
         if self._process is None:
             return
-        async with asyncio.timeout(self._patience_s):
+        async with asyncio.timeout(self._timeout_s):
             rest, _ = await self._process.communicate()
         self._process = None
         assert rest == b"" or self._says_more, f"the command says more than the document: {rest.decode()}"

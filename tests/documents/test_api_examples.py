@@ -22,7 +22,7 @@ from tests.documents.blocks import replaced
 from tests.documents.clone import Clone
 from tests.documents.terminal import Terminal
 from tests.documents.walking import chapter, section, walk
-from tests.patience import POLL_S, until
+from tests.waiting import POLL_S, until
 
 PORTS = ("18000", "18001", "18002", "18003", "18004")
 NEEDS_NGINX = pytest.mark.skipif(shutil.which("nginx") is None, reason="needs nginx and openssl")

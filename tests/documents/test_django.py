@@ -10,7 +10,7 @@ import pytest
 
 from majula.testing import Node
 from tests.documents.walking import django_project, environment_of, said_by
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 SETTINGS = """
 INSTALLED_APPS += ["shop"]
@@ -92,7 +92,7 @@ def environment(project: Path, address: str = "") -> dict[str, str]:
 
 
 async def manage(project: Path, *arguments: str, address: str = "") -> str:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         code, said = await said_by(project, environment(project, address), "manage.py", *arguments)
     assert code == 0, said
     return said
@@ -124,7 +124,7 @@ async def test_the_worker_fails_no_job_after_restarts_of_its_database(project: P
             said = await manage(project, "shell", "-c", ORDERS, address=node.address())
         finally:
             worker.terminate()
-            _, logged = await asyncio.wait_for(worker.communicate(), PATIENCE_S)
+            _, logged = await asyncio.wait_for(worker.communicate(), TIMEOUT_S)
     assert (said.splitlines()[-1], logged.decode(), worker.returncode) == ("confirmed: 5", "", 0)
 
 

@@ -19,7 +19,7 @@ from tests.documents.blocks import Block, replaced
 from tests.documents.machines import linked_machines
 from tests.documents.walking import Place, document, environment_of, put_commands, walk
 from tests.named import REPOSITORY
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the documents is curl")
 NEEDS_NGINX = pytest.mark.skipif(not (shutil.which("nginx") and shutil.which("openssl")), reason="needs nginx and openssl")

@@ -21,7 +21,7 @@ from tests.cluster.rigs.shared_node import until_deserted
 from tests.documents.blocks import Block
 from tests.documents.walking import chapter, document, environment_of, put_commands, said_by, section, walk
 from tests.named import REPOSITORY
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 PORT = "18080"
 GUIDES_AFTER_UP = (

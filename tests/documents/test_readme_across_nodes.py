@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from majula.testing import Mesh
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.compact
 
@@ -27,4 +27,4 @@ async def test_first_call_and_first_message_arrive_from_another_node():
             assert await here.call(f"greet{number}", {"name": "Ada"}) == "hello, Ada"
             readings = await there.subscribe(f"sensors{number}.>", **options_of("subscribe"))
             await here.publish(f"sensors{number}.roof", 21.5)
-            assert (await readings.receive(timeout_s=PATIENCE_S)).payload == 21.5
+            assert (await readings.receive(timeout_s=TIMEOUT_S)).payload == 21.5

@@ -61,4 +61,4 @@ async def test_the_tutorial_is_true_with_the_packages_that_it_installs(tmp_path:
     del environment["PYTHONPATH"]
     # pip would look for the user's settings below the new XDG_CONFIG_HOME.
     environment.setdefault("PIP_CONFIG_FILE", str(Path.home() / ".config/pip/pip.conf"))
-    await walk(tutorial(), here, environment, replace, patience_s=600.0)
+    await walk(tutorial(), here, environment, replace, timeout_s=600.0)

@@ -14,7 +14,7 @@ from majula.testing import Node, free_ports
 from tests.cluster.rigs.proxy_rig import web_server
 from tests.documents.blocks import replaced
 from tests.documents.walking import section
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")
 
@@ -87,7 +87,7 @@ async def test_clients_of_each_transport_reach_both_gateways_and_all_get_a_publi
         GuideNode(gateways=2) as node,
         nginx_before(node, tmp_path, port, authority),
         contextlib.AsyncExitStack() as stack,
-        asyncio.timeout(PATIENCE_S),
+        asyncio.timeout(TIMEOUT_S),
     ):
         owner = await node.connect()
         token = await owner.create_token(["subscribe:news"])

@@ -22,7 +22,7 @@ from tests.cluster.rigs.node_rig import free_ports
 from tests.documents.blocks import Block, replaced
 from tests.documents.walking import django_project, document, environment_of
 from tests.named import REPOSITORY
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason="a command of the guides is curl")
 
@@ -53,7 +53,7 @@ async def in_background(command: str, folder: Path, node: SyncNode) -> AsyncIter
         while program == "gunicorn" and process.returncode is None and len(list(folder.glob(f"ready.{process.pid}.*"))) < 2:
             await asyncio.sleep(0.05)
         process.terminate()
-        _, errors = await asyncio.wait_for(process.communicate(), PATIENCE_S)
+        _, errors = await asyncio.wait_for(process.communicate(), TIMEOUT_S)
         ends_well = (0, -signal.SIGTERM) if program == "uvicorn" else (0,)  # alone, it raises the signal again after its shutdown
         assert process.returncode in ends_well, errors.decode()
         assert program == "python" or not re.search("Traceback|cut_off|SIGKILL|Warning", errors.decode()), errors.decode()
@@ -90,7 +90,7 @@ async def follow(blocks: Sequence[Block], folder: Path, node: SyncNode, function
     text = replaced(text, {port: f"<{port}>" for port in written})
     ports = {f"<{port}>": str(free) for port, free in zip(written, free_ports(len(written)), strict=True)}
     steps = [step.partition("\n")[::2] for step in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]]
-    async with asyncio.timeout(PATIENCE_S), AsyncExitStack() as stack:
+    async with asyncio.timeout(TIMEOUT_S), AsyncExitStack() as stack:
         started = {
             command: await stack.enter_async_context(in_background(replaced(command[:-1], ports), folder, node))
             for command, _ in steps

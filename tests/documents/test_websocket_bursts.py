@@ -9,8 +9,8 @@ import pytest
 import majula
 from majula.testing import SyncNode
 from tests.documents.blocks import blocks_of
-from tests.patience import PATIENCE_S
 from tests.releases import REPOSITORY
+from tests.waiting import TIMEOUT_S
 
 GUIDE = REPOSITORY / "docs/guides/websocket.md"
 END = "\n\n\nasyncio.run(main())"
@@ -34,12 +34,12 @@ def test_example_hears_each_message_of_a_burst(node, tmp_path, monkeypatch, *, i
 
     async def hear_burst(socket):
         await socket.send_json({"method": "SUBSCRIBE", "topic": "room.*", "pattern": True, "sync": True, "id": 9})
-        assert (await socket.receive_json(timeout=PATIENCE_S))["method"] == "ACK"
+        assert (await socket.receive_json(timeout=TIMEOUT_S))["method"] == "ACK"
         async with majula.connect(node.address()) as sensor:
             for number in BURST:
                 await sensor.publish(f"room.{number // 3}", number)
         while len(heard) < len(BURST):
-            package = await socket.receive_json(timeout=PATIENCE_S)
+            package = await socket.receive_json(timeout=TIMEOUT_S)
             methods.add(package["method"])
             packages = names["unpack"](package) if asks_for_batches else [package]
             heard.extend(one["args"] for one in packages)
@@ -71,12 +71,12 @@ async def answers_to(node, token, text):
         http.ws_connect(url, protocols=["majula.v1.json", f"majula.bearer.{token}"]) as socket,
     ):
         await socket.send_json({"method": "REGISTER_CLIENT", "args": {"batch": False}, "id": 1})
-        await socket.receive_json(timeout=PATIENCE_S)
+        await socket.receive_json(timeout=TIMEOUT_S)
         await socket.send_json({"method": "SUBSCRIBE", "topic": "house.power"})
         await socket.send_str(text)
         await socket.send_json(publish("end"))
         answers = []
-        while (message := await socket.receive(PATIENCE_S)).type == aiohttp.WSMsgType.TEXT:
+        while (message := await socket.receive(TIMEOUT_S)).type == aiohttp.WSMsgType.TEXT:
             package = message.json()
             if package.get("args") == "end":
                 return answers

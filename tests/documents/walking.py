@@ -15,7 +15,7 @@ from tests.documents.blocks import Block, blocks_of, replaced
 from tests.documents.terminal import Terminal
 from tests.forks import MAJULA, write_program
 from tests.named import REPOSITORY
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 _END = Block("", "", "")
 _PROMPTS = ("", "shell")
@@ -68,7 +68,7 @@ async def walk(
     replace: Mapping[str, str],
     *,
     machines: Mapping[str, Place] | None = None,
-    patience_s: float = PATIENCE_S,
+    timeout_s: float = TIMEOUT_S,
     then: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
     """Save each file in the folder, run each command there, and each program whose output stands below it.
@@ -77,7 +77,7 @@ async def walk(
         replace: what stands in the document, and what is run and expected instead.
         machines: by name. A block with `terminal=NAME` runs there, and its commands end by themselves. `terminal=NAME-ANY` is a
             further terminal of that machine, for a command that stays.
-        patience_s: guard against a hang.
+        timeout_s: guard against a hang.
         then: runs after the last block, before the commands that stay are ended.
 
     Raises:
@@ -92,7 +92,7 @@ async def walk(
                 (place.folder / block.file_name).write_text(replaced(block.text, replace))
             elif block.language == "console":
                 if block.terminal not in terminals:
-                    terminals[block.terminal] = Terminal(*place, replace, patience_s=patience_s)
+                    terminals[block.terminal] = Terminal(*place, replace, timeout_s=timeout_s)
                 await terminals[block.terminal].play(block.text)
                 if block.terminal in _PROMPTS or block.terminal in machines:
                     await terminals[block.terminal].until_prompt()

@@ -10,7 +10,7 @@ import pytest
 from majula.testing import Node
 from tests.forks import stand_in
 from tests.named import REPOSITORY
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 @pytest.fixture(autouse=True)
@@ -49,7 +49,7 @@ def test_signal_to_the_stand_in_ends_the_fork(number):
     with start("print(os.getpid(), flush=True); signal.pause()") as process:
         fork = psutil.Process(int(process.stdout.readline()))
         process.send_signal(number)
-        fork.wait(PATIENCE_S)
+        fork.wait(TIMEOUT_S)
     assert process.returncode == -number
 
 

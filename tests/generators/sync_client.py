@@ -77,7 +77,7 @@ from majula.api.sync.election import Duty, on_duty
 from majula.api.sync.follower import Follower
 from majula.api.sdk import {module} as asynchronous
 from majula.api.sdk.requests import ASK_S
-from majula.api.sdk.store import PATIENCE_S
+from majula.api.sdk.store import STORE_TIMEOUT_S
 from majula.api.sync.session import Session, Wrapper
 from majula.api.sync.subscription import Subscription
 '''

@@ -17,7 +17,7 @@ import pytest
 import majula
 from tests import small_disk
 from tests.crashes import STATE_LOG, read_line, unwatch_log, watch_log
-from tests.patience import PATIENCE_S, block_until
+from tests.waiting import TIMEOUT_S, block_until
 
 USER, UID = "owner", 1000
 _PATH = f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin"
@@ -104,7 +104,7 @@ class Machine:
                     for line in self._run("journalctl --output=cat --all", "root", "").stdout.splitlines():
                         read_line(line)
                     os.kill(self._init, signal.SIGRTMIN + 4)  # power off
-                    self._holder.wait(PATIENCE_S)
+                    self._holder.wait(TIMEOUT_S)
             finally:
                 self._holder.kill()
                 self._holder.wait()

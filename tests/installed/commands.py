@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 import majula
 from majula.api.http.javascript_client import join_modules
 from tests.cluster.rigs.node_rig import free_ports
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 def run(*command, **options):
@@ -18,7 +18,7 @@ def run(*command, **options):
 
 
 def get(port, path):
-    with closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)) as connection:
+    with closing(HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)) as connection:
         connection.request("GET", path)
         response = connection.getresponse()
         return response.status, response.read()

@@ -25,8 +25,8 @@ from tests.cluster.rigs.homes import Home, public_address
 from tests.cluster.rigs.node_rig import REPOSITORY, free_ports
 from tests.installed.commands import run, status_of, up_and_down
 from tests.netns.pods import DOCKERFILE, PACKAGING, instruction
-from tests.patience import block_until
 from tests.releases import release_tree
+from tests.waiting import block_until
 
 SERVICES = yaml.safe_load((PACKAGING / "compose.yaml").read_text())["services"]
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.installed.booted import USER, booted
 from tests.named import REPOSITORY
-from tests.patience import block_until
+from tests.waiting import block_until
 
 pytestmark = pytest.mark.long
 

@@ -20,7 +20,7 @@ from tests import openssh
 from tests.documents.blocks import replaced
 from tests.documents.walking import section
 from tests.installed.booted import OWN_PROGRAMS, UID, USER, Machine, booted
-from tests.patience import block_until
+from tests.waiting import block_until
 
 pytestmark = pytest.mark.skipif(not shutil.which("sshd"), reason="needs OpenSSH")
 

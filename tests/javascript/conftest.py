@@ -22,7 +22,7 @@ from majula.errors import NotFound, NotNow, ProviderLost
 from majula.testing import Node, free_ports
 from tests.browser.conftest import browser, caching_browser  # noqa: F401  # fixtures
 from tests.javascript.runtimes import HERE, PACKAGE, Scripts, open_tab, start_node_js
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 shared = pytest_asyncio.fixture(scope="package", loop_scope="package")
 per_test = pytest_asyncio.fixture(loop_scope="package")
@@ -89,7 +89,7 @@ async def nodes(entry, tmp_path_factory):
 async def until_linked(near, far):
     """Until each node's gateway has had an answer from the other."""
     for here, there in (near, far), (far, near):
-        async with majula.connect(here.address()) as client, asyncio.timeout(PATIENCE_S):
+        async with majula.connect(here.address()) as client, asyncio.timeout(TIMEOUT_S):
             while not await _answers(client, there.node_id):
                 await asyncio.sleep(POLL_S)
 

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from majula import Subscription
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -109,7 +109,7 @@ class Runtime(ABC):
 
     async def ask(self, body: str | None, values: dict[str, Any]) -> Any:
         """Run a script. None ends the test: it closes the clients, and returns the errors that nobody has handled."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             answer = await self._exchange({"body": body, "values": values})
         if "error" in answer:
             raise ScriptError(answer["error"], answer.get("code"))
@@ -224,7 +224,7 @@ def node_js() -> str:
 
 async def payloads(subscription: Subscription, number: int) -> list[Any]:
     """The next payloads of a subscription in Python."""
-    return [(await subscription.receive(timeout_s=PATIENCE_S)).payload for _ in range(number)]
+    return [(await subscription.receive(timeout_s=TIMEOUT_S)).payload for _ in range(number)]
 
 
 class Scripts:

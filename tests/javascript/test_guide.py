@@ -16,7 +16,7 @@ from tests.documents.blocks import replaced
 from tests.documents.terminal import Terminal
 from tests.documents.walking import document, environment_of, put_commands
 from tests.javascript.runtimes import PACKAGE, ROOT, node_js
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -79,7 +79,7 @@ async def test_the_worker_runs_as_shown_and_finishes_its_job_after_sigterm(guide
         node_js(), "worker.mjs", cwd=guide.folder, env=environment, stdout=asyncio.subprocess.PIPE
     )
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             assert await worker.stdout.readline() == b"sending to bob\n"
             worker.terminate()
             assert (await worker.stdout.read(), await worker.wait()) == (b"sent\n", 0)

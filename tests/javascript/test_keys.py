@@ -7,7 +7,7 @@ import pytest
 from majula.raft.member_operations import CONFIGURE, ConfigureRequest
 from tests.javascript.conftest import per_test
 from tests.javascript.runtimes import CONNECT_BY_LINE, COUNT_TIMERS
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -175,7 +175,7 @@ async def test_a_watch_outlives_a_new_leader_and_a_group_that_is_founded_anew(js
     group = py.raft(name)
     for owner in (py, far):
         await owner.ask(CONFIGURE, ConfigureRequest(name, ("far", "near")))
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not any(line.group == name and line.leader and not line.missing for line in (await py.raft_groups()).groups):
             await asyncio.sleep(POLL_S)
     await group.write({"kept": 1, "gone": 1})

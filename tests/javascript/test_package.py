@@ -16,7 +16,7 @@ from majula import errors
 from majula.api.http.javascript_client import join_modules
 from tests.javascript import operation_types
 from tests.javascript.runtimes import PACKAGE, node_js, runs_in
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -99,7 +99,7 @@ async def test_program_compiles_strictly_and_runs(project, tsc, nodes, py):
         node_js(), "main.js", cwd=project, env=os.environ | {"TOKEN": nodes.token}, stdout=subprocess.PIPE
     )
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             lines = [(await process.stdout.readline()).decode().strip() for _ in range(4)]
     finally:
         if process.returncode is None:

@@ -7,7 +7,7 @@ import pytest
 from majula.config import operations as config
 from tests.javascript.conftest import per_test, shared, until_linked
 from tests.javascript.runtimes import CONNECT_BY_LINE, COUNT_TIMERS, runs_in
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 
@@ -33,7 +33,7 @@ async def jobs(py):
 
 
 async def until_stored(store):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not (messages := await store.peek()):
             await asyncio.sleep(POLL_S)
     return messages

@@ -10,7 +10,7 @@ import pytest
 import majula
 from tests.javascript.conftest import ISSUER_SECRET
 from tests.javascript.runtimes import runs_in
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="package")
 

@@ -17,7 +17,7 @@ from tests.documents.blocks import Block, blocks_of
 from tests.named import REPOSITORY
 from tests.netns.machines import HOME, Machine, open_machines
 from tests.netns.needs import missing
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 SSHD = Path("/usr/sbin/sshd")
 JOIN = "majula join --compact --token -"
@@ -101,7 +101,7 @@ def echoes(session: subprocess.Popen[str]) -> bool:
 
 
 def until_listed(machine: Machine, what: str, is_wanted: Callable[[dict], bool]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while not any(map(is_wanted, lines := json.loads(machine.run(f"majula {what} --json"))[what.rsplit(maxsplit=1)[-1]])):
         assert time.monotonic() < deadline, lines
         time.sleep(0.5)

@@ -22,7 +22,7 @@ from tests.documents.walking import document
 from tests.netns.administration import JOIN, Reader, drop_incoming, invite, until_listed
 from tests.netns.machines import Machine, join_lan, open_machines
 from tests.netns.space import Space
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 FILES = {
     block.text.partition("\n")[0].removeprefix("# "): block.text
@@ -69,7 +69,7 @@ class Balancer:
 
     def until_ended(self) -> int:
         """Wait for the end of the unit's command, and return its exit code."""
-        return self._started.wait(PATIENCE_S)
+        return self._started.wait(TIMEOUT_S)
 
     @property
     def wrapper(self) -> psutil.Process:

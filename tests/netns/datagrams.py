@@ -7,14 +7,14 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from tests.netns.space import Space
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 PORT = 7007
 NOTHING_S = 0.2
 """How long to look for what must not come."""
 
 
-def passes(source: Space, target: Space, address: str, *, within_s: float = PATIENCE_S) -> bool:
+def passes(source: Space, target: Space, address: str, *, within_s: float = TIMEOUT_S) -> bool:
     """Does a datagram that `source` sends reach `address`, which `target` has?"""
     return bool(carry(source, target, address, 1, expected=lambda: 1, within_s=within_s))
 
@@ -27,7 +27,7 @@ def carry(
     *,
     expected: Callable[[], int],
     size: int = 64,
-    within_s: float = PATIENCE_S,
+    within_s: float = TIMEOUT_S,
 ) -> list[int]:
     """Send `packets` datagrams; the numbers of those that came, in order of arrival.
 

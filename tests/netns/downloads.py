@@ -7,7 +7,7 @@ import sys
 import threading
 from contextlib import suppress
 
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 VISITORS = 250
 
@@ -27,11 +27,11 @@ def _send(connection: socket.socket) -> None:
 
 def visit(port: int) -> None:
     """Say when the crowd's buffers are full. After a line of input, show that each download goes on."""
-    crowd = [socket.create_connection(("127.0.0.1", port), PATIENCE_S) for _ in range(VISITORS)]
+    crowd = [socket.create_connection(("127.0.0.1", port), TIMEOUT_S) for _ in range(VISITORS)]
     for visitor in crowd:
         _read(visitor, 1)
     # Connections take turns. So when a further one has got this much, the others have got all that their windows allow.
-    _read(socket.create_connection(("127.0.0.1", port), PATIENCE_S), 32 << 20)
+    _read(socket.create_connection(("127.0.0.1", port), TIMEOUT_S), 32 << 20)
     print("full", flush=True)
     input()
     for visitor in crowd:

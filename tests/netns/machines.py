@@ -26,7 +26,7 @@ from tests.crashes import STATE_LOG, unwatch_log, watch_log
 from tests.forks import own_server, variables_for_shell
 from tests.named import REPOSITORY
 from tests.netns.space import Space
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 HOME = "/home/ada"
 SYSCTL_FOLDER = Path("/etc/sysctl.d")
@@ -131,7 +131,7 @@ class Machine:
         try:
             os.write(keyboard, typed.encode())
             process = self.start(line, stdin=terminal)
-            said = process.communicate(timeout=PATIENCE_S)[0]
+            said = process.communicate(timeout=TIMEOUT_S)[0]
         finally:
             os.close(keyboard)
             os.close(terminal)

@@ -11,7 +11,7 @@ from typing import Self
 from tests.netns.path import Impairment
 from tests.netns.space import Space
 from tests.netns.wire import Wire
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 _HOSTS = 250
 _FILTER = """\
@@ -141,7 +141,7 @@ class Network:
 
     def plug(self, name: str) -> None:
         """Put the cable back. The kernel notices the carrier a moment later, and drops packets until then."""
-        port, deadline = self._port(name), time.monotonic() + PATIENCE_S
+        port, deadline = self._port(name), time.monotonic() + TIMEOUT_S
         self._bridge.run("ip", "link", "set", port, "up")
         while not (
             "state forwarding" in self._bridge.run("ip", "-details", "link", "show", port)

@@ -31,8 +31,8 @@ from tests.conformance.clients.programs import program
 from tests.crashes import watch_log
 from tests.named import REPOSITORY
 from tests.netns.network import Host, Network
-from tests.patience import PATIENCE_S, block_until
 from tests.volumes import apply_fs_group, write_secret
+from tests.waiting import TIMEOUT_S, block_until
 
 PACKAGING = REPOSITORY / "packaging"
 DOCKERFILE = (PACKAGING / "Dockerfile").read_text()
@@ -97,7 +97,7 @@ class Container:
     def run(self, *command: str) -> subprocess.CompletedProcess[str]:
         """As `kubectl exec`."""
         enter = ["nsenter", f"--target={self._init}", "--net", "--mount", "--uts", "--ipc", "--pid", "--root", "--wd"]
-        options = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True, "timeout": PATIENCE_S}
+        options = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True, "timeout": TIMEOUT_S}
         return subprocess.run([*enter, *self._as_user, *command], env=self._variables, check=False, **options)
 
     def check_alive(self) -> None:
@@ -110,7 +110,7 @@ class Container:
     def stop(self) -> int:
         """Send SIGTERM to its process 1, and return the exit code."""
         os.kill(self._init, signal.SIGTERM)
-        return self._holder.wait(PATIENCE_S)
+        return self._holder.wait(TIMEOUT_S)
 
     def close(self) -> None:
         with suppress(psutil.NoSuchProcess, IndexError):  # the kernel ends the others before it reports the end of process 1
@@ -230,7 +230,7 @@ class Cluster:
         """Status and text of a request from beside the pods; 0: there was no answer."""
         with closing(HTTPConnection(address, port)) as connection:
             connection.sock = self._balancer.socket(socket.AF_INET, socket.SOCK_STREAM)
-            connection.sock.settimeout(PATIENCE_S)
+            connection.sock.settimeout(TIMEOUT_S)
             try:
                 connection.sock.connect((address, port))
                 connection.request("GET", path, headers=headers)

@@ -3,7 +3,7 @@
 import asyncio
 
 from tests.netns.space import Space
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 PUBLIC = """
 public: {address: 10.28.0.2}
@@ -31,6 +31,6 @@ def behind(router, network, stack):
 
 
 async def until_next_hop(client, node, next_hop):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (node, next_hop) not in [(route.destination, route.next_hop) for route in await client.routes()]:
             await asyncio.sleep(POLL_S)

@@ -20,7 +20,7 @@ from tests.named import REPOSITORY
 from tests.netns.administration import Reader
 from tests.netns.machines import Machine, open_machines
 from tests.netns.needs import missing
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 EXAMPLE = REPOSITORY / "examples/sensors"
 GUIDE = "docs/guides/devices.md"
@@ -44,17 +44,17 @@ class Program:
     def mark(self) -> int:
         """The number of lines so far."""
         while not self._unread.empty():
-            self._take(PATIENCE_S)
+            self._take(TIMEOUT_S)
         return len(self.lines)
 
     def until_printed(self, expected: str, *, after: int = 0, count: int = 1) -> None:
         """Wait for such lines behind a mark. `…` stands for any text."""
-        deadline = time.monotonic() + 2 * PATIENCE_S  # a metered link notices a cut after 80 s
+        deadline = time.monotonic() + 2 * TIMEOUT_S  # a metered link notices a cut after 80 s
         at = after
         while count:
             if at == len(self.lines):
                 assert time.monotonic() < deadline, f"no {expected!r} in {self.lines[after:][-20:]}"
-                self._take(2 * PATIENCE_S)
+                self._take(2 * TIMEOUT_S)
             count -= agrees(self.lines[at], expected)
             at += 1
 

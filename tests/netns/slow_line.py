@@ -13,7 +13,7 @@ from tests.cluster.rigs.signaling_rig import SignalingRig, until_way
 from tests.netns.path import Impairment
 from tests.netns.space import Space
 from tests.netns.wire import Wire
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 CHANNELS = ("tcp", "kcp")
 WAYS = ("direct", "relayed")
@@ -39,7 +39,7 @@ class Line:
             await until_way(self.clients["far"], "near", self.kind)
             await until_way(self.clients["near"], "far", self.kind)
         mark = secrets.token_bytes(8)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while self.received.empty():
                 await self.clients["far"].publish("line", b"")
                 await asyncio.sleep(4 * POLL_S)
@@ -47,11 +47,11 @@ class Line:
             while await self.received.get() != mark:
                 pass
 
-    async def carry(self, size, patience_s=PATIENCE_S):
+    async def carry(self, size, timeout_s=TIMEOUT_S):
         """Publish one message, which nothing above the link repeats, and wait for it."""
         message = Random(size).randbytes(size)
         await self.clients["far"].publish("line", message)
-        async with asyncio.timeout(patience_s):
+        async with asyncio.timeout(timeout_s):
             assert await self.received.get() == message
 
     async def stall(self, seconds, then):

@@ -18,7 +18,7 @@ from majula.proxy.installation import find_nginx
 from tests.netns.administration import SSHD, Reader, expose_ssh, until_listed
 from tests.netns.machines import Machine, open_machines
 from tests.netns.needs import missing
-from tests.patience import block_until
+from tests.waiting import block_until
 
 HOST = "photos.example.org"
 

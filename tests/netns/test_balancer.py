@@ -13,7 +13,7 @@ import pytest
 from tests.netns.administration import until_listed
 from tests.netns.balancers import UNIT, Balancer, Site, open_site
 from tests.netns.needs import missing
-from tests.patience import block_until
+from tests.waiting import block_until
 
 _PACKAGES = {"haproxy": "haproxy", "curl": "curl", "arping": "iputils-arping", "setpriv": "util-linux"}
 

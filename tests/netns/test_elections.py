@@ -18,7 +18,7 @@ from majula.testing.processes import send
 from tests.cluster.rigs.mesh_rig import TRIANGLE, MeshRig
 from tests.cluster.rigs.node_rig import REPOSITORY, descendants
 from tests.cluster.rigs.raft_rig import NAMES, group_section, until_states
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -98,7 +98,7 @@ class Holders:
 
     async def on_duty(self, *, but=""):
         """Wait for a holder, and return its node."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 for token, _, end in self.duties():
                     name = token.partition("-")[2].partition("/")[0]

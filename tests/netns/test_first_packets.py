@@ -10,7 +10,7 @@ from majula.kcp.cookies import COOKIE_BYTES
 from majula.kcp.segments import COOKIE, HELLO, control
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import record_recovery
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 PACKETS = 50_000
 UNDER_WAY = 200  # fit the smallest socket buffer, so that every packet reaches the channel
@@ -50,7 +50,7 @@ async def test_first_packets_of_invented_addresses_leave_no_state_and_a_node_lin
             record_recovery("kcp server", "first packets", time.monotonic() - began, "tests/netns/test_first_packets.py")
 
         with host.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            sock.settimeout(PATIENCE_S)
+            sock.settimeout(TIMEOUT_S)
             linking = asyncio.create_task(link_again())
             await asyncio.to_thread(flood, sock, port, linking.done)
             await linking

@@ -8,7 +8,7 @@ import pytest
 from majula import NewMessage
 from tests.netns.needs import missing
 from tests.netns.slow_line import LONG_QUEUE, SHORT_QUEUE, open_line
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.long
 
@@ -20,7 +20,7 @@ async def forward(folder, kind, impairment, payloads):
             await outbox.append_many([NewMessage("roof", payload) for payload in payloads[start : start + 200]])
         readings = await line.clients["near"].create_store("readings", kind="log")
         found = []
-        async with asyncio.timeout(300 + PATIENCE_S):
+        async with asyncio.timeout(300 + TIMEOUT_S):
             while len(found) < len(payloads):
                 batch = await readings.fetch("reader", limit=256, wait_s=10)
                 await readings.settle("reader", batch)

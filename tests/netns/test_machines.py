@@ -8,7 +8,7 @@ import re
 from tests.named import REPOSITORY
 from tests.netns.administration import Reader, drop_incoming, echoes, machines, open_port, serve_ssh, until_listed
 from tests.netns.machines import Machine
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 __all__ = ["machines"]  # a fixture
 
@@ -49,7 +49,7 @@ def test_three_machines_link_in_five_commands_and_a_stolen_one_is_removed_in_one
     assert (rule["allow"], rule["deny"]) == (["publish:cellar.>"], ["register:*", "send:*", "raft:*"])
 
     reader.follow("The laptop is stolen")
-    assert session.wait(PATIENCE_S) != 0
+    assert session.wait(TIMEOUT_S) != 0
 
     for machine in (laptop, vps):
         machine.run("majula down")

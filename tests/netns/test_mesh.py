@@ -16,7 +16,7 @@ from tests.cluster.rigs.node_rig import record_recovery
 from tests.netns.network import Network
 from tests.netns.path import Impairment
 from tests.netns.wire import Wire
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -43,7 +43,7 @@ async def rig(shared_network: Network, wire: Wire, tmp_path_factory: pytest.Temp
 
 async def test_the_near_way_is_taken_though_the_far_one_has_fewer_links(rig: MeshRig) -> None:
     client = await rig.client("a")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not any(line.peer == "b" and line.rtt_ms > 150 for line in await client.links()):
             await asyncio.sleep(0.05)  # there is a direct way, and it is known to be long
     await rig.until_reached("a", lambda routes: routes.get("b") == "c")

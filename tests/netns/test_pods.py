@@ -11,7 +11,7 @@ import yaml
 from tests.named import REPOSITORY
 from tests.netns.needs import missing
 from tests.netns.pods import PACKAGING, PORT, SERVICE, instruction, open_cluster
-from tests.patience import block_until
+from tests.waiting import block_until
 
 HEALTH_CHECK = json.loads(instruction("HEALTHCHECK .* CMD"))
 COMPOSE_CHECK = yaml.safe_load((PACKAGING / "compose-replicas.yaml").read_text())["x-replica"]["healthcheck"]["test"][1:]

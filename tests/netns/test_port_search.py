@@ -11,7 +11,7 @@ from tests.cluster.rigs.node_rig import NodeRig
 from tests.netns.hotspot import CARRIER, HOME, hotspot_spaces, open_hotspot
 from tests.netns.needs import missing
 from tests.netns.routers import DROP_UDP, MEMBER, PUBLIC, until_next_hop
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 pytestmark = pytest.mark.compact
 

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import AsyncExitStack
 
 from majula.testing import Node
-from tests.patience import PATIENCE_S, POLL_S, until
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 FILE = """
 token: a token of a mesh with 128 bits
@@ -22,7 +22,7 @@ async def until_links(node, holds):
 
 
 async def until_ready(node, host):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while '"ready":true' not in await asyncio.to_thread(host.run, "curl", "-s", f"{node.url()}/majula/ready"):
             await asyncio.sleep(POLL_S)
 

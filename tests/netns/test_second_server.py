@@ -33,7 +33,7 @@ from tests.netns.administration import (
 )
 from tests.netns.machines import NETS, Machine, open_machines
 from tests.netns.needs import missing
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 SERVERS = ("vps", "vps2")
 HOSTS = "\n".join(["127.0.0.1 localhost", *(f"{NETS[name]}.2 {name}.example.org" for name in SERVERS)])
@@ -91,7 +91,7 @@ def boot(server: Machine) -> None:
 
 def until_findings(machine: Machine, *expected: tuple[str, str]) -> list[str]:
     """Wait until the node has exactly these codes and subjects. Returns the texts."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while True:
         found = [one for one in json.loads(machine.run("majula status --json"))["findings"] if one["code"] != "disk_nearly_full"]
         if sorted((one["code"], one["subject"]) for one in found) == sorted(expected):
@@ -206,7 +206,7 @@ def test_status_does_not_blame_the_network_for_the_only_server() -> None:
         vps, _, home = machines.values()
         home.run(JOIN, typed=invite(vps))
         lose_power(vps)
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while "port 443: it does not answer" not in (status := home.run("sleep 0.5; majula status")):
             assert time.monotonic() < deadline, status
         assert "see whether the server is running" in status

@@ -11,7 +11,7 @@ from tests.netns.needs import missing
 from tests.netns.path import Impairment
 from tests.netns.slow_line import FAR, KINDS, LONG_QUEUE, NEAR, SHORT_QUEUE, WAYS, open_line
 from tests.netns.wire import Wire
-from tests.patience import until
+from tests.waiting import until
 
 GOOD = Impairment(delay_ms=25)
 SATELLITE = Impairment(delay_ms=1_500)
@@ -88,7 +88,7 @@ async def test_link_at_64_kbit_carries_a_message_through_a_stall(tmp_path):
 @pytest.mark.parametrize("modem", [SHORT_QUEUE, LONG_QUEUE], ids=["short queue", "long queue"])
 async def test_link_at_64_kbit_carries_a_mebibyte(tmp_path, modem):
     async def scenario(line):
-        await line.carry(1 << 20, patience_s=400)
+        await line.carry(1 << 20, timeout_s=400)
         assert not line.said(*GIVING_UP)
 
     await on_lines(tmp_path, modem, scenario)
@@ -98,7 +98,7 @@ async def test_link_at_64_kbit_carries_a_mebibyte(tmp_path, modem):
 async def test_direct_way_does_not_flood_its_modem_after_a_stall(tmp_path):
     async def scenario(line):
         await line.carry(80_000)
-        await asyncio.gather(line.stall(5, then=LONG_QUEUE), line.carry(400_000, patience_s=200))
+        await asyncio.gather(line.stall(5, then=LONG_QUEUE), line.carry(400_000, timeout_s=200))
         assert not line.said(*GIVING_UP)
 
     await on_lines(tmp_path, LONG_QUEUE, scenario, ["direct"])

@@ -11,7 +11,7 @@ from tests.named import REPOSITORY
 from tests.netns.administration import JOIN, invite
 from tests.netns.machines import open_machines
 from tests.netns.needs import missing
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 DOWNLOADS = f"cd {quote(str(REPOSITORY))} && exec python -m tests.netns.downloads"
 # As on a slow path. On loopback, the kernel would take megabytes of each download.
@@ -37,4 +37,4 @@ def test_slow_downloads_leave_100_mib_to_the_system_of_a_small_server():
         used_mib = sum(one.memory_full_info().pss for one in (node, *node.children(recursive=True))) >> 20
         print(f"the node takes {used_mib} MiB")
         assert used_mib <= 480 - 100
-        assert visitors.communicate("\n", PATIENCE_S)[0] == "all go on\n"
+        assert visitors.communicate("\n", TIMEOUT_S)[0] == "all go on\n"

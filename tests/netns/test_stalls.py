@@ -9,8 +9,8 @@ import pytest_asyncio
 from tests.cluster.rigs.mesh_load import ends
 from tests.cluster.rigs.mesh_rig import LINE, TRIANGLE, MeshRig
 from tests.cluster.rigs.node_clients import Load
-from tests.patience import PATIENCE_S, POLL_S
 from tests.releases import release_tree
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.compact]
 
@@ -38,13 +38,13 @@ async def mesh(network, triangle):
 
 
 async def until_links(client, states):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while {line.peer: line.state for line in await client.links() if line.peer} != states:
             await asyncio.sleep(POLL_S)
 
 
 async def until_channel(client, prefix):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not any(route.channel.startswith(prefix) for route in await client.routes()):
             await asyncio.sleep(POLL_S)
 
@@ -89,7 +89,7 @@ async def test_duty_and_idempotent_call_leave_a_stalled_node_while_its_links_sta
         await stack.enter_async_context(far.election("duty"))
         await far.register("where", hang, idempotent=True, sync=True)
         successor = asyncio.create_task(stack.enter_async_context(near.election("duty")))
-        call = asyncio.create_task(near.call("where", timeout_s=PATIENCE_S))
+        call = asyncio.create_task(near.call("where", timeout_s=TIMEOUT_S))
         await has_begun.wait()
         await (await mesh.client("c")).register("where", lambda: "c", sync=True)
         assert not successor.done()

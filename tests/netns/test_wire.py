@@ -11,7 +11,7 @@ from tests.netns.datagrams import NOTHING_S, carry, passes
 from tests.netns.network import Network
 from tests.netns.path import Impairment
 from tests.netns.wire import Wire
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +29,7 @@ def _carry(network: Network, wire: Wire, impairment: Impairment, packets: int = 
     def expected() -> int:
         """By the device's counts, once it has read all packets."""
         while (there := wire.counts()[0]).offered - before.offered < packets:
-            assert time.monotonic() < began + PATIENCE_S, there
+            assert time.monotonic() < began + TIMEOUT_S, there
         lost = there.lost + there.overflowed - before.lost - before.overflowed
         return packets - lost + there.duplicated - before.duplicated
 

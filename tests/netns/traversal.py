@@ -12,7 +12,7 @@ from itertools import combinations_with_replacement, pairwise
 from majula.errors import DeadlineExceeded, NoSuchNode
 from tests.cluster.rigs.signaling_rig import SignalingRig
 from tests.netns.nat import ADDRESSES, BLOCKED, KINDS
-from tests.patience import PATIENCE_S, POLL_S, until
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 PAIRS = {f"{a} / {b}": ([a], [b]) for a, b in combinations_with_replacement(KINDS, 2)}
 OTHERS = {
@@ -47,7 +47,7 @@ class Traversal:
 
     async def answered_at(self):
         """When the node that was dialed has answered a ping."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 try:
                     await self.clients[self._dialer].ping(self._dialed, wait_s=0.2)

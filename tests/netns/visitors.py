@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPException, HTTPSConnection
 
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 VISITORS = 4
 AFTER_RENEWAL = 50  # requests of each visitor
@@ -20,7 +20,7 @@ AFTER_RENEWAL = 50  # requests of each visitor
 
 def visit(host: str, trust: ssl.SSLContext) -> tuple[Counter[str], list[str]]:
     served, failures = Counter[str](), []
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while sum(list(served.values())[1:]) < AFTER_RENEWAL and not failures and time.monotonic() < deadline:
         try:
             with closing(HTTPSConnection(host, context=trust, timeout=30)) as connection:

@@ -13,9 +13,9 @@ from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.headers import Error, Hello
 from tests.local_gateway import body_of, request, status_of
 from tests.native_peer import Peer
-from tests.patience import PATIENCE_S, until
 from tests.security.guarded import bearer, serve_guarded
 from tests.security.tls_rig import authority, operator
+from tests.waiting import TIMEOUT_S, until
 
 __all__ = ["authority", "operator"]  # fixtures
 
@@ -42,7 +42,7 @@ class Clients(ExitStack):
     async def ask(self, data):
         """Return all that arrives until the gateway closes the connection."""
         reader, _ = await self.send(data)
-        return await asyncio.wait_for(reader.read(), PATIENCE_S)
+        return await asyncio.wait_for(reader.read(), TIMEOUT_S)
 
     async def hello(self, agent="", *, is_local=True):
         if is_local:
@@ -105,7 +105,7 @@ async def test_the_path_of_a_probe_admits_nothing_else(clients):
 @pytest.mark.parametrize("sent", [b"", b"\x16", HEALTH[:20], request("GET", "/majula/ws", *UPGRADE)], ids=len)
 async def test_silent_and_retrying_pages_do_not_keep_a_probe_out(clients, monkeypatch, sent):
     monkeypatch.setitem(capacity.MAX_SPARES, "http", 4)
-    monkeypatch.setattr(acceptor, "SPARE_S", 10 * PATIENCE_S)
+    monkeypatch.setattr(acceptor, "SPARE_S", 10 * TIMEOUT_S)
     await clients.fill()
     for _ in range(8):
         await clients.send(sent, shakes_hands=len(sent) > 1)

@@ -20,10 +20,10 @@ from majula.inbound.certificates import ListenerCertificate, server_context
 from majula.wire.frames import encode_run
 from majula.wire.headers import Ack, Publish, Subscribe
 from tests.local_gateway import body_of, client_frame, request, status_of
-from tests.patience import PATIENCE_S, POLL_S
 from tests.security.guarded import Guarded, bearer, serve_guarded
 from tests.security.tls_rig import Operator, authority, operator
 from tests.volumes import write_secret
+from tests.waiting import POLL_S, TIMEOUT_S
 
 __all__ = ["authority", "operator"]  # fixtures
 
@@ -254,7 +254,7 @@ async def test_gateway_that_starts_while_its_certificate_is_written_lets_nobody_
 
 async def until_logged(caplog: pytest.LogCaptureFixture, event: str) -> list[logging.LogRecord]:
     """Wait until both listeners have logged this event, and forget all records."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while len(found := [record for record in caplog.records if record.message == event]) < 2:
             await asyncio.sleep(POLL_S)
     caplog.clear()

@@ -11,7 +11,7 @@ import pytest
 import majula
 from majula.errors import Conflict
 from tests.cluster.rigs.node_clients import GUARD_S, running_node
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.compact
 

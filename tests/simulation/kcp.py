@@ -20,7 +20,7 @@ from tests.simulation.network import SimulationFailure
 from tests.simulation.node import Outcome, Plan
 
 _EPISODES = 12
-_PATIENCE_S = 120.0
+_TIMEOUT_S = 120.0
 
 
 class End:
@@ -79,7 +79,7 @@ class Pair:
 
     def finish(self) -> None:
         """Run until nothing more happens; then everything must have arrived."""
-        self._run_until(self.now + _PATIENCE_S)
+        self._run_until(self.now + _TIMEOUT_S)
         if self.steps == self.last_step:
             return
         for source, target in ((self.a, self.b), (self.b, self.a)):

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 KEYS = ("a", "b", "c", "d", "e")
 ANSWER_S = 2.0
 """Without an answer, a client asks again after this time at most."""
-PATIENCE_S = 30.0
+TIMEOUT_S = 30.0
 TTLS_MS = (100, 500, 2_000)
 
 
@@ -68,7 +68,7 @@ class Client:
         world, net = self.world, self.world.net
         self._attempt += 1
         attempt = self._attempt
-        if not world.is_quiet and net.now > self.began_at + PATIENCE_S:
+        if not world.is_quiet and net.now > self.began_at + TIMEOUT_S:
             self.end()
             return
 

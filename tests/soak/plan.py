@@ -24,7 +24,7 @@ ROLES = (
 )
 WEIGHTS = (2, 2, 2, 2, 2, 2, 4, 4, 2, 1, 1, 1, 1)
 KINDS = {"kill": 6, "stop": 2, "pause": 3}
-"""`stop` is a process that hangs until it is found and replaced; `pause` one that goes on after less than its patience."""
+"""`stop` is a process that hangs until it is found and replaced; `pause` one that goes on after less than its timeout."""
 
 _DEATHS, _WINDOW_S = 4, 35.0
 """The sixth death of one child in 30 s ends in quarantine, which is right and would end the run."""

@@ -14,7 +14,7 @@ import majula
 from majula.errors import MajulaError
 from majula.testing.processes import send
 from tests.cluster.rigs.node_rig import NodeRig, descendants, free_ports, is_alive
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 from .calls import FUNCTION, Caller, twice
 from .messages import Messages

@@ -13,7 +13,7 @@ import aiohttp
 import majula
 from majula.errors import ConnectionLost, DeadlineExceeded, Draining, MajulaError, Overloaded, Unavailable
 from tests.cluster.rigs.node_rig import NodeRig
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 from .verdict import Part, Verdict
 
@@ -35,7 +35,7 @@ class Asking(Part):
 
     async def answer[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         """The answer, after as many attempts as it takes while roles are away."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 try:
                     return await ask()
@@ -45,8 +45,8 @@ class Asking(Part):
 
     async def get(self, port: int, path: str, headers: dict[str, str], source: str) -> int:
         """Status of a GET from that address; asked again while the gateway is away or not ready."""
-        timeout = aiohttp.ClientTimeout(PATIENCE_S)
-        async with asyncio.timeout(PATIENCE_S):
+        timeout = aiohttp.ClientTimeout(TIMEOUT_S)
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 connector = aiohttp.TCPConnector(local_addr=(source, 0))
                 try:

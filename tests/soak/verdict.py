@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from tests.patience import until_notified
+from tests.waiting import until_notified
 
 
 class Violation(AssertionError):

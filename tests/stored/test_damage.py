@@ -9,7 +9,7 @@ from pathlib import Path
 from majula.datadir import FILES, copy_of
 from majula.runner.exits import BAD_CONFIG
 from majula.testing import Node
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 async def test_damaged_file_stops_no_traffic_and_only_without_a_copy_the_next_start(tmp_path: Path) -> None:
@@ -27,7 +27,7 @@ async def test_damaged_file_stops_no_traffic_and_only_without_a_copy_the_next_st
         tokens = node.data_dir / "auth" / "tokens.json"
         tokens.write_bytes(b"")
         assert f"{tokens} is damaged" in (await node.status())["damaged"][0]
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while "a stored file is damaged" not in str(await client.nodes()):
                 await asyncio.sleep(0.05)
         await node.kill("config")  # it reads the file again

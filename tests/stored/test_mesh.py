@@ -12,9 +12,9 @@ import pytest_asyncio
 from blake3 import blake3
 
 from majula.testing import Node, free_ports
-from tests.patience import until
 from tests.stored.directories import copy
 from tests.stored.write_mesh import FILM, command, nodes, until_led
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from majula.testing import Node, free_ports
-from tests.patience import until
+from tests.waiting import until
 
 
 async def command(*words: object) -> None:

@@ -16,7 +16,7 @@ from majula.testing import Node, free_ports
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.proxy_rig import Service
 from tests.cluster.rigs.relay import Relay
-from tests.patience import until
+from tests.waiting import until
 
 MIB = 1 << 20
 FILM = b"a" * MIB + b"b" * MIB + b"c" * MIB

@@ -18,8 +18,8 @@ import pytest
 from majula.actors.proxy import acme
 from majula.api.sdk import child
 from majula.api.sdk.jobs import StoredMessage
-from tests.patience import PATIENCE_S
 from tests.releases import REPOSITORY, SURVIVING_UPDATES, release_tree
+from tests.waiting import TIMEOUT_S
 
 STARTED_MODULES = (
     "majula.runner.__main__",  # by units of services, by `majula.testing`, and by a node that checks its next start
@@ -140,7 +140,7 @@ def test_parent_kills_the_command_if_join_goes_during_the_time_that_it_has_named
         assert parent.stdout.readline() == "stopping\n"
         ours.close()
         try:
-            parent.wait(PATIENCE_S)
+            parent.wait(TIMEOUT_S)
         except subprocess.TimeoutExpired:
             os.kill(pid, signal.SIGKILL)
             raise

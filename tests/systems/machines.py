@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from majula.testing import free_ports
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 HERE = Path(__file__).parent
 REPOSITORY = HERE.parents[1]
@@ -67,9 +67,9 @@ class Machine:
 
     def python(self, code: str, *arguments: str, given: str = "") -> str:
         """What the code prints. It must succeed."""
-        return self._output(self.start(code, *arguments), given, 2 * PATIENCE_S)  # longer than commands wait themselves
+        return self._output(self.start(code, *arguments), given, 2 * TIMEOUT_S)  # longer than commands wait themselves
 
-    def run(self, *words: str, timeout_s: int = 5 * PATIENCE_S) -> str:
+    def run(self, *words: str, timeout_s: int = 5 * TIMEOUT_S) -> str:
         """What a command prints that is typed in the clone. It must succeed."""
         return self._output(self._start(*words, cwd=self.clone), "", timeout_s)
 
@@ -112,7 +112,7 @@ def running(system: str) -> Iterator[None]:
     environment = os.environ | {"WINEPREFIX": str(WINE_FOLDER / "prefix"), "WINEDLLOVERRIDES": _WITHOUT}
     environment["LC_ALL"] = "C.UTF-8"
     quiet = {"env": environment, "stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    subprocess.run(["wineserver", "--wait"], timeout=PATIENCE_S, **quiet)
+    subprocess.run(["wineserver", "--wait"], timeout=TIMEOUT_S, **quiet)
     try:
         on_one_core = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]  # as in the script `windows`
         subprocess.run([*on_one_core, "wineserver", "--persistent"], check=True, **quiet)

@@ -27,10 +27,10 @@ from majula.errors import ProviderLost
 from majula.proxy.installation import find_nginx
 from majula.testing import free_ports
 from tests.crashes import unwatch_log, watch_log
-from tests.patience import PATIENCE_S, POLL_S
 from tests.systems.clones import install, readme_lines
 from tests.systems.machines import HERE, MAJULA, REPOSITORY, SYSTEMS, Machine, running
 from tests.systems.program import HOUR_MS
+from tests.waiting import POLL_S, TIMEOUT_S
 
 HOUR_S = 3_600
 CONTENT = b"\r\n\n\x1a" + random.randbytes(300_000)  # text mode would change these, or end at them
@@ -107,7 +107,7 @@ def address(server: Machine) -> str:
 @pytest.fixture
 async def client(address: str, program: None) -> AsyncIterator[majula.Client]:
     """At the server."""
-    async with majula.connect(address, timeout_s=PATIENCE_S) as connected:
+    async with majula.connect(address, timeout_s=TIMEOUT_S) as connected:
         await connected.register("double", lambda number: number * 2, sync=True)
         yield connected
 
@@ -118,7 +118,7 @@ def is_windows(system: str) -> bool:
 
 async def until_program_answers(client: majula.Client) -> None:
     """It connects again by itself."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             with suppress(majula.MajulaError):
                 assert await client.call("ask", "double") == 42
@@ -128,7 +128,7 @@ async def until_program_answers(client: majula.Client) -> None:
 
 async def until_linked(client: majula.Client, way: str) -> None:
     """Until the only link of this client's node to the laptop is one of KCP."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             links = await client.links()
             if [(one.protocol, one.way) for one in links if (one.peer, one.state) == ("laptop", "up")] == [("kcp", way)]:
@@ -170,7 +170,7 @@ async def test_run_node_serves_until_it_is_stopped(machine: Machine) -> None:
     (machine.folder / "node.yaml").write_text(f"node_id: first\nmajula_servers: [{{port: {machine.port}}}]")
     with machine.start_script("run_node.py", "node.yaml") as process:
         try:
-            async with asyncio.timeout(PATIENCE_S), aiohttp.ClientSession(raise_for_status=True) as browser:
+            async with asyncio.timeout(TIMEOUT_S), aiohttp.ClientSession(raise_for_status=True) as browser:
                 while True:
                     assert process.poll() is None, machine.last_words()
                     with suppress(aiohttp.ClientError):
@@ -178,7 +178,7 @@ async def test_run_node_serves_until_it_is_stopped(machine: Machine) -> None:
                         break
                     await asyncio.sleep(POLL_S)
             machine.majula("node stop")
-            assert process.wait(PATIENCE_S) == 0, machine.last_words()
+            assert process.wait(TIMEOUT_S) == 0, machine.last_words()
         finally:
             process.kill()
 
@@ -229,14 +229,14 @@ async def test_tunnels_carry_bytes_in_each_direction(client: majula.Client, lapt
 
 
 async def test_link_to_another_member_becomes_direct_and_carries_a_call(client: majula.Client, desktop: Machine) -> None:
-    async with majula.connect(await asyncio.to_thread(desktop.address), timeout_s=PATIENCE_S) as other:
+    async with majula.connect(await asyncio.to_thread(desktop.address), timeout_s=TIMEOUT_S) as other:
         await until_program_answers(other)  # by the server; a new member learns of functions a moment after its link
-        assert await client.call("link_to", {"node": "desktop", "timeout_s": PATIENCE_S}, timeout_s=PATIENCE_S) == "kcp"
+        assert await client.call("link_to", {"node": "desktop", "timeout_s": TIMEOUT_S}, timeout_s=TIMEOUT_S) == "kcp"
         await until_linked(other, "direct")
         carried_bytes = 0
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while carried_bytes < len(CONTENT):  # the path and the link's figures follow a moment later
-                assert await other.call("reverse", CONTENT, timeout_s=PATIENCE_S) == CONTENT[::-1]
+                assert await other.call("reverse", CONTENT, timeout_s=TIMEOUT_S) == CONTENT[::-1]
                 await asyncio.sleep(0.2)
                 (link,) = (one for one in await other.links() if one.peer == "laptop")
                 carried_bytes = min(link.sent_bytes, link.received_bytes)
@@ -250,17 +250,17 @@ async def test_proxy_command_connects_ssh_to_a_port_of_the_server(system: str, c
 
     def talk_by_pipes(*words: str) -> bytes:
         with laptop.start(MAJULA, *words, errors=None) as proxy:
-            answer, _ = proxy.communicate(CONTENT, timeout=PATIENCE_S)
+            answer, _ = proxy.communicate(CONTENT, timeout=TIMEOUT_S)
         assert proxy.returncode == 0, laptop.last_words()
         return answer
 
     def talk_by_passed_socket(*words: str) -> bytes:
         ssh, output = socket.socketpair()
         with ssh, output, laptop.start(MAJULA, *words, stdout=output) as proxy:
-            assert proxy.wait(PATIENCE_S) == 0, laptop.last_words()
+            assert proxy.wait(TIMEOUT_S) == 0, laptop.last_words()
             _, (descriptor,), _, _ = socket.recv_fds(ssh, 1, 1)
         with socket.socket(fileno=descriptor) as connection, connection.makefile("rb") as answer:
-            connection.settimeout(PATIENCE_S)
+            connection.settimeout(TIMEOUT_S)
             connection.sendall(CONTENT)
             connection.shutdown(socket.SHUT_WR)
             return answer.read()
@@ -295,7 +295,7 @@ async def test_console_has_its_page_and_scripts_and_its_address_signs_in(laptop:
             (source,) = re.findall(r'src="(\S*app\.js)"', await page.text())
         async with browser.get(urljoin(str(page.url), source)) as script:  # a browser runs no module of another type
             assert script.content_type == "text/javascript"
-    async with majula.connect(f"ws://127.0.0.1:{laptop.port}", token=secret, timeout_s=PATIENCE_S) as signed_in:
+    async with majula.connect(f"ws://127.0.0.1:{laptop.port}", token=secret, timeout_s=TIMEOUT_S) as signed_in:
         assert (await signed_in.info()).node == "laptop"
 
 
@@ -363,9 +363,9 @@ async def test_relay_carries_a_call_when_the_channel_fails(client: majula.Client
     await until_linked(client, "relayed")
     await until_program_answers(client)
     try:
-        answer = await client.call("reverse", CONTENT, timeout_s=PATIENCE_S)
+        answer = await client.call("reverse", CONTENT, timeout_s=TIMEOUT_S)
     except ProviderLost:  # once: the loss of the old link counts again when the laptop announces it (majula/routing/paths.py)
-        answer = await client.call("reverse", CONTENT, timeout_s=PATIENCE_S)
+        answer = await client.call("reverse", CONTENT, timeout_s=TIMEOUT_S)
     assert answer == CONTENT[::-1]
 
 

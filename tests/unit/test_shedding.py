@@ -11,14 +11,14 @@ MIB = 1 << 20
 class Peer:
     """A connection. It stalls unless a test changes `unsent_bytes` or `progress`."""
 
-    def __init__(self, mib=1.0, *, patience_s=0.0):
+    def __init__(self, mib=1.0, *, timeout_s=0.0):
         self.held_bytes = self.unsent_bytes = int(mib * MIB)
         self.progress = 0
-        self.patience_s = patience_s
+        self.timeout_s = timeout_s
         self.error = None
 
     def holding(self):
-        return Holding(self, self.held_bytes, self.unsent_bytes, self.progress, self._cut_off, self.patience_s)
+        return Holding(self, self.held_bytes, self.unsent_bytes, self.progress, self._cut_off, self.timeout_s)
 
     def _cut_off(self, error, now):
         self.error = error
@@ -59,7 +59,7 @@ def role():
     ("used_mib", "spared_s", "ended_s"),
     [(127, 1e6, None), (128, 9.9, 10.0), (145, 1.9, 2.0), (160, 0.24, 0.25), (177, 0.04, 0.05)],
 )
-def test_patience_shrinks_as_the_memory_grows(role, used_mib, spared_s, ended_s):
+def test_timeout_shrinks_as_the_memory_grows(role, used_mib, spared_s, ended_s):
     peers = role.add(100)
     role.look(0.0)
     assert role.look(spared_s, used_mib) == ended(peers) == 0
@@ -105,8 +105,8 @@ def test_stall_is_forgotten_with_its_holding(role):
     assert ended(peers) == 0
 
 
-def test_provider_keeps_its_patience_however_short_memory_is(role):
-    (provider,) = role.add(1, mib=2, patience_s=2.0)
+def test_provider_keeps_its_timeout_however_short_memory_is(role):
+    (provider,) = role.add(1, mib=2, timeout_s=2.0)
     role.add(100)
     role.look(0.0)
     role.look(1.9, used_mib=177)

@@ -4,7 +4,7 @@ import { ask, failure } from "./api.js";
 const FRAGMENT = "#sign-in=";
 const OWN_KEY = "majula.own-token"; // the id of the token that this tab has created
 const TAB_TOKEN = { scopes: ["*:*"], note: "console", expires_in_s: 12 * 3600 };
-const PATIENCE_MS = 30000;
+const TIMEOUT_MS = 30000;
 const SPENT = "this address was used already, has expired, or is for another node";
 const AGAIN = "run `majula console` again";
 
@@ -28,10 +28,10 @@ async function createTabToken(once) {
   // The user waits, so the first failure is shown at once.
   const attempt = new AbortController();
   const onState = ({ name, code, reason }) => name === "disconnected" && attempt.abort(failure(code, reason));
-  const options = { token: once, plaintext: true, timeoutMs: PATIENCE_MS, signal: attempt.signal, onState };
+  const options = { token: once, plaintext: true, timeoutMs: TIMEOUT_MS, signal: attempt.signal, onState };
   const client = await connect(location.origin, options);
   try {
-    return await client.ask("tokens.create", TAB_TOKEN, { timeoutMs: PATIENCE_MS });
+    return await client.ask("tokens.create", TAB_TOKEN, { timeoutMs: TIMEOUT_MS });
   } finally {
     await client.close();
   }
@@ -43,7 +43,7 @@ export const forgetOwnToken = () => sessionStorage.removeItem(OWN_KEY);
 export async function revokeOwnToken() {
   const id = sessionStorage.getItem(OWN_KEY);
   try {
-    if (id) await ask("tokens.revoke", { token: id }, AbortSignal.timeout(PATIENCE_MS));
+    if (id) await ask("tokens.revoke", { token: id }, AbortSignal.timeout(TIMEOUT_MS));
   } catch (error) {
     if (error.status !== 401) return failure(error.code, `the tab's token may still be valid: run \`majula token revoke ${id}\``);
   }

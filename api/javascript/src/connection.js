@@ -134,11 +134,11 @@ export class Connection {
   /**
    * Closes the connection in order: the gateway reads everything, and ends the session. The owner hears nothing more.
    *
-   * @param {number} patienceMs
+   * @param {number} timeoutMs
    */
-  async finish(patienceMs) {
+  async finish(timeoutMs) {
     this.#owner = undefined;
-    const timer = setTimeout(() => this.abort(), patienceMs);
+    const timer = setTimeout(() => this.abort(), timeoutMs);
     this.ping(() => this.leave());
     await this.#ended.promise;
     clearTimeout(timer);

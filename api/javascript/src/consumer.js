@@ -351,9 +351,9 @@ class Consumer {
     const all = this.#all;
     const { ackMs } = this.#leases;
     const isFirst = () => all.deliveries.values().next().value === suspect;
-    const patience = setTimeout(() => all.endTurn(suspect), ackMs);
+    const timer = setTimeout(() => all.endTurn(suspect), ackMs);
     await all.until(() => this.#isStopping || isFirst() || !all.turns.has(suspect));
-    clearTimeout(patience);
+    clearTimeout(timer);
     if (this.#isStopping || !all.turns.has(suspect)) return undefined;
     await this.#leases.mark(suspect, "alone");
     return setTimeout(async () => {

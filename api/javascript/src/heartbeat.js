@@ -17,7 +17,7 @@ export class Heartbeat {
   #timer;
   #tickedAt = Date.now(); // unlike `performance.now`, it runs during a sleep on every system
   #silentTicks = 0;
-  #patienceTicks = Infinity; // while a PING has no answer
+  #timeoutTicks = Infinity; // while a PING has no answer
 
   /**
    * @param {Connection} connection
@@ -46,8 +46,8 @@ export class Heartbeat {
     const hasSlept = Math.abs(now - this.#tickedAt) > SLEEP_MS;
     this.#tickedAt = now;
     this.#silentTicks = this.#connection.takeHeard() ? 0 : this.#silentTicks + 1;
-    if (hasSlept && this.#patienceTicks > WAKE_TICKS) this.doubt();
-    else if (this.#silentTicks > this.#patienceTicks) this.#onDead();
+    if (hasSlept && this.#timeoutTicks > WAKE_TICKS) this.doubt();
+    else if (this.#silentTicks > this.#timeoutTicks) this.#onDead();
     else if (this.#silentTicks >= this.#pingTicks) this.#ask(this.#pingTicks);
     else this.#connection.confirm();
   }
@@ -55,14 +55,14 @@ export class Heartbeat {
   /**
    * Only the answer ends the doubt. Other frames prolong the wait: they may have come before a sleep.
    *
-   * @param {number} patienceTicks
+   * @param {number} timeoutTicks
    */
-  #ask(patienceTicks) {
-    if (patienceTicks >= this.#patienceTicks) return;
-    this.#patienceTicks = patienceTicks;
+  #ask(timeoutTicks) {
+    if (timeoutTicks >= this.#timeoutTicks) return;
+    this.#timeoutTicks = timeoutTicks;
     this.#silentTicks = 0;
     this.#connection.ping(() => {
-      this.#patienceTicks = Infinity;
+      this.#timeoutTicks = Infinity;
     });
   }
 }

@@ -9,7 +9,7 @@ import { FOLLOWED } from "./frames.js";
 import { pack, unpack } from "./msgpack.js";
 import { RAW, decodePayload } from "./payloads.js";
 import { operationWriter } from "./requests.js";
-import { LAST_ATTEMPT_MS, NO_STORE_HINT, STORE_PATIENCE_MS, pauseUnlessClosed } from "./store.js";
+import { LAST_ATTEMPT_MS, NO_STORE_HINT, STORE_TIMEOUT_MS, pauseUnlessClosed } from "./store.js";
 import { NO_HEADERS, TOPIC_BYTES } from "./topics.js";
 import { mayBeIgnored } from "./waiting.js";
 
@@ -70,7 +70,7 @@ export class Logs {
     /** @type {Follower | undefined} */
     let follower;
     const start = async () => {
-      const { timeoutMs = STORE_PATIENCE_MS, ...checked } = checkOptions(options, FOLLOW_OPTIONS);
+      const { timeoutMs = STORE_TIMEOUT_MS, ...checked } = checkOptions(options, FOLLOW_OPTIONS);
       checkName(topic, "a topic", TOPIC_BYTES);
       this.#session.checkNotClosed();
       follower = new Follower(this, name, topic, checked);
@@ -95,7 +95,7 @@ export class Logs {
    * @returns {Promise<api.LogHistory>}
    */
   async history(name, topic, options) {
-    const { before, limit = 50, timeoutMs = STORE_PATIENCE_MS, signal } = checkOptions(options, HISTORY_OPTIONS);
+    const { before, limit = 50, timeoutMs = STORE_TIMEOUT_MS, signal } = checkOptions(options, HISTORY_OPTIONS);
     checkName(topic, "a topic", TOPIC_BYTES);
     const found = { messages: /** @type {api.LogMessage[]} */ ([]), cursor: before ?? "", hasMore: true, gap: false };
     // Beyond a gap, the messages may be those of another log.

@@ -15,7 +15,7 @@ import { Wait } from "./waiting.js";
 /** @import { Logs } from "./logs.js" */
 /** @import { Session } from "./session.js" */
 
-export const STORE_PATIENCE_MS = 15_000; // outlasts the restart of a store, and an election in JetStream
+export const STORE_TIMEOUT_MS = 15_000; // outlasts the restart of a store, and an election in JetStream
 const STORE_PAUSE_FIRST_MS = 50;
 const STORE_PAUSE_LIMIT_MS = 500;
 export const LAST_ATTEMPT_MS = 250; // with less time, `deadline_exceeded` would hide why the earlier attempts failed
@@ -206,7 +206,7 @@ export class Store extends Unproxied {
    * @param {api.WaitOptions} options
    * @param {{ sent: number, answered: number }} [numbering] of a worker's fetches; the store takes back what a lost one had got.
    */
-  async #call(verb, request, { timeoutMs = STORE_PATIENCE_MS, signal }, numbering) {
+  async #call(verb, request, { timeoutMs = STORE_TIMEOUT_MS, signal }, numbering) {
     const deadline = performance.now() + timeoutMs;
     let mayHaveRun = false;
     let cause = ""; // the last attempt is cut short, so its error says little

@@ -15,7 +15,7 @@ from majula.actorsystem.forked.endpoint import Endpoint
 from majula.actorsystem.forked.forking import ChildProcess, fork_child
 from majula.actorsystem.reference import Requirements
 from majula.actorsystem.rundir import remove_sockets_of, socket_path
-from majula.hangs import Patience
+from majula.hangs import HangTimeout
 from majula.messages.base import Address
 from majula.messages.supervision import EndHosted, HostActor, HostedEnded, Start, Started
 
@@ -134,18 +134,18 @@ class ForkedChildren:
         if host is not None:
             local_id = int(address.partition("#")[2])
             self._actor.send(host, EndHosted(local_id=local_id))
-            patience = Patience(_HOST_ANSWERS_S, _HOST_CHECK_S)
-            self._endpoint.loop.call_later(_HOST_CHECK_S, self._kill_silent_host, address, number, patience)
+            hang_timeout = HangTimeout(_HOST_ANSWERS_S, _HOST_CHECK_S)
+            self._endpoint.loop.call_later(_HOST_CHECK_S, self._kill_silent_host, address, number, hang_timeout)
 
-    def _kill_silent_host(self, address: Address, number: int, patience: Patience) -> None:
+    def _kill_silent_host(self, address: Address, number: int, hang_timeout: HangTimeout) -> None:
         if address not in self._hosted:
             return  # The host has ended the actor, or has ended itself.
         host = self._processes[self._hosted[address]]
-        patience.miss(activity_of(host.pid))
-        if patience.is_spent:
+        hang_timeout.miss(activity_of(host.pid))
+        if hang_timeout.is_spent:
             host.send_signal(number)
         else:
-            self._endpoint.loop.call_later(_HOST_CHECK_S, self._kill_silent_host, address, number, patience)
+            self._endpoint.loop.call_later(_HOST_CHECK_S, self._kill_silent_host, address, number, hang_timeout)
 
     def abandon(self, reason: str) -> None:
         """Kill all children, after the end of a hosted actor. If a process ends, the kernel does this."""

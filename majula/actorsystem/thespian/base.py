@@ -40,7 +40,7 @@ from majula.actorsystem.reference import BASE_NAME, refuse_other_names
 from majula.actorsystem.rundir import prepare, remove_actor_sockets, socket_path
 from majula.actorsystem.thespian.managers import run_admin
 from majula.actorsystem.thespian.transport import EPOCH, RUN_DIRECTORY, UnixTransport
-from majula.hangs import Activity, Patience
+from majula.hangs import Activity, HangTimeout
 
 _STARTS_WITHIN: Final = timedelta(seconds=3)
 """Time limit for the start of the admin, and again for the root actor. Both take some 30 ms. Meanwhile the caller is blocked."""
@@ -146,15 +146,15 @@ def starting_activity(admin: ChildProcess) -> Activity:
 
 def _first_message(transport: UnixTransport, admin: ChildProcess) -> object:
     """The first message; None: timeout, or the admin has ended."""
-    patience = Patience(_STARTS_WITHIN.total_seconds(), _START_CHECK_S)
+    hang_timeout = HangTimeout(_STARTS_WITHIN.total_seconds(), _START_CHECK_S)
     transport.loop.add_reader(admin.fileno(), transport.abort_run)
     try:
         while True:
             found = transport.run(None, timedelta(seconds=_START_CHECK_S))
             if isinstance(found, ReceiveEnvelope):
                 return found.message
-            patience.miss(starting_activity(admin))
-            if patience.is_spent or not admin.is_alive():
+            hang_timeout.miss(starting_activity(admin))
+            if hang_timeout.is_spent or not admin.is_alive():
                 return None
     finally:
         transport.loop.remove_reader(admin.fileno())

@@ -147,8 +147,8 @@ def _ask_to_stop(pid: int, data_dir: Path) -> bool:
     return False
 
 
-def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | None:
-    """The link of a channel once it is up; after `patience_s`, the channel as it is. None: the node has no Unix socket to ask.
+def link_of(config: NodeConfig, channel: str, timeout_s: float) -> LinkLine | None:
+    """The link of a channel once it is up; after `timeout_s`, the channel as it is. None: the node has no Unix socket to ask.
 
     channel: empty: any.
     """
@@ -159,7 +159,7 @@ def link_of(config: NodeConfig, channel: str, patience_s: float) -> LinkLine | N
     public_node = ""
     if dialing is not None and dialing.name == channel:
         public_node = dialing.peer_id or config.signaling_server.peer_id
-    return asyncio.run(_await_link(socket, channel, patience_s, public_node))
+    return asyncio.run(_await_link(socket, channel, timeout_s, public_node))
 
 
 def uplink_name(config: NodeConfig) -> str:
@@ -179,8 +179,8 @@ def connect(socket: str) -> AbstractAsyncContextManager[majula.Client]:
     return majula.connect(socket, token="", agent=f"{COMMAND_AGENT}{majula.__version__}")
 
 
-async def _await_link(address: str, channel: str, patience_s: float, public_node: str) -> LinkLine:
-    deadline = time.monotonic() + patience_s
+async def _await_link(address: str, channel: str, timeout_s: float, public_node: str) -> LinkLine:
+    deadline = time.monotonic() + timeout_s
     async with connect(address) as client:
         while True:
             links = await client.links()
@@ -222,6 +222,6 @@ def stop(data_dir: Path, *, kill_after_s: float | None = None) -> None:
         is_meant=lambda: pid_of(data_dir) == pid,
         ask=lambda: _ask_to_stop(pid, data_dir),
         kill_after_s=kill_after_s,
-        patience_s=STOPPED_S,
+        timeout_s=STOPPED_S,
     ):
         raise NodeExit(NOT_READY, f"the node (pid {pid}) has not stopped yet: another `majula down` ends its draining")

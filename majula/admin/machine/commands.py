@@ -267,9 +267,9 @@ def _check_clock(issued_at: float) -> None:
         raise NodeExit(BAD_CONFIG, f"{clocks}: set the wrong one, then join again with the same invite")
 
 
-def _link(node: OwnNode, patience_s: float) -> tuple[bool, str]:
+def _link(node: OwnNode, timeout_s: float) -> tuple[bool, str]:
     """Whether the member is linked to its public node, and the same in words."""
-    if (link := uplink.await_link(node.config, patience_s)) is None:
+    if (link := uplink.await_link(node.config, timeout_s)) is None:
         return False, "cannot be asked for its link without `native.unix`: see its log"
     if link.state == "up":
         return True, f"is linked to {link.peer}: {uplink.way_in_words(link)}"

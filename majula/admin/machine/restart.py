@@ -232,9 +232,9 @@ class Restart:
         stop(self._service, self._data_dir, kill_after_s=self._former.config.drain_s + _HUNG_S)
 
 
-def _is_linked(config: NodeConfig, channel: str, patience_s: float) -> bool:
+def _is_linked(config: NodeConfig, channel: str, timeout_s: float) -> bool:
     with suppress(MajulaError):  # a node that does not answer
-        link = background.link_of(config, channel, patience_s)
+        link = background.link_of(config, channel, timeout_s)
         return link is not None and link.state == "up"
     return False
 

@@ -95,7 +95,7 @@ def open_private(path: Path | str, flags: int) -> int:
     access = _READ | _WRITE if flags & os.O_RDWR else _WRITE | _READ_ATTRIBUTES if flags & os.O_WRONLY else _READ
     creation = _OPEN_EXISTING if not flags & os.O_CREAT else _CREATE_NEW if flags & os.O_EXCL else _OPEN_ALWAYS
     descriptor = descriptor_of(
-        patiently(lambda: open_handle(path, access, creation=creation, flags=_NO_FOLLOW), _SHARING_VIOLATION), flags
+        retry_while(lambda: open_handle(path, access, creation=creation, flags=_NO_FOLLOW), _SHARING_VIOLATION), flags
     )
     try:
         if os.fstat(descriptor).st_file_attributes & stat.FILE_ATTRIBUTE_REPARSE_POINT and _is_link(path):
@@ -115,7 +115,7 @@ def _is_link(path: Path | str) -> bool:
 
 def open_to_read(path: Path | str) -> int:
     """Open a file for reading. Unlike `open`, it does not fail while another process renames the file."""
-    return descriptor_of(patiently(lambda: open_handle(path, _READ), _SHARING_VIOLATION))
+    return descriptor_of(retry_while(lambda: open_handle(path, _READ), _SHARING_VIOLATION))
 
 
 def read_bytes(path: Path) -> bytes:
@@ -248,12 +248,12 @@ def write_at(descriptor: int, data: bytes, position: int) -> int:
 
 def replace(source: Path, target: Path) -> None:
     """Rename a file, also over another. The new name is on the disk when this returns."""
-    patiently(lambda: _move(source, target, _MOVE_REPLACING), _ACCESS_DENIED, _SHARING_VIOLATION)
+    retry_while(lambda: _move(source, target, _MOVE_REPLACING), _ACCESS_DENIED, _SHARING_VIOLATION)
 
 
 def rename_new(source: Path, target: Path) -> None:
     """Rename a file unless the target exists. The new name is on the disk when this returns."""
-    patiently(lambda: _move(source, target, 0), _ACCESS_DENIED, _SHARING_VIOLATION)
+    retry_while(lambda: _move(source, target, 0), _ACCESS_DENIED, _SHARING_VIOLATION)
 
 
 def _move(source: Path, target: Path, flags: int) -> None:
@@ -263,10 +263,10 @@ def _move(source: Path, target: Path, flags: int) -> None:
 
 def remove(path: Path) -> None:
     """Delete a file, if there is one. It waits briefly for others who have the file open."""
-    patiently(lambda: path.unlink(missing_ok=True), _SHARING_VIOLATION)
+    retry_while(lambda: path.unlink(missing_ok=True), _SHARING_VIOLATION)
 
 
-def patiently[T](call: Callable[[], T], *passing: int) -> T:
+def retry_while[T](call: Callable[[], T], *passing: int) -> T:
     """Repeat a call while it fails with one of the codes that mean: another process has the file open."""
     for pause_s in _PAUSES_S:
         try:

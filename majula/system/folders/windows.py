@@ -19,7 +19,7 @@ import stat
 from collections.abc import Iterator
 from typing import Final
 
-from majula.system.files.windows import descriptor_of, open_handle, patiently
+from majula.system.files.windows import descriptor_of, open_handle, retry_while
 from majula.system.folders import windows_nt as nt
 from majula.system.folders.names import problem_on_windows
 
@@ -183,13 +183,13 @@ def rename(folder: int, name: bytes, new_name: bytes) -> None:
     """Rename a file. It waits briefly for programs that have either file open, as virus scanners do."""
     with _closing(_open_to_delete(folder, name)) as file, _writable(folder, _allowed(new_name)):
         try:
-            patiently(lambda: nt.rename(file, folder, new_name), _ACCESS_DENIED, _SHARING_VIOLATION)
+            retry_while(lambda: nt.rename(file, folder, new_name), _ACCESS_DENIED, _SHARING_VIOLATION)
         except PermissionError as error:
             raise PermissionError(errno.EACCES, "another program has it open, or access is denied", error.filename) from None
 
 
 def _open_to_delete(folder: int, name: bytes) -> int:
-    return patiently(lambda: nt.open_at(folder, name, nt.DELETE, nt.NO_FOLDER | nt.NO_FOLLOW), _SHARING_VIOLATION)
+    return retry_while(lambda: nt.open_at(folder, name, nt.DELETE, nt.NO_FOLDER | nt.NO_FOLLOW), _SHARING_VIOLATION)
 
 
 @contextlib.contextmanager

@@ -53,14 +53,14 @@ def run_detached(work: Callable[[], bytes]) -> bytes:
 
 
 def stop_program(
-    pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, patience_s: float
+    pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, timeout_s: float
 ) -> bool:
-    """Let a process tidy up and end. Returns whether it has ended within `patience_s`.
+    """Let a process tidy up and end. Returns whether it has ended within `timeout_s`.
 
     Args:
         is_meant: whether the pid still belongs to that program. Here a handle sees to that.
         ask: where there are no signals, it asks the program to stop and returns whether that has answered.
-        kill_after_s: kill it if it takes longer, before `patience_s` begins; None: never.
+        kill_after_s: kill it if it takes longer, before `timeout_s` begins; None: never.
     """
     from majula.system import linux  # noqa: PLC0415 - most commands need no ctypes
 
@@ -70,7 +70,7 @@ def stop_program(
             process.send_signal(signal.SIGCONT)  # after Ctrl-Z, nothing else would end it
         elif not process.wait(kill_after_s):
             process.send_signal(signal.SIGKILL)
-        return process.wait(patience_s)
+        return process.wait(timeout_s)
     return True
 
 

@@ -42,7 +42,7 @@ def run_detached(work: Callable[[], bytes]) -> bytes:
 
 
 def stop_program(
-    pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, patience_s: float
+    pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, timeout_s: float
 ) -> bool:
     """Let a process tidy up and end. No handle keeps a pid from being used again, so `is_meant` tells the end."""
     with suppress(ProcessLookupError):
@@ -51,7 +51,7 @@ def stop_program(
             os.kill(pid, signal.SIGCONT)  # after Ctrl-Z, nothing else would end it
         elif lasts(is_meant, kill_after_s, pause_s=_POLL_S):
             os.kill(pid, signal.SIGKILL)
-    return not lasts(is_meant, patience_s, pause_s=_POLL_S)
+    return not lasts(is_meant, timeout_s, pause_s=_POLL_S)
 
 
 def is_run_by_init(pid: int) -> bool:

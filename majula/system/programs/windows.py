@@ -136,7 +136,7 @@ def _start_with_turns(command: Sequence[str], **options: Any) -> subprocess.Pope
 
 
 def stop_program(
-    pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, patience_s: float
+    pid: int, *, is_meant: Callable[[], bool], ask: Callable[[], bool], kill_after_s: float | None, timeout_s: float
 ) -> bool:
     """Let a process tidy up and end. A program that does not answer is killed at once."""
     try:
@@ -145,19 +145,19 @@ def stop_program(
         if error.winerror == _NO_SUCH_PROCESS:
             return True
         if error.winerror == _ACCESS_DENIED and ask():  # it runs elevated in another session, as after a login by SSH
-            return not lasts(is_meant, (kill_after_s or 0) + patience_s)
+            return not lasts(is_meant, (kill_after_s or 0) + timeout_s)
         raise
     try:
         if not is_meant():  # from here on the handle keeps the pid from being used again
             return True
         if not ask() or (kill_after_s is not None and not _ends_within(process, kill_after_s)):
-            return _kill_with_children(pid, process, patience_s)
-        return _ends_within(process, patience_s)
+            return _kill_with_children(pid, process, timeout_s)
+        return _ends_within(process, timeout_s)
     finally:
         _winapi.CloseHandle(process)
 
 
-def _kill_with_children(pid: int, process: int, patience_s: float) -> bool:
+def _kill_with_children(pid: int, process: int, timeout_s: float) -> bool:
     """Kill a process and its children.
 
     A child that hangs would not notice the end of its watchdog. Not this process, nor those that it runs below.
@@ -174,7 +174,7 @@ def _kill_with_children(pid: int, process: int, patience_s: float) -> bool:
     for child in children:
         with suppress(psutil.NoSuchProcess):
             child.kill()
-    return _ends_within(process, patience_s) and not psutil.wait_procs(children, patience_s)[1]
+    return _ends_within(process, timeout_s) and not psutil.wait_procs(children, timeout_s)[1]
 
 
 def _ends_within(process: int, seconds: float) -> bool:

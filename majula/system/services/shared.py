@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from majula.system import files
 from majula.system.terminal import command_line
 
-_PATIENCE_S: Final = 120.0
+_TIMEOUT_S: Final = 120.0
 _ENCODING: Final = "oem" if sys.platform == "win32" else None  # `schtasks` writes in the code page of consoles
 
 NO_DESKTOP: Final = "a {} needs a login at the screen: run this command there"
@@ -84,10 +84,10 @@ def output_of(*command: str, environment: Mapping[str, str] | None = None) -> st
             encoding=_ENCODING,
             errors="replace",
             check=False,
-            timeout=_PATIENCE_S,
+            timeout=_TIMEOUT_S,
         )
     except subprocess.TimeoutExpired:
-        raise Unanswered(f"{command[0]} has not answered within {_PATIENCE_S:g} s") from None
+        raise Unanswered(f"{command[0]} has not answered within {_TIMEOUT_S:g} s") from None
     except OSError as error:
         raise Refused(f"{command[0]}: {error.strerror}") from error
     if done.returncode:

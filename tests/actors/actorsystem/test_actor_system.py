@@ -19,7 +19,7 @@ from majula.messages.supervision import Ping, Pong, Start, Started
 from tests.actors.actorsystem.players import Do, Parcel, Player, Say, Unborn
 from tests.actors.parents import NO_SETTINGS, PLACES, Alone, Create, Parent, PlainParent, SawExit, started
 from tests.named import REPOSITORY
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 @pytest.mark.parametrize("place", PLACES)
@@ -28,47 +28,47 @@ def test_exit_request_stops_the_actor_in_order_and_its_parent_learns_that(actor_
     actor_system.tell(player.address, Do("remember"))
     actor_system.tell(player.address, ActorExitRequest())
     # These come from two processes, so in either order.
-    heard = {actor_system.listen(PATIENCE_S), actor_system.listen(PATIENCE_S)}
+    heard = {actor_system.listen(TIMEOUT_S), actor_system.listen(TIMEOUT_S)}
     assert heard == {Say("cleaned up"), SawExit(player.address.actorAddressString, "stopped")}
 
 
 @pytest.mark.parametrize("place", PLACES)
 def test_exception_in_a_handler_is_the_reason_that_the_parent_gets(actor_system, place):
     player = Alone(actor_system, "player", Player, place)
-    assert actor_system.ask(player.address, Do("raise"), PATIENCE_S).reason == "ValueError: bad topic"
+    assert actor_system.ask(player.address, Do("raise"), TIMEOUT_S).reason == "ValueError: bad topic"
 
 
 @pytest.mark.parametrize("place", PLACES)
 def test_wakeup_comes_in_each_place(actor_system, place):
     player = Alone(actor_system, "player", Player, place)
-    assert actor_system.ask(player.address, Do("wake"), PATIENCE_S) == Say("woken")
+    assert actor_system.ask(player.address, Do("wake"), TIMEOUT_S) == Say("woken")
 
 
 def test_thespians_messages_to_a_hosted_actor_reach_only_that_one(actor_system):
     parent = started(actor_system, Parent)
     order = Create(f"{Player.__module__}.Player", {"role": "player", "isolation": "host:one"})
-    first, second = (ActorAddress(actor_system.ask(parent, order, PATIENCE_S).child) for _ in range(2))
-    assert isinstance(actor_system.ask(second, Start("player", "n1", 1, NO_SETTINGS), PATIENCE_S), Started)
-    assert actor_system.ask(second, Thespian_StatusReq(), PATIENCE_S).actorAddress == second
+    first, second = (ActorAddress(actor_system.ask(parent, order, TIMEOUT_S).child) for _ in range(2))
+    assert isinstance(actor_system.ask(second, Start("player", "n1", 1, NO_SETTINGS), TIMEOUT_S), Started)
+    assert actor_system.ask(second, Thespian_StatusReq(), TIMEOUT_S).actorAddress == second
 
-    assert actor_system.ask(first, ActorExitRequest(), PATIENCE_S) == SawExit(first.actorAddressString, "stopped")
+    assert actor_system.ask(first, ActorExitRequest(), TIMEOUT_S) == SawExit(first.actorAddressString, "stopped")
     actor_system.tell(first, ActorExitRequest())
-    assert isinstance(actor_system.ask(second, Ping(1), PATIENCE_S), Pong)
+    assert isinstance(actor_system.ask(second, Ping(1), TIMEOUT_S), Pong)
 
 
 def test_tell_returns_only_when_a_large_message_has_left(actor_system):
     player = Alone(actor_system, "player", Player, "own process")
-    actor_system.ask(player.address, Do("expect", player.test_address, 1), PATIENCE_S)
+    actor_system.ask(player.address, Do("expect", player.test_address, 1), TIMEOUT_S)
     with actor_system.private() as other:
         other.tell(player.address, Parcel(0, bytes(5_000_000)))
-    assert actor_system.listen(PATIENCE_S) == Say("counted")
+    assert actor_system.listen(TIMEOUT_S) == Say("counted")
 
 
 def test_ask_of_a_dead_actor_returns_none_without_waiting_and_sends_no_pickle_of_the_message(actor_system, monkeypatch):
     player = Alone(actor_system, "player", Player, "own process")
     player.assert_parent_sees_its_kill()
     monkeypatch.delattr("pickle.dumps")
-    assert actor_system.ask(player.address, Do("greet"), 100 * PATIENCE_S) is None
+    assert actor_system.ask(player.address, Do("greet"), 100 * TIMEOUT_S) is None
 
 
 @pytest.mark.parametrize("place", PLACES)
@@ -76,16 +76,16 @@ def test_exit_request_does_not_overtake_the_messages_that_wait_for_a_start(actor
     parent_class, isolation, _ = PLACES[place]
     parent = started(actor_system, parent_class)
     order = Create(f"{Player.__module__}.Player", {"isolation": isolation})
-    player = ActorAddress(actor_system.ask(parent, order, PATIENCE_S).child)
+    player = ActorAddress(actor_system.ask(parent, order, TIMEOUT_S).child)
     for message in (Start("slow", "n1", 1, NO_SETTINGS), Do("greet"), ActorExitRequest()):
         actor_system.tell(player, message)
-    heard = {type(actor_system.listen(PATIENCE_S)) for _ in range(3)}
+    heard = {type(actor_system.listen(TIMEOUT_S)) for _ in range(3)}
     assert heard == {Started, Say, SawExit}
 
 
 def test_plain_parent_learns_why_a_child_did_not_come_up_although_a_message_waits_for_it(actor_system):
     parent = started(actor_system, PlainParent)
-    assert actor_system.ask(parent, Create(f"{Unborn.__module__}.Unborn", {}), PATIENCE_S).reason == "ValueError: cannot be made"
+    assert actor_system.ask(parent, Create(f"{Unborn.__module__}.Unborn", {}), TIMEOUT_S).reason == "ValueError: cannot be made"
 
 
 def test_root_that_does_not_come_up_is_refused_with_its_reason(actor_system):
@@ -109,7 +109,7 @@ class Relay(Actor):
 
 def test_plain_actor_can_send_itself_a_typed_message(actor_system):
     relay = actor_system.createActor(Relay)
-    assert actor_system.ask(relay, Do("relay"), PATIENCE_S) == Say("relayed")
+    assert actor_system.ask(relay, Do("relay"), TIMEOUT_S) == Say("relayed")
 
 
 @pytest.mark.parametrize("requirements", [{"isolation": "host:one"}, {"rol": "router"}])

@@ -18,7 +18,7 @@ from majula.actorsystem.single import SingleSystem
 from majula.errors import DeadlineExceeded, Unavailable
 from majula.messages.base import Message
 from majula.messages.supervision import RoleEntry, Roles, Start
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 QUEUE_LIMIT = 16
 
@@ -50,7 +50,7 @@ class Recorder(MajulaActor):
         self.inbox.put_nowait(message)
 
     async def next_number(self) -> int:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             return (await self.inbox.get()).number
 
 
@@ -71,7 +71,7 @@ class Scene:
 
     async def _create(self, role: str) -> Recorder:
         address = self._system.create(Recorder, self._supervisor.address, role)
-        await self._supervisor.ask(address, Start(role, "n1", 1, b"\x80"), PATIENCE_S)
+        await self._supervisor.ask(address, Start(role, "n1", 1, b"\x80"), TIMEOUT_S)
         return self._endpoint.mailboxes[int(address.partition("#")[2])].actor
 
     def register(self, **actors: Recorder) -> None:
@@ -83,7 +83,7 @@ class Scene:
         self._supervisor.send(self.client.myAddress.actorAddressString, Question(-1))
         assert await self.client.next_number() == -1
 
-    def ask(self, reply: type[Message] = Answer, timeout_s: float = PATIENCE_S, **options: Any) -> asyncio.Task[Any]:
+    def ask(self, reply: type[Message] = Answer, timeout_s: float = TIMEOUT_S, **options: Any) -> asyncio.Task[Any]:
         return asyncio.create_task(self.client.ask("server", Question, reply, timeout_s, **options))
 
     async def answer(self, actor: Recorder, text: str) -> None:
@@ -149,7 +149,7 @@ async def test_full_queue_fails_only_the_request_that_it_refuses(scene: Scene, q
     for _ in range(QUEUE_LIMIT):
         scene.client.send(scene.other.myAddress, Question(0))
     with pytest.raises(Unavailable):
-        await scene.client.ask("server", question, Answer, PATIENCE_S)
+        await scene.client.ask("server", question, Answer, TIMEOUT_S)
     await scene.other.next_number()
     await scene.delivered()
     scene.server.send(scene.client.myAddress, Answer(number))

@@ -13,7 +13,7 @@ from majula.messages.operations import Caller, OperationRequest, OperationRespon
 from majula.messages.supervision import ChildSpec
 from majula.operations import Operation
 from tests.actors.probe_rig import ProbeRig
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 ONE, TWO = GATEWAYS = ("gateway:1", "gateway:2")
 GATEWAY_PROBE = f"{__package__}.gateway_probe.GatewayProbe"
@@ -48,7 +48,7 @@ class ControlRig(ProbeRig):
             MajulaError: what the client would be told.
         """
         question = OperationRequest(7, operation.name, msgspec.msgpack.encode(request), Caller(who, "ann", "10.0.0.9"))
-        answer = await self.outside.ask(self.roles[role].address, question, PATIENCE_S)
+        answer = await self.outside.ask(self.roles[role].address, question, TIMEOUT_S)
         assert isinstance(answer, OperationResponse) and answer.number == 7
         if answer.code:
             raise from_code(answer.code, answer.message, answer.detail)

@@ -18,7 +18,7 @@ from majula.routing import operations as routing
 from majula.routing.sessions import SESSIONS
 from majula.rpc.services import NODE_SERVICES
 from tests.actors.parents import PLACES, Alone
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.parametrize("place", PLACES)
 
@@ -29,10 +29,10 @@ ANN = Caller("uid:7", "ann", gateway=GATEWAY, session="s1")
 def perform(actor_system, actor, operation, request):
     """Ask the actor to carry out an operation, and return its answer."""
     question = OperationRequest(7, operation.name, msgspec.msgpack.encode(request), ANN)
-    response = actor_system.ask(actor.address, question, PATIENCE_S)
+    response = actor_system.ask(actor.address, question, TIMEOUT_S)
     if isinstance(response, Audit):
         # The test has sent Start, so it is the supervisor, which keeps a change's entry before the answer may leave.
-        response = actor_system.ask(actor.address, Noted(response.id), PATIENCE_S)
+        response = actor_system.ask(actor.address, Noted(response.id), TIMEOUT_S)
     assert (response.number, response.code) == (7, "")
     return msgspec.msgpack.decode(response.answer, type=operation.answer)
 
@@ -56,11 +56,11 @@ def test_router_answers_alone_and_its_parent_sees_its_death(actor_system, place)
 
 def test_topic_manager_answers_alone_and_its_parent_sees_its_death(actor_system, place):
     manager = Alone(actor_system, "topic_manager", TopicManagerActor, place)
-    assert actor_system.ask(manager.address, Retain(1, "a", b"frame"), PATIENCE_S) == Retained(1)
+    assert actor_system.ask(manager.address, Retain(1, "a", b"frame"), TIMEOUT_S) == Retained(1)
 
     actor_system.tell(manager.address, Retain(2, "a", b"", is_removal=True))
-    assert actor_system.listen(PATIENCE_S) == Retained(2)
-    assert actor_system.ask(manager.address, Ping(1), PATIENCE_S).statistics["retained_removals"] == 1
+    assert actor_system.listen(TIMEOUT_S) == Retained(2)
+    assert actor_system.ask(manager.address, Ping(1), TIMEOUT_S).statistics["retained_removals"] == 1
 
     manager.assert_parent_sees_its_kill()
 
@@ -70,7 +70,7 @@ def test_rpc_broker_answers_alone_and_its_parent_sees_its_death(actor_system, pl
     actor_system.tell(broker.address, AnnounceClaims(1, (StoreClaim("jobs", "n1", "", "wanted"),), wait_s=0))
 
     # It lists the claims of other nodes only.
-    assert actor_system.ask(broker.address, FindClaims(2, ("jobs",)), PATIENCE_S) == ClaimsFound(2, ())
+    assert actor_system.ask(broker.address, FindClaims(2, ("jobs",)), TIMEOUT_S) == ClaimsFound(2, ())
 
     # The test plays the router, which gets the claim for the other nodes.
     actor_system.tell(broker.address, Roles(1, {"router": RoleEntry(broker.test_address, 1, 0)}))

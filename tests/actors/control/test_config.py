@@ -31,8 +31,8 @@ from majula.messages.telemetry import Event
 from majula.operations import all_operations
 from majula.tunnel import operations as tunnel
 from tests.actors.supervision.rig import record_recovery
-from tests.patience import PATIENCE_S
 from tests.small_disk import fill, mounted
+from tests.waiting import TIMEOUT_S
 
 from .rig import GATEWAYS, ONE, PROBE, TWO, ControlRig
 from .settings_probe import Obeys
@@ -122,7 +122,7 @@ async def test_each_operation_of_the_role_reaches_one_of_its_parts(rig: ConfigRi
     for operation in all_operations():
         if operation.role == ROLE:
             malformed = OperationRequest(1, operation.name, b"", Caller("", ""))
-            answer = await rig.outside.ask(rig.roles[ROLE].address, malformed, PATIENCE_S)
+            answer = await rig.outside.ask(rig.roles[ROLE].address, malformed, TIMEOUT_S)
             assert answer.code == "invalid_request", answer
 
 
@@ -252,7 +252,7 @@ async def test_of_several_claims_of_a_single_use_token_exactly_one_wins(rig: Con
     made = await rig.create(single_use=True)
 
     async def spend(claimant: str) -> str:
-        answer = await rig.outside.ask(rig.roles[ROLE].address, Spend(1, made.token.id, claimant), PATIENCE_S)
+        answer = await rig.outside.ask(rig.roles[ROLE].address, Spend(1, made.token.id, claimant), TIMEOUT_S)
         assert isinstance(answer, Spent)
         return answer.code
 

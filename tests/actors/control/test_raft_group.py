@@ -10,7 +10,7 @@ from majula.messages.supervision import ChildSpec
 from majula.raft import operations as raft
 from majula.raft.settings import RaftGroupSettings
 from majula.raft.splits import SPLIT, VoterClaim
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 from .rig import ControlRig
 

@@ -40,7 +40,7 @@ from majula.telemetry.operations import (
     TapRequest,
 )
 from majula.telemetry.settings import TelemetrySettings
-from tests.patience import PATIENCE_S, POLL_S, until
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 from .rig import GATEWAYS, ONE, PROBE, TWO, ControlRig
 
@@ -142,8 +142,8 @@ async def test_a_changed_level_is_told_with_who_did_it_and_taken_back_by_the_tel
     listed = (await events(rig, "log.level_changed"))[-1]
     assert listed.fields == {"changed_role": "gateway", "level": "debug", "who": "tok-1"}
     address = rig.roles[ONE].address
-    heard = asyncio.create_task(rig.outside.ask(address, Look(1, "tap", 60.0, 1_024), PATIENCE_S))
-    await asyncio.create_task(rig.outside.ask(address, Look(2, "queues"), PATIENCE_S))  # behind the tap, which listens by then
+    heard = asyncio.create_task(rig.outside.ask(address, Look(1, "tap", 60.0, 1_024), TIMEOUT_S))
+    await asyncio.create_task(rig.outside.ask(address, Look(2, "queues"), TIMEOUT_S))  # behind the tap, which listens by then
     await rig.recovered(ROLE, rig.kill(ROLE))
     await until_known(rig, ONE)  # what it asks comes behind the level
     for number in range(4):  # the fifth on one role ends the first

@@ -15,7 +15,7 @@ from majula.messages.supervision import ChildSpec
 from majula.runner.socket_passing import SocketPassing
 from tests.actors.supervision.rig import SupervisorRig
 from tests.native_peer import Peer
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 GATEWAYS = ("gateway:1", "gateway:2")
 CONTROL = {
@@ -73,7 +73,7 @@ class GatewayRig(SupervisorRig):
 
     async def connect(self, gateway: Role) -> Peer:
         """A connection that has said nothing."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             self._peers.append(Peer(*await asyncio.open_unix_connection(self._paths[gateway], limit=1 << 24)))
         return self._peers[-1]
 

@@ -12,7 +12,7 @@ from majula.gateway.session import ConnectRequest
 from majula.gateway.settings import GatewaySettings
 from majula.messages.routing import ClientIdClaim, Granted, Refused
 from tests.local_gateway import LocalGateway
-from tests.patience import until
+from tests.waiting import until
 
 
 class Gateway(LocalGateway):

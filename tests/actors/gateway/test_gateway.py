@@ -25,7 +25,7 @@ from majula.wire.frames import encode_frame, encode_run, split_run
 from majula.wire.headers import MSGPACK, Ack, Call, Error, Hello, Ping, Pong, Publish, Reconnect, Register, Result, Subscribe
 from tests.actors.supervision.rig import FAULTS, SupervisorRig, record_recovery
 from tests.native_peer import Peer
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 from .rig import CONTROL, GATEWAYS, GatewayRig
 
@@ -148,7 +148,7 @@ async def test_a_gateway_that_still_waits_for_its_tables_drains(tmp_path: Path) 
     async with SupervisorRig(tmp_path / "r", alone) as rig:
         await rig.running(ONE)
         async with ActorClient(rig.run_dir) as client:
-            assert await client.ask(rig.roles[ONE].address, Drain(600.0), PATIENCE_S) == Drained()
+            assert await client.ask(rig.roles[ONE].address, Drain(600.0), TIMEOUT_S) == Drained()
 
 
 @pytest.mark.parametrize("fault", FAULTS)

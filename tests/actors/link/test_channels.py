@@ -16,8 +16,8 @@ from majula.messages import link
 from majula.wire.frames import FrameReader, encode_frame
 from majula.wire.mesh import INTERACTIVE, RefusedLink, decode_link_header
 from tests.actors.supervision.rig import record_recovery
-from tests.patience import POLL_S
 from tests.unit.link.pair import hello
+from tests.waiting import POLL_S
 
 from .rig import GATEWAY, LinkRig, TwoNodes, frame, free_port, settings
 

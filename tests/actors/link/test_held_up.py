@@ -13,7 +13,7 @@ from majula.messages import link
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Publish
 from majula.wire.mesh import INTERACTIVE, Mark
-from tests.patience import until
+from tests.waiting import until
 
 from .rig import GATEWAY, TwoNodes, frame
 

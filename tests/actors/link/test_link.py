@@ -18,7 +18,7 @@ from majula.messages.supervision import Drain, Ping, Pong, Roles
 from majula.wire.frames import encode_frame
 from majula.wire.mesh import BULK, INTERACTIVE, TOPIC, Trace, decode_forward_header, decode_link_header
 from tests.actors.supervision.rig import FAULTS, record_recovery
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 from .rig import GATEWAY, TwoNodes, frame
 
@@ -116,12 +116,12 @@ async def test_frames_for_a_role_that_has_just_died_do_not_come_back_as_congesti
         b, server = nodes.b, nodes.b.roles["link:server"].address
         outdated = b.roles | {GATEWAY: msgspec.structs.replace(b.roles[GATEWAY], address="a999")}
         b.outside.send(server, Roles(version=1_000, entries=outdated))
-        await b.outside.ask(server, Ping(1), PATIENCE_S)
+        await b.outside.ask(server, Ping(1), TIMEOUT_S)
         nodes.a.tell_frames(frame("a", "b", b"request", flags=INTERACTIVE, role=GATEWAY))
         dropped = {}
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not dropped:  # a drop has no event
-                pong = await b.outside.ask(server, Ping(1), PATIENCE_S)
+                pong = await b.outside.ask(server, Ping(1), TIMEOUT_S)
                 assert isinstance(pong, Pong)
                 dropped = {name: count for name, count in pong.statistics.items() if name.startswith("dropped_") and count}
         assert dropped == {"dropped_no_role_total": 1}

@@ -10,7 +10,7 @@ from majula.actors.io import resolving
 from majula.actors.link import replicas, sockets
 from majula.actors.link.replicas import ReplicaWatch
 from tests.actors.resolver_rig import NAME, NEW, OLD, dns, machine
-from tests.patience import until
+from tests.waiting import until
 
 __all__ = ["dns", "machine"]  # fixtures
 

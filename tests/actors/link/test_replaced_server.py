@@ -15,7 +15,7 @@ from majula.link import name_watch
 from majula.link.settings import SignalingClientSettings
 from tests.actors.link.rig import settings
 from tests.actors.resolver_rig import NAME, NEW, OLD, dns, machine
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 __all__ = ["dns", "machine"]  # fixtures
 
@@ -84,7 +84,7 @@ async def test_link_to_a_server_is_watched(connect, channel):
     ],
 )
 async def test_other_link_causes_no_lookup(connect, machine, dns, monkeypatch, channel):
-    monkeypatch.setattr(replicas, "FIRST_PAUSES_S", (PATIENCE_S,))
+    monkeypatch.setattr(replicas, "FIRST_PAUSES_S", (TIMEOUT_S,))
     _, name = await connect(**channel)
     await outlast_a_watch(machine, beside=lambda: list(name.findings()))
     assert NAME not in dns.asked

@@ -38,7 +38,7 @@ from majula.supervision import SupervisorSettings
 from majula.supervision.budget import BudgetLimits
 from tests.actors.fragile import Fail
 from tests.actors.processes import ended
-from tests.patience import PATIENCE_S, until_notified
+from tests.waiting import TIMEOUT_S, until_notified
 
 from .probe import Obeys, ProbeConfig, Saw
 
@@ -142,7 +142,7 @@ class SupervisorRig:
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Waits for the news that makes it true."""
-        await until_notified(self._news, condition, timeout_s=PATIENCE_S)
+        await until_notified(self._news, condition, timeout_s=TIMEOUT_S)
 
     async def running(self, *roles: Role) -> None:
         await self.until(lambda: set(roles) <= set(self.roles))
@@ -155,7 +155,7 @@ class SupervisorRig:
 
     async def status(self, supervisor: Role = "supervisor:root") -> dict[Role, ChildStatus]:
         self._numbers += 1
-        found = await self.outside.ask(self.roles[supervisor].address, StatusRequest(self._numbers), PATIENCE_S)
+        found = await self.outside.ask(self.roles[supervisor].address, StatusRequest(self._numbers), TIMEOUT_S)
         assert isinstance(found, Status)
         return {child.role: child for child in found.children}
 

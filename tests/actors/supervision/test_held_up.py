@@ -15,8 +15,8 @@ from majula.messages.base import Message
 from majula.messages.config import Settings
 from majula.messages.supervision import Children, ChildSpec
 from majula.supervision import PingSettings, SupervisorSettings
-from tests.patience import PATIENCE_S, until
 from tests.starving import import_slowly, starve
+from tests.waiting import TIMEOUT_S, until
 
 from .probe import ProbeActor
 from .rig import SupervisorRig, probe
@@ -70,7 +70,7 @@ def gate(tmp_path, monkeypatch):
 async def test_child_that_is_held_up_is_not_killed(tmp_path, by):
     async with rig_of(tmp_path) as rig:
         await rig.running("one")
-        await rig.outside.ask(rig.roles["one"].address, HoldUp(by, str(tmp_path)), PATIENCE_S)
+        await rig.outside.ask(rig.roles["one"].address, HoldUp(by, str(tmp_path)), TIMEOUT_S)
         assert rig.said("one") == ["child.started"]
 
 
@@ -92,7 +92,7 @@ async def test_host_that_imports_is_not_killed_for_a_child_that_must_end(tmp_pat
 
 
 async def test_supervisor_answers_during_an_import_and_forks_only_after_it(tmp_path, gate, monkeypatch):
-    monkeypatch.setattr(loading, "MAX_MODULE_S", 2 * PATIENCE_S)
+    monkeypatch.setattr(loading, "MAX_MODULE_S", 2 * TIMEOUT_S)
     async with rig_of(tmp_path) as rig:
         await rig.running("one")
         set_links(rig, LATE)

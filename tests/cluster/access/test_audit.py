@@ -22,7 +22,7 @@ from majula.testing import Node
 from majula.testing.processes import free_ports
 from tests.cluster.rigs.pair import linked
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -74,7 +74,7 @@ async def entries(client: majula.Client, what: str, at_least: int = 1) -> list[A
     """Waits for them, because the answer of a role may overtake its entry. Returns fewer if they do not come."""
     found: list[AuditEntry] = []
     with suppress(TimeoutError):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while len(found) < at_least:
                 found = [entry for entry in await client.audit() if entry.what == what]
     return found

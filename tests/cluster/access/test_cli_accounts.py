@@ -15,7 +15,7 @@ import pytest
 import majula
 from majula.testing import SyncNode
 from tests.cluster.rigs.terminal import MAJULA, Terminal
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 
 @pytest.fixture(scope="module")
@@ -104,7 +104,7 @@ def test_clients_are_listed_and_can_be_disconnected(shell: Terminal) -> None:
         }:
             pass
         assert shell.run("clients", "disconnect", "bob")[0] == 0
-        assert gone.wait(PATIENCE_S)
+        assert gone.wait(TIMEOUT_S)
     assert shell.run("clients", "disconnect", "nobody")[0] == 5
 
 
@@ -112,7 +112,7 @@ def test_commands_have_presence_and_leave_no_events(shell: Terminal) -> None:
     """The command stays until it is reported: a client that leaves at once may never be."""
     with majula.sync.connect(shell.address) as watcher:
         presence = watcher.subscribe("$SYS.client.*", sync=True)
-        fields = (one.payload["fields"] for one in iter(lambda: presence.receive(timeout_s=PATIENCE_S), None))
+        fields = (one.payload["fields"] for one in iter(lambda: presence.receive(timeout_s=TIMEOUT_S), None))
         with subprocess.Popen([*MAJULA, "sub", "nothing", "--address", shell.address]) as command:
             try:
                 came = next(one for one in fields if one["agent"].startswith("majula-cli/") and "reason" not in one)

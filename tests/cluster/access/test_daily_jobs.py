@@ -16,7 +16,7 @@ import pytest_asyncio
 from majula.testing import Mesh
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.forks import MAJULA
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -52,7 +52,7 @@ async def grant(mesh: Mesh, line: str) -> str:
 
 async def until_home_is(mesh: Mesh, health: str) -> str:
     client = await mesh.connect("laptop")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (home := (await client.nodes())[0]).health != health:
             await asyncio.sleep(0.1)
     return home.reason
@@ -88,7 +88,7 @@ async def test_health_of_a_node_behind_another_follows_its_state(mesh: Mesh) -> 
     file = mesh.nodes["home"].config
     text = file.read_text()
     file.write_text(text + "\nno_such_key: 1\n")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while "configuration" not in await until_home_is(mesh, "degraded"):
             await asyncio.sleep(0.1)
     file.write_text(text)
@@ -112,7 +112,7 @@ async def test_absent_member_is_remembered_over_a_restart_until_it_is_forgotten(
         client = await laptop.connect()
         assert len(await client.nodes()) == 1
         assert "\nalso unreachable: home" in await run(mesh, "laptop", "nodes")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while "1 unreachable: home" not in await run(mesh, "laptop", "status"):
                 await asyncio.sleep(0.2)
         await run(mesh, "laptop", "node forget home")

@@ -26,7 +26,7 @@ from majula.testing import Node
 from majula.testing.processes import free_ports
 from majula.tunnel import operations as tunnel
 from tests.forks import MAJULA
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -71,7 +71,7 @@ class World(NamedTuple):
         return {kind for kind, found in names.items() if name in found}
 
     async def until_alive(self, name: str, wanted: set[str]) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while await self.alive(name) != wanted:
                 await asyncio.sleep(POLL_S)
 
@@ -179,7 +179,7 @@ async def test_narrower_scopes_end_what_they_no_longer_allow(world: World) -> No
     guest = await world.start_all("narrow", await world.declare("narrow"))
     await world.owner.change_config({"tokens": {"narrow": {"scopes": ["elect:*"]}}})
     assert await world.alive("narrow") - {"session"} == {"candidate"}
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         with pytest.raises(PermissionDenied):  # its new session has the new scopes
             while True:
                 with suppress(ConnectionLost):

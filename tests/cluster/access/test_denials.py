@@ -17,7 +17,7 @@ from majula.errors import MajulaError, NoProvider, NoRoute, NotFound, Permission
 from majula.testing import Mesh
 from tests.cluster.rigs.findings_rig import TRANSIENT_ERRORS, until_passes
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
-from tests.patience import until
+from tests.waiting import until
 
 GUIDE = Path(__file__).parents[3] / "docs/guides/mesh.md"
 ROWS = re.findall(r"^\| (.+) \| `(\w+):.+` \| (refused|admitted) \|$", GUIDE.read_text(), re.MULTILINE)

@@ -11,7 +11,7 @@ import majula
 from majula.errors import NoProvider, NotNow, PermissionDenied
 from majula.testing import Mesh
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -24,7 +24,7 @@ class Scene:
 
     async def run(self, *words):
         """Run a command at `office`, and return the commands that its warnings name."""
-        code, _, warnings = await run_majula(*words, "--address", self.address, "--timeout", str(PATIENCE_S))
+        code, _, warnings = await run_majula(*words, "--address", self.address, "--timeout", str(TIMEOUT_S))
         assert code == 0, warnings
         return [shlex.split(command) for command in re.findall(r"can still .* run `majula (.+)` at office", warnings)]
 
@@ -55,9 +55,9 @@ class Scene:
 async def linked():
     async with Mesh(["office", "partner"], extra="mesh: {dead_after_s: 600}") as mesh:
         office = await mesh.connect("office")
-        chat = await office.create_store("chat", kind="log", timeout_s=PATIENCE_S)
+        chat = await office.create_store("chat", kind="log", timeout_s=TIMEOUT_S)
         await chat.append("room.staff", "salaries")
-        await office.create_store("audit", capture=["room.>"], attempts=0, timeout_s=PATIENCE_S)
+        await office.create_store("audit", capture=["room.>"], attempts=0, timeout_s=TIMEOUT_S)
         yield Scene(mesh, office, await mesh.connect("partner"))
 
 
@@ -96,14 +96,14 @@ async def test_an_administrator_takes_a_backup_until_the_advised_denial(scene, t
 async def test_events_stay_visible_until_the_advised_denial(scene):
     events = await scene.partner.subscribe("$SYS.client.connected", sync=True)
     await scene.office.deny("partner", ["subscribe:$SYS.client.>"])
-    async with majula.connect(scene.address, client_id="visitor"), asyncio.timeout(PATIENCE_S):
+    async with majula.connect(scene.address, client_id="visitor"), asyncio.timeout(TIMEOUT_S):
         await anext(event async for event in events if event.payload["fields"]["client_id"] == "visitor")
     await scene.prove("subscribe:$SYS.client.>", lambda: scene.partner.events(node="office"))
 
 
 async def test_forwarded_messages_arrive_until_the_advised_denial(scene):
-    central = await scene.partner.create_store("central", timeout_s=PATIENCE_S)
-    outbox = await scene.office.create_store("outbox", local=True, forward="central", timeout_s=PATIENCE_S)
+    central = await scene.partner.create_store("central", timeout_s=TIMEOUT_S)
+    outbox = await scene.office.create_store("outbox", local=True, forward="central", timeout_s=TIMEOUT_S)
     advice = await scene.run("deny", "partner", "subscribe:room.staff")
     await outbox.append("room.staff", "first")
     await until(central.peek)

@@ -16,7 +16,7 @@ from majula.testing import free_ports
 from tests import openssh
 from tests.cluster.rigs.homes import JOIN, Home, public_address
 from tests.forks import variables_for_shell
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(not openssh.SSHD, reason="needs OpenSSH")
 
@@ -47,7 +47,7 @@ class Owner:
 
     def types(self, line: str, *, answer: str = "n\n", port: int = 0, terminal: str = "-tt") -> str:
         with self.log_in(line, port=port, terminal=terminal) as login:
-            return login.communicate(answer, timeout=PATIENCE_S)[0]
+            return login.communicate(answer, timeout=TIMEOUT_S)[0]
 
     def revision(self) -> int:
         return json.loads(self.home.run("majula config show --json"))["revision"]
@@ -118,7 +118,7 @@ def test_port_is_withdrawn_after_yes_or_where_nobody_is_asked(owner: Owner, way:
             port = owner.sshd_port if way == "plain ssh" else 0
             said = owner.types(line, answer="y\n", port=port, terminal="-T" if way == "no terminal" else "-tt")
             assert (QUESTION in said) == (way == "answer")
-            assert other.wait(PATIENCE_S) == 255
+            assert other.wait(TIMEOUT_S) == 255
     finally:
         owner.home.run("majula expose $SSHD --to vps")
 

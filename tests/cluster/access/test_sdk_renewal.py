@@ -16,8 +16,8 @@ from majula.api.sdk import renewal, session_core
 from majula.errors import ConnectionLost, LimitReached, NoProvider, NotFound, PermissionDenied, Unauthorized
 from tests.cluster.rigs.node_rig import NodeRig, free_ports
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import PATIENCE_S, until
 from tests.releases import release_tree
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -45,7 +45,7 @@ class Site:
     def connect(self, way, token, connect=majula.connect):
         addresses = {"native": f"majula://127.0.0.1:{self.native_port}", "http": self.node.url()}
         address = addresses.get(way, f"ws://127.0.0.1:{self.node.ports[0]}")
-        return connect(address, token=token, encoding="json" if way == "json" else "msgpack", timeout_s=PATIENCE_S)
+        return connect(address, token=token, encoding="json" if way == "json" else "msgpack", timeout_s=TIMEOUT_S)
 
     async def token(self, kind, scopes=SCOPES, clients="shop.ann.*"):
         if kind == "signed":
@@ -72,7 +72,7 @@ class Service:
         self.answer = answer
         for _ in range(2):
             self._asked.clear()
-            await asyncio.wait_for(self._asked.wait(), PATIENCE_S)
+            await asyncio.wait_for(self._asked.wait(), TIMEOUT_S)
 
 
 @asynccontextmanager
@@ -96,7 +96,7 @@ async def site(tmp_path_factory):
 
         await started.admin.register("shop.follow", follow, sync=True)
         await started.admin.register("shop.size", lambda text: len(text), sync=True)
-        await started.admin.create_store("chat", kind="log", timeout_s=PATIENCE_S)
+        await started.admin.create_store("chat", kind="log", timeout_s=TIMEOUT_S)
         yield started
 
 
@@ -130,14 +130,14 @@ async def test_an_invalid_claim_is_named(site, way):
 @every_way
 async def test_a_burst_that_the_gateway_would_not_keep_waits_in_the_client(site, way):
     async with site.connect(way, sign()) as client:
-        burst = [client.start_call("shop.size", {"text": "x" * 8_000}, timeout_s=PATIENCE_S) for _ in range(1_500)]
+        burst = [client.start_call("shop.size", {"text": "x" * 8_000}, timeout_s=TIMEOUT_S) for _ in range(1_500)]
         assert set(await asyncio.gather(*burst)) == {8_000}
 
 
 @every_way
 async def test_streams_beyond_the_limit_of_a_user_are_refused_and_all_else_goes_on(site, way):
     topic = f"news.many.{way}"
-    async with site.connect(way, sign()) as client, asyncio.timeout(PATIENCE_S):
+    async with site.connect(way, sign()) as client, asyncio.timeout(TIMEOUT_S):
         streams = [client.stream("shop.follow", {"topic": topic}) for _ in range(300)]
         firsts = await asyncio.gather(*map(anext, streams), return_exceptions=True)
         assert firsts[:127] == ["begun"] * 127
@@ -150,7 +150,7 @@ async def test_streams_beyond_the_limit_of_a_user_are_refused_and_all_else_goes_
 
 
 async def test_a_command_takes_a_signed_token_and_names_an_invalid_claim(site):
-    words = ("pub", "news.cli", "1", "--address", site.node.url(), "--token", "-", "--timeout", str(PATIENCE_S))
+    words = ("pub", "news.cli", "1", "--address", site.node.url(), "--token", "-", "--timeout", str(TIMEOUT_S))
     assert await run_majula(*words, given=sign()) == (0, "", "")
     _, _, error = await run_majula(*words, given=sign(aud="other"))
     assert "another audience" in error
@@ -172,7 +172,7 @@ async def test_renewals_and_an_outage_lose_no_message_and_no_stream(site, way, k
                 sent += 1
             await renewing
         for number in range(sent):
-            assert (await subscription.receive(timeout_s=PATIENCE_S)).payload == await anext(stream) == number
+            assert (await subscription.receive(timeout_s=TIMEOUT_S)).payload == await anext(stream) == number
         await stream.aclose()
         assert (client.statistics().reconnects, caplog.text.count("token.not_renewed")) == (0, 1)
 
@@ -190,11 +190,11 @@ async def test_what_the_new_token_forbids_ends(site, way, kind):
         await service.give(await site.token(kind, ("subscribe:news.kept",)))
         for source in (*ended, stream):
             with pytest.raises(PermissionDenied):
-                await asyncio.wait_for(anext(aiter(source)), PATIENCE_S)
+                await asyncio.wait_for(anext(aiter(source)), TIMEOUT_S)
         with pytest.raises(NoProvider):
             await site.admin.call(function)
         await site.admin.publish("news.kept", 1)
-        assert (await kept.receive(timeout_s=PATIENCE_S)).payload == 1
+        assert (await kept.receive(timeout_s=TIMEOUT_S)).payload == 1
         assert (client.statistics().reconnects, client.statistics().wishes) == (0, 1)
         await service.give(await site.token(kind))
         await client.register(function, lambda: "again", sync=True)
@@ -222,7 +222,7 @@ def answer_that_causes(error):
 @both_endings
 async def test_a_signed_client_closes_at_the_renewal_after_its_login_has_ended(site, way, error, reason):
     service = Service(sign())
-    async with site.connect(way, service) as client, asyncio.timeout(PATIENCE_S):
+    async with site.connect(way, service) as client, asyncio.timeout(TIMEOUT_S):
         subscription = await client.subscribe("news.own")
         stream = client.stream("shop.follow", {"topic": "news.quiet"})
         await anext(stream)
@@ -253,9 +253,9 @@ async def test_a_signed_client_closes_at_such_a_reconnection_and_sends_nothing(s
     async with site.connect(way, token) as client, await site.admin.subscribe("news.queued") as subscription:
         await site.admin.disconnect(client.client_id)
         with pytest.raises(error, match=reason):
-            await asyncio.wait_for(client.run_until_stopped(), PATIENCE_S)
+            await asyncio.wait_for(client.run_until_stopped(), TIMEOUT_S)
         await site.admin.publish("news.queued", "last")
-        assert (await subscription.receive(timeout_s=PATIENCE_S)).payload == "last"
+        assert (await subscription.receive(timeout_s=TIMEOUT_S)).payload == "last"
         assert client.statistics().published_messages == 1
 
 
@@ -267,7 +267,7 @@ async def test_the_synchronous_client_follows_its_login_too(site, error, reason)
             subscription = client.subscribe("news.a")
             service.answer = answer_that_causes(error)
             with pytest.raises(error, match=reason):
-                subscription.receive(timeout_s=PATIENCE_S)
+                subscription.receive(timeout_s=TIMEOUT_S)
             assert client.state.name == "closed"
 
     await asyncio.to_thread(program)
@@ -311,7 +311,7 @@ async def test_a_file_with_the_longest_token_is_renewed_too(site, way, tmp_path)
         subscription = await client.subscribe("news.a")
         save("subscribe:news.b")
         with pytest.raises(PermissionDenied):
-            await subscription.receive(timeout_s=PATIENCE_S)
+            await subscription.receive(timeout_s=TIMEOUT_S)
         await client.subscribe("news.b")
         assert client.statistics().reconnects == 0
 
@@ -323,7 +323,7 @@ async def test_the_synchronous_client_renews_too(site):
             subscription = client.subscribe("news.a")
             scope = "subscribe:news.b"
             with pytest.raises(PermissionDenied):
-                subscription.receive(timeout_s=PATIENCE_S)
+                subscription.receive(timeout_s=TIMEOUT_S)
             assert client.statistics().reconnects == 0
 
     await asyncio.to_thread(program)
@@ -334,7 +334,7 @@ async def test_the_synchronous_client_renews_too(site):
 async def test_a_user_joins_and_leaves_a_room_at_once(site, way, kind, no_timer):
     first, second = (f"news.room.{way}.{kind}.{number}" for number in (1, 2))
     service = Service(await site.token(kind, (FOLLOW, f"subscribe:{first}")))
-    async with site.connect(way, service) as client, asyncio.timeout(PATIENCE_S):
+    async with site.connect(way, service) as client, asyncio.timeout(TIMEOUT_S):
         chat = client.store("chat")
         left = await chat.follow(first)
         with pytest.raises(PermissionDenied):
@@ -372,7 +372,7 @@ async def test_more_renewals_than_a_gateway_takes_at_once_all_succeed(site, way,
     async with site.connect(way, service) as client:
         for number in range(19):
             service.answer = sign(scope=f"publish:news.{number}")
-            await client.renew(timeout_s=PATIENCE_S)
+            await client.renew(timeout_s=TIMEOUT_S)
             await client.publish(f"news.{number}", 1, ack=True)
 
 

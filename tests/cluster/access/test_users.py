@@ -14,8 +14,8 @@ from majula.errors import Conflict, Unauthorized
 from majula.gateway.operations import RENEW, SessionRenewRequest
 from majula.testing import Node
 from tests.cluster.rigs.transports import register_by_token
-from tests.patience import PATIENCE_S, POLL_S
 from tests.signing import SHOP_ENTRY, signed
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.compact]
 
@@ -32,7 +32,7 @@ async def node():
 async def until_router_knows_renewal(node, client_id, former_token):
     """The second gateway learns it from the router, and then refuses the id as a label of the former token."""
     headers = {"Authorization": f"Bearer {former_token}"}
-    async with asyncio.timeout(PATIENCE_S), aiohttp.ClientSession(node.url(1), headers=headers) as http:
+    async with asyncio.timeout(TIMEOUT_S), aiohttp.ClientSession(node.url(1), headers=headers) as http:
         while (await http.get(f"/majula/pub/{client_id}?topic=a&msg=1")).status != 409:
             await asyncio.sleep(POLL_S)
 
@@ -74,7 +74,7 @@ async def test_renewed_session_is_listed_and_taken_over_with_its_new_token(node)
     socket, welcome = await register_by_token(node.ports[0], old.secret, client_id="phone")
     socket.send_json({"method": "REQUEST", "operation": "sessions.renew", "args": {"token": new.secret}, "id": 2})
     assert (await socket.receive_json())["method"] == "REPLY"
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while [line.token for line in (await owner.clients("phone")).clients] != [new.token.id]:
             await asyncio.sleep(POLL_S)
     await until_router_knows_renewal(node, "phone", old.secret)
@@ -87,16 +87,16 @@ async def test_renewed_session_is_listed_and_taken_over_with_its_new_token(node)
 async def test_session_that_renews_to_a_token_for_exactly_its_id_keeps_it_against_another_such_token(node):
     owner = await node.connect()
     old, new, rival = [await owner.create_token(["publish:*"], clients=[pattern]) for pattern in ("*", "till", "till")]
-    async with majula.connect(node.url(), token=old.secret, client_id="till", timeout_s=PATIENCE_S) as till:
+    async with majula.connect(node.url(), token=old.secret, client_id="till", timeout_s=TIMEOUT_S) as till:
         await till.ask(RENEW, SessionRenewRequest(new.secret))
         await until_router_knows_renewal(node, "till", old.secret)
         with pytest.raises(Conflict):
-            await majula.connect(node.url(), token=rival.secret, timeout_s=PATIENCE_S)
+            await majula.connect(node.url(), token=rival.secret, timeout_s=TIMEOUT_S)
 
 
 @pytest.mark.parametrize(("client_id", "source"), [("free", "free"), ("worker", "http"), ("init", "http")])
 async def test_plain_request_without_a_label_never_acts_as_another_client_or_the_node(node, client_id, source):
-    async with majula.connect(node.address(), client_id="worker", timeout_s=PATIENCE_S) as worker:
+    async with majula.connect(node.address(), client_id="worker", timeout_s=TIMEOUT_S) as worker:
         token = await worker.create_token(["call:cart.*"], clients=[client_id])
         async with aiohttp.ClientSession(node.url(), headers={"Authorization": f"Bearer {token.secret}"}) as http:
             called = await http.post("/majula/v1/calls", json={"function": "cart.who"})
@@ -107,7 +107,7 @@ async def test_renewal_to_a_signed_token_with_very_many_scopes_removes_a_candida
     owner = await node.connect()
     stored = await owner.create_token(["*:*"])
     wide = signed(exp=time.time() + 600, scope=[f"*:*.r{number}" for number in range(100)])
-    async with majula.connect(node.url(), token=stored.secret, client_id="shop.ann.1", timeout_s=PATIENCE_S) as client:
+    async with majula.connect(node.url(), token=stored.secret, client_id="shop.ann.1", timeout_s=TIMEOUT_S) as client:
         await client.ask(election.JOIN, election.ElectionJoinRequest("night", candidate="c", base_overtime_ms=600_000))
         await client.ask(RENEW, SessionRenewRequest(wide))
         assert (await owner.ask(election.LIST, election.ElectionsRequest())).candidates == ()

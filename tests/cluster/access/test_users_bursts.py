@@ -14,9 +14,9 @@ from majula.errors import LimitReached
 from majula.testing import Node
 from majula.wire.calls import STREAM
 from tests.javascript.runtimes import node_js
-from tests.patience import PATIENCE_S
 from tests.releases import release_tree
 from tests.signing import SECRET, signed
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.compact]
 
@@ -70,7 +70,7 @@ async def test_burst_of_a_released_client_succeeds_within_the_bound(node, langua
     tree = release_tree(RELEASE)
     command = [sys.executable, "-c", PYTHON] if language == "python" else [node_js(), "--input-type=module", "-e", JAVASCRIPT]
     variables = os.environ | {"PYTHONPATH": str(tree), "TOKEN": signed(exp=time.time() + 600)}
-    async with majula.connect(node.address()) as worker, asyncio.timeout(PATIENCE_S):
+    async with majula.connect(node.address()) as worker, asyncio.timeout(TIMEOUT_S):
         await worker.register("cart.price", price, sync=True)
         sent = await worker.subscribe("sent", sync=True)
         address = node.url().replace("http", scheme)
@@ -108,7 +108,7 @@ async def test_tab_that_opens_too_many_streams_can_make_the_call_that_they_wait_
     async with (
         majula.connect(node.address()) as worker,
         majula.connect(node.url().replace("http", scheme), token=signed(exp=time.time() + 600)) as tab,
-        asyncio.timeout(PATIENCE_S),
+        asyncio.timeout(TIMEOUT_S),
     ):
         await worker.register("cart.watch", watch)
         await worker.register("cart.pay", paid.set, sync=True)
@@ -134,7 +134,7 @@ async def test_stream_is_held_and_closed_while_calls_fill_the_bound(node, scheme
     async with (
         majula.connect(node.address()) as worker,
         majula.connect(node.url().replace("http", scheme), token=signed(exp=time.time() + 600)) as tab,
-        asyncio.timeout(PATIENCE_S),
+        asyncio.timeout(TIMEOUT_S),
     ):
         await worker.register("cart.watch", watch)
         await worker.register("cart.wait", may_answer.wait, sync=True)
@@ -158,7 +158,7 @@ async def test_stream_of_a_tab_that_leaves_before_its_hold_is_closed(node):
         finally:
             is_closed.set()
 
-    async with majula.connect(node.address()) as worker, asyncio.timeout(PATIENCE_S):
+    async with majula.connect(node.address()) as worker, asyncio.timeout(TIMEOUT_S):
         await worker.register("cart.watch", watch, sync=True)
         async with majula.connect(node.url().replace("http", "ws"), token=signed(exp=time.time() + 600)) as tab:
             assert (await tab.call("cart.watch", headers={STREAM: "open first"}))["more"]

@@ -9,8 +9,8 @@ import majula
 from majula.gateway.operations import RENEW, SessionRenewRequest
 from majula.testing import Node
 from tests.cluster.rigs.transports import register_by_token
-from tests.patience import PATIENCE_S
 from tests.signing import SHOP_ENTRY, signed
+from tests.waiting import TIMEOUT_S
 from tests.wall_clock import Clock, library
 
 
@@ -40,6 +40,6 @@ async def test_session_that_ends_during_its_renewal_leaves_its_id_free():
         await socket.close_code()
         socket.close()
         await node.resume("config")
-        async with majula.connect(node.url(), token=old.secret, timeout_s=PATIENCE_S) as other:
+        async with majula.connect(node.url(), token=old.secret, timeout_s=TIMEOUT_S) as other:
             await other.ask(RENEW, SessionRenewRequest(later.secret))  # the config actor answers in order
         await node.connect(client_id="phone")

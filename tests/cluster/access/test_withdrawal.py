@@ -24,7 +24,7 @@ from majula.transfer import operations as transfer
 from majula.tunnel import operations as tunnel
 from tests.cluster.rigs.pair import linked
 from tests.forks import MAJULA
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -65,7 +65,7 @@ class World(NamedTuple):
         return {kind for kind, found in names.items() if name in found}
 
     async def until_ended(self, name: str) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while await self.alive(name):
                 await asyncio.sleep(0.05)
         # `_LEFT_S` after the end of its session, a path is unmapped anyway.
@@ -141,7 +141,7 @@ async def test_what_a_session_holds_passes_to_its_new_token(world: World, end: s
     await guest.ask(proxy.MAP, proxy.MappedPath(path=f"/{end}", to="here", url=f"http://127.0.0.1:{world.port}"))
     await guest.ask(election.JOIN, election.ElectionJoinRequest(end, candidate="c", base_overtime_ms=600_000))
     opened = await guest.ask(tunnel.OPEN, tunnel.TunnelOpenRequest("here", world.port, for_s=600, name=end))
-    async with AsyncExitStack() as stack, asyncio.timeout(PATIENCE_S):
+    async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_S):
         server = await asyncio.start_server(lambda _, writer: accepted.put_nowait(writer), "127.0.0.1", world.port)
         stack.callback(server.close)
         program, request = await asyncio.open_connection(*opened.listen.split(":"))
@@ -177,7 +177,7 @@ async def test_revocation_ends_the_open_connections_of_that_token_only(world: Wo
         await guest.ask(proxy.MAP, path)
         opened = await guest.ask(tunnel.OPEN, tunnel.TunnelOpenRequest("here", world.port, for_s=None, name=name))
         address = opened.listen if kind == "tunnel" else world.node.url()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             server = await asyncio.start_server(lambda _, writer: accepted.put_nowait(writer), "127.0.0.1", world.port)
             stack.callback(server.close)
             program, request = await asyncio.open_connection("127.0.0.1", address.rpartition(":")[2])
@@ -196,7 +196,7 @@ async def test_revocation_ends_the_open_connections_of_that_token_only(world: Wo
     async def passes(program: asyncio.StreamReader, service: asyncio.StreamWriter) -> bool:
         service.write(b"x")
         with suppress(ConnectionResetError):
-            return await asyncio.wait_for(program.read(1), PATIENCE_S) == b"x"
+            return await asyncio.wait_for(program.read(1), TIMEOUT_S) == b"x"
         return False
 
     async with AsyncExitStack() as stack:
@@ -216,7 +216,7 @@ async def test_waiting_command_blames_its_revoked_token(world: World, command: s
     environment = os.environ | {"MAJULA_TOKEN": made.secret}
     process = await asyncio.create_subprocess_exec(*MAJULA, *words, env=environment, stdout=PIPE, stderr=PIPE)
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await world.owner.publish("ready", 1, retain=True)
             if "reader" in words:
                 while not (await world.owner.clients("reader")).clients:

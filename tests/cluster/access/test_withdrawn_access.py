@@ -12,7 +12,7 @@ from majula.election import operations as election
 from majula.errors import InvalidRequest, PermissionDenied
 from majula.testing import Mesh
 from tests.cluster.rigs.udp_rig import Program, serving
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -55,7 +55,7 @@ async def connection(client, service):
             return await reader.readline() == b"x\n"
         return False
 
-    async with asyncio.timeout(PATIENCE_S), client.tunnel("n2", service) as address:
+    async with asyncio.timeout(TIMEOUT_S), client.tunnel("n2", service) as address:
         reader, writer = await asyncio.open_connection(*address.split(":"))
         with contextlib.closing(writer):
             assert await answers()
@@ -118,7 +118,7 @@ async def test_policy_that_hides_a_candidate_warns_at_the_change_and_in_elect_st
     _, far = clients
     for client in clients:
         await client.ask(election.JOIN, election.ElectionJoinRequest("door"))
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while len((await far.elections()).candidates) < 2:
             await asyncio.sleep(0.05)
     changed = await far.change_config({"mesh": {"remote_policy": [{"nodes": ["n1"]}]}})

@@ -11,13 +11,13 @@ from celery.app.control import Inspect
 from celery.exceptions import Reject
 
 import majula.celery  # noqa: F401
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 app = Celery("tests", broker=os.environ["BROKER"])
 app.conf.update(json.loads(os.environ["SETTINGS"]))
 # A worker that starts waits a second for the others' answers, which a busy machine may miss. Here it waits for one answer.
 if "worker" in sys.argv:
-    app.control.inspect = lambda timeout, **options: Inspect(app=app, timeout=PATIENCE_S, limit=1, **options)
+    app.control.inspect = lambda timeout, **options: Inspect(app=app, timeout=TIMEOUT_S, limit=1, **options)
 
 
 def write(line):

@@ -13,8 +13,8 @@ from celery import Celery
 from kombu import pools
 
 import majula.celery  # noqa: F401
-from tests.patience import PATIENCE_S, block_until
 from tests.source_tree import ROOT
+from tests.waiting import TIMEOUT_S, block_until
 
 
 def url_of(node, /, **options):
@@ -45,7 +45,7 @@ class Command:
     def stop(self):
         """A warm shutdown."""
         self.process.terminate()
-        assert self.process.wait(PATIENCE_S) == 0, self.output
+        assert self.process.wait(TIMEOUT_S) == 0, self.output
 
     def kill(self):
         if self.process.poll() is None:

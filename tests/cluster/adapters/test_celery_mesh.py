@@ -13,7 +13,7 @@ from majula.testing import Node
 from tests.cluster.adapters.celery_rig import Application
 from tests.cluster.rigs.identity_rig import Machines, join, until_reached
 from tests.cluster.rigs.mesh_rig import PAIR, PATIENT, MeshRig
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.compact
 
@@ -52,14 +52,14 @@ async def test_each_of_500_tasks_runs_once_through_restarts_and_a_late_one_retur
             await to_thread(app.send_task, "hold", [gate])
         await send(lines[400:])
         await to_thread(application.until_noted, "left begun", "right begun")
-        inspect = app.control.inspect(["one@test"], timeout=PATIENCE_S)
+        inspect = app.control.inspect(["one@test"], timeout=TIMEOUT_S)
         await until(lambda: to_thread(inspect.active), lambda answer: len(answer["one@test"]) == 2)
         await until(lambda: to_thread(inspect.reserved), lambda answer: answer["one@test"])
         worker.process.terminate()
         await to_thread(worker.until_said, "Canceling task consumer")
         for gate in ("left", "right"):
             (tmp_path / gate).touch()
-        assert await to_thread(worker.process.wait, PATIENCE_S) == 0
+        assert await to_thread(worker.process.wait, TIMEOUT_S) == 0
         successor = await to_thread(application.worker, home, node="a")
 
         client = await server.connect()
@@ -96,7 +96,7 @@ async def test_a_task_and_a_warm_shutdown_wait_for_a_node_that_is_down(applicati
         worker.process.terminate()
         await to_thread(worker.until_said, "settle.waiting")
         await node.start()
-        assert await to_thread(worker.process.wait, PATIENCE_S) == 0
+        assert await to_thread(worker.process.wait, TIMEOUT_S) == 0
         assert not await (await node.connect()).store("celery").peek()
 
 

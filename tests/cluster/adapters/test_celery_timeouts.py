@@ -20,7 +20,7 @@ from majula.celery.timeouts import Timeouts
 from majula.errors import DeadlineExceeded, DiskFull, InvalidRequest
 from majula.testing import Node
 from tests.cluster.adapters.celery_rig import Application
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 THREE_SECONDS = {"max_retries": 2, "interval_start": 1, "interval_step": 5, "interval_max": 2}
 
@@ -39,7 +39,7 @@ class Clock:
 
     def sleep(self, seconds):
         self.has_paused.set()
-        assert self.may_go_on.wait(PATIENCE_S)
+        assert self.may_go_on.wait(TIMEOUT_S)
         self.now += seconds
 
 
@@ -285,7 +285,7 @@ async def test_a_default_send_on_a_new_pooled_connection_outlasts_a_restart(appl
     await stop(own_node, app)
     clock.may_go_on.clear()
     sending = asyncio.create_task(to_thread(app.send_task, "add"))
-    assert await to_thread(clock.has_paused.wait, PATIENCE_S)
+    assert await to_thread(clock.has_paused.wait, TIMEOUT_S)
     await start(own_node)
     client = app.connection().transport.broker.client
     await until(lambda: client.state.name == "connected")
@@ -295,7 +295,7 @@ async def test_a_default_send_on_a_new_pooled_connection_outlasts_a_restart(appl
 
 
 async def test_an_open_connection_says_what_is_true_now_and_its_reader_keeps_its_channel(application, own_node):
-    application.settings = {"broker_connection_timeout": PATIENCE_S}
+    application.settings = {"broker_connection_timeout": TIMEOUT_S}
     app = application.sender(own_node)
     messages = []
     with app.connection() as connection:
@@ -310,7 +310,7 @@ async def test_an_open_connection_says_what_is_true_now_and_its_reader_keeps_its
         await start(own_node)
         assert await to_thread(lambda: connection.connected)  # also if the client is still in its pause
         await to_thread(app.send_task, "add", retry=False)
-        await to_thread(connection.drain_events, timeout=PATIENCE_S)
+        await to_thread(connection.drain_events, timeout=TIMEOUT_S)
         assert len(messages) == 1
 
 
@@ -364,7 +364,7 @@ async def test_sends_and_checks_open_no_second_connection_to_a_node_that_runs(ap
         return clients[-1]
 
     monkeypatch.setattr(majula.sync, "connect", connect_and_count)
-    application.settings = {"broker_connection_timeout": PATIENCE_S}
+    application.settings = {"broker_connection_timeout": TIMEOUT_S}
     app = application.sender(own_node)
     await to_thread(app.send_task, "add")
     await to_thread(app.send_task, "add", retry=False)
@@ -389,7 +389,7 @@ async def test_a_task_whose_confirmation_is_lost_is_repeated_under_its_id(applic
 
     def append_and_lose_the_first_answer(*arguments, **options):
         ids.append(options["id"])
-        append(*arguments, **options | {"timeout_s": PATIENCE_S})
+        append(*arguments, **options | {"timeout_s": TIMEOUT_S})
         if len(ids) == 2:
             raise DeadlineExceeded("the answer is lost")
 

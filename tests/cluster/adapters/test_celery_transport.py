@@ -21,7 +21,7 @@ from majula.celery import broker, intake, mailboxes
 from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, PermissionDenied, TooLarge
 from majula.testing import SyncNode, free_ports
 from tests.cluster.adapters.celery_rig import Application
-from tests.patience import PATIENCE_S, block_until
+from tests.waiting import TIMEOUT_S, block_until
 
 pytestmark = pytest.mark.compact
 
@@ -63,7 +63,7 @@ class Reader:
 
     def next(self):
         if not self.messages:
-            self.connection.drain_events(timeout=PATIENCE_S)
+            self.connection.drain_events(timeout=TIMEOUT_S)
         return self.messages.pop(0)
 
 

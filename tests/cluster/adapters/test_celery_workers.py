@@ -10,7 +10,7 @@ from celery import chord, group
 from majula.store.operations import MAX_UNSETTLED
 from majula.testing import free_ports
 from tests.cluster.adapters.celery_rig import Application
-from tests.patience import PATIENCE_S, block_until
+from tests.waiting import TIMEOUT_S, block_until
 
 pytestmark = pytest.mark.compact
 
@@ -22,7 +22,7 @@ def application(tmp_path):
 
 
 def ask(app, method, name="one"):
-    return getattr(app.control.inspect([f"{name}@test"], timeout=PATIENCE_S), method)()[f"{name}@test"]
+    return getattr(app.control.inspect([f"{name}@test"], timeout=TIMEOUT_S), method)()[f"{name}@test"]
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent"])
@@ -31,7 +31,7 @@ def test_each_pool_runs_routed_delayed_and_retried_tasks_and_answers_by_rpc(appl
     worker = application.worker(node, f"--pool={pool}", "--queues=celery,slow.jobs")
     app = application.sender(node)
     results = [app.send_task("add", [1, 2]), app.send_task("add", [3, 4], countdown=0.2), app.send_task("third_time")]
-    assert [result.get(PATIENCE_S) for result in results] == [3, 7, 2]
+    assert [result.get(TIMEOUT_S) for result in results] == [3, 7, 2]
     polled = app.send_task("note_late", ["late"])
     block_until(polled.successful)
     assert ask(app, "ping") == {"ok": "pong"}
@@ -67,7 +67,7 @@ def test_a_database_keeps_the_results_of_chords_and_rpc_refuses_them(application
     application.worker(node)
     sums = group(app.signature("add", (number, number)) for number in range(4))
     result = chord(sums, app=app)(app.signature("total"))
-    assert result.get(PATIENCE_S, interval=0.05) == 12
+    assert result.get(TIMEOUT_S, interval=0.05) == 12
     assert application.sender(node).AsyncResult(result.id).result == 12
     application.settings = {"result_backend": "rpc://"}
     app = application.sender(node)
@@ -109,7 +109,7 @@ def test_a_worker_that_starts_later_learns_of_a_revoked_task_from_the_others(app
     revoked = app.send_task("note", ["revoked"], queue="later")
     app.send_task("note", ["next"], queue="later")
     application.worker(node, "--pool=solo")
-    app.control.revoke(revoked.id, reply=True, limit=1, timeout=PATIENCE_S)
+    app.control.revoke(revoked.id, reply=True, limit=1, timeout=TIMEOUT_S)
     later = application.worker(node, "--pool=solo", "--queues=later", name="two", mingles=True)
     application.until_noted("next")
     assert application.ledger() == ["next"] and "Discarding revoked task" in later.output
@@ -124,7 +124,7 @@ def test_the_tasks_of_beat_appear_as_events_and_in_flower(application, node):
     app, succeeded = application.sender(node), threading.Event()
     with app.connection() as connection:
         receiver = app.events.Receiver(connection, handlers={"task-succeeded": lambda _: succeeded.set()})
-        next(filter(lambda _: succeeded.is_set(), receiver.itercapture(timeout=PATIENCE_S)), None)
+        next(filter(lambda _: succeeded.is_set(), receiver.itercapture(timeout=TIMEOUT_S)), None)
     assert succeeded.is_set()
     flower.until_said("Connected to majula://")
     request = urllib.request.Request(f"http://127.0.0.1:{port}/api/tasks?state=SUCCESS", headers={"Authorization": "Basic YTpi"})
@@ -148,5 +148,5 @@ def test_the_scopes_of_the_guide_suffice_and_no_token_is_shown(application, node
     shown = worker.output + repr([ask(app, method) for method in ("stats", "conf", "report")])
     assert "transport:   majula://" in shown and working.secret not in shown
     client.revoke_token(working.token.id)
-    assert worker.process.wait(PATIENCE_S) != 0
+    assert worker.process.wait(TIMEOUT_S) != 0
     assert "Unauthorized" in worker.output and working.secret not in worker.output

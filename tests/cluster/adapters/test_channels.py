@@ -17,9 +17,9 @@ import majula
 from majula.channels import ChannelLayer
 from majula.errors import InvalidRequest, LimitReached, NoProvider, PermissionDenied, Unauthorized
 from tests.cluster.rigs.node_rig import REPOSITORY
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.compact, pytest.mark.timeout(2 * PATIENCE_S)]
+pytestmark = [pytest.mark.compact, pytest.mark.timeout(2 * TIMEOUT_S)]
 
 
 @pytest.fixture

@@ -13,9 +13,9 @@ from majula.channels import ChannelLayer
 from majula.errors import ConnectionLost
 from tests.cluster.rigs.mesh_rig import PAIR, PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import REPOSITORY
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.compact, pytest.mark.timeout(3 * PATIENCE_S), pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [pytest.mark.compact, pytest.mark.timeout(3 * TIMEOUT_S), pytest.mark.asyncio(loop_scope="module")]
 
 LINES = 100
 
@@ -60,7 +60,7 @@ async def test_chat_on_two_servers_at_two_nodes_delivers_every_message_in_order(
             heard.setdefault(speaker, []).append(number)
         return heard
 
-    async with AsyncExitStack() as stack, asyncio.timeout(PATIENCE_S):
+    async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_S):
         urls = await asyncio.gather(*(stack.enter_async_context(chat_server(node)) for node in mesh.nodes.values()))
         sockets = await asyncio.gather(
             *(stack.enter_async_context(connect(url, proxy=None, open_timeout=None)) for url in urls * 3)

@@ -31,7 +31,7 @@ from majula.store.engine import Record
 from majula.testing import Node
 from tests.cluster.rigs.homes import Home, configure, public_address
 from tests.named import REPOSITORY
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 SEED = int(os.environ.get("MAJULA_SEED", "67"))
 BLOCK_BYTES = 4_096
@@ -189,7 +189,7 @@ async def test_running_store_learns_of_damage_from_a_backup_works_on_and_is_repa
     async def problems() -> list[str]:
         return [finding.code for finding in (await client.status()).findings if finding.level == "problem"]
 
-    async with Node(extra="processes: compact\nstores: [{name: events, kind: log}]") as node, asyncio.timeout(PATIENCE_S):
+    async with Node(extra="processes: compact\nstores: [{name: events, kind: log}]") as node, asyncio.timeout(TIMEOUT_S):
         client = await node.connect()
         for word in ("first", "second", "third"):  # each ends on a page of its own, which no later append writes again
             await client.store("events").append("t", " " * 10_000 + word)

@@ -12,8 +12,8 @@ import pytest
 
 from majula.runner.exits import INCOMPLETE
 from tests.cluster.rigs.homes import Home
-from tests.patience import PATIENCE_S, POLL_S
 from tests.unit.admin.backup.archives import ENTRIES, STORED, WRONG_ROW, repacked
+from tests.waiting import POLL_S, TIMEOUT_S
 
 
 @pytest.fixture
@@ -37,13 +37,13 @@ def test_keys_are_private_while_they_are_checked_and_gone_after_a_signal(home: H
     with home.start("exec majula restore --check -") as checking:
         checking.stdin.buffer.write(gzip.decompress(STORED.read_bytes())[:60_000])
         checking.stdin.flush()
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while not list(home.folder.glob("tmp/*/data/identity.key")):
             assert time.monotonic() < deadline
             time.sleep(POLL_S)
         assert [path for path in home.folder.glob("tmp/**/*") if path.stat().st_mode & 0o077] == []
         checking.send_signal(number)
-        assert (checking.wait(PATIENCE_S), checking.stdout.read()) == (130, "")
+        assert (checking.wait(TIMEOUT_S), checking.stdout.read()) == (130, "")
     assert [path.name for path in home.folder.rglob("*")] == ["tmp"]
 
 

@@ -17,7 +17,7 @@ from majula.raft.state import decode_part
 from majula.testing import Mesh
 from tests.cluster.rigs.homes import Home
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 SETTINGS = """processes: single
 drain_s: 0
@@ -60,7 +60,7 @@ async def start(node):
 
 async def price(node):
     """The first answer of the node's gateway. An old one is never waited out."""
-    async with asyncio.timeout(PATIENCE_S), majula.connect(node.url().replace("http", "ws")) as client:
+    async with asyncio.timeout(TIMEOUT_S), majula.connect(node.url().replace("http", "ws")) as client:
         while True:
             with suppress(Unavailable, NotFound):
                 return (await client.raft("g").get("price")).value

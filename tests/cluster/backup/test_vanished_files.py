@@ -14,7 +14,7 @@ from majula.testing import Node
 from tests.cluster.rigs.findings_rig import Stage, start_again, until_passes
 from tests.cluster.rigs.homes import Home, public_address
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 JOBS = {"name": "jobs", "attempts": 0}
 
@@ -37,7 +37,7 @@ async def test_lost_store_and_tokens_spoil_no_backup_until_they_are_back(tmp_pat
         node = await stage.start(stage.node(stores=[JOBS]))
         client, archive, single = await node.connect(), tmp_path / "a.tar", tmp_path / "jobs.backup"
         backup = ("backup", archive, "--config", node.config)
-        await client.store("jobs").append("job", 1, timeout_s=PATIENCE_S)
+        await client.store("jobs").append("job", 1, timeout_s=TIMEOUT_S)
         await client.create_token(["publish:a"])
         await run(*backup)
         await run("store", "backup", "jobs", single, "--address", node.address())
@@ -107,18 +107,18 @@ async def test_what_the_owner_removes_or_leaves_out_is_no_loss(tmp_path: Path) -
         node = await stage.start(stage.node(stores=[JOBS], raft=[{"group": "orders", "peers": ["a"]}]))
         client, archive = await node.connect(), tmp_path / "a.tar"
         await until_passes(client.raft("orders").put, "k", 1)
-        await client.store("jobs").append("job", 1, timeout_s=PATIENCE_S)
+        await client.store("jobs").append("job", 1, timeout_s=TIMEOUT_S)
         for without, entries in (("jobs", ["raft-orders"]), ("orders", ["store-jobs"])):
             await run("backup", archive, "--config", node.config, "--without", without)
             with tarfile.open(archive) as tar:
                 assert [Path(name).name for name in tar.getnames() if "/inventory/" in name] == entries
 
-        await client.raft("orders").destroy(timeout_s=PATIENCE_S)
-        await client.change_config({"stores": []}, timeout_s=PATIENCE_S)
+        await client.raft("orders").destroy(timeout_s=TIMEOUT_S)
+        await client.change_config({"stores": []}, timeout_s=TIMEOUT_S)
         shutil.rmtree(node.data_dir / "stores")
-        await client.change_config({"stores": [JOBS]}, timeout_s=PATIENCE_S)
-        await client.raft("orders").create(["a"], timeout_s=PATIENCE_S)
-        await client.store("jobs").append("job", 1, timeout_s=PATIENCE_S)
+        await client.change_config({"stores": [JOBS]}, timeout_s=TIMEOUT_S)
+        await client.raft("orders").create(["a"], timeout_s=TIMEOUT_S)
+        await client.store("jobs").append("job", 1, timeout_s=TIMEOUT_S)
         await until_passes(has_findings, node)
 
 

@@ -16,7 +16,7 @@ from majula.testing import SyncNode
 from tests.cluster.rigs.node_rig import REPOSITORY
 from tests.cluster.rigs.shared_node import until_deserted
 from tests.cluster.rigs.terminal import MAJULA, Terminal
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.compact
 
@@ -126,7 +126,7 @@ def test_command_answers_calls(shell: Terminal) -> None:
         assert shell.run("call", "box", '{"a": 1}') == (0, '[{"a": 1}]\n', "")
         assert shell.run("call", "box", "bad") == (8, "", "Error: that is bad [remote_error]\n")
         provider.terminate()
-        assert (provider.wait(PATIENCE_S), provider.stderr.read()) == (0, b"box: that is bad\n")
+        assert (provider.wait(TIMEOUT_S), provider.stderr.read()) == (0, b"box: that is bad\n")
 
 
 def test_services_lists_functions_with_their_providers(shell: Terminal) -> None:
@@ -163,7 +163,7 @@ def test_broadcast_says_how_many_have_it(shell: Terminal) -> None:
 def test_received_message_is_printed_with_its_sender(shell: Terminal) -> None:
     with majula.sync.connect(shell.address, client_id="ann") as ann, ThreadPoolExecutor(1) as pool:
         # Repeated until cid is there, delivered once.
-        sending = pool.submit(ann.send, "cid", "hello", ttl_s=PATIENCE_S)
+        sending = pool.submit(ann.send, "cid", "hello", ttl_s=TIMEOUT_S)
         assert shell.run("receive", "--client-id", "cid", "--count", "1") == (0, "ann  hello\n", "")
         assert sending.result() == "delivered"
 

@@ -15,7 +15,7 @@ import pytest_asyncio
 
 from majula.testing import Node
 from tests.netns.needs import missing
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -44,7 +44,7 @@ class Container:
         (self.first_process,) = await until(psutil.Process(self.process.pid).children)  # `unshare` forks it after its own start.
 
     async def until_said(self, text):
-        await asyncio.wait_for(self.process.stderr.readuntil(text), PATIENCE_S)
+        await asyncio.wait_for(self.process.stderr.readuntil(text), TIMEOUT_S)
 
     async def write(self, pipe, line):
         descriptor = await until(lambda: _open_if_read(self._folder / pipe))
@@ -57,7 +57,7 @@ class Container:
         await until(lambda: not orphan.is_running())  # For psutil, a zombie still runs.
 
     async def exit_code(self):
-        return await asyncio.wait_for(self.process.wait(), PATIENCE_S)
+        return await asyncio.wait_for(self.process.wait(), TIMEOUT_S)
 
 
 def _open_if_read(pipe):
@@ -124,7 +124,7 @@ async def test_reply_reaps_an_orphan(node, container):
     await container.start("reply", "work", "--", *JOB)
     await container.until_said(b"offering")
     client = await node.connect()
-    call = asyncio.create_task(client.call("work", timeout_s=PATIENCE_S))
+    call = asyncio.create_task(client.call("work", timeout_s=TIMEOUT_S))
     await container.assert_orphan_is_reaped()
     await container.write("code", b"0\n")
     await call

@@ -7,7 +7,7 @@ import pytest
 
 from majula.system.process import raise_descriptor_limit
 from tests.local_gateway import client_frame, exchange, request, status_of
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 PAGES = 3_000
 NEWCOMERS = 300
@@ -45,7 +45,7 @@ class Page(asyncio.Protocol):
 
 async def add_pages(pages, port, count):
     loop = asyncio.get_running_loop()
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         connections = await asyncio.gather(*(loop.create_connection(Page, "127.0.0.1", port) for _ in range(count)))
     pages += [page for _, page in connections]
     await until(lambda: all(page.is_subscribed or page.is_lost for page in pages))
@@ -73,7 +73,7 @@ async def test_a_crowd_gets_its_bursts_and_keeps_no_newcomer_out(majula_node, pa
 
     # Each publication follows the last at once, so the gateway always has a round to deliver.
     arrival = asyncio.gather(
-        add_pages(pages, port, NEWCOMERS), exchange(port, request("GET", "/majula/health"), timeout_s=PATIENCE_S)
+        add_pages(pages, port, NEWCOMERS), exchange(port, request("GET", "/majula/health"), timeout_s=TIMEOUT_S)
     )
     while not arrival.done():
         await client.publish("prices.0", 1, ack=True)

@@ -18,7 +18,7 @@ from majula.election import operations as election
 from majula.testing import Node
 from tests.cluster.rigs.node_rig import REPOSITORY
 from tests.cluster.rigs.terminal import MAJULA
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -10,7 +10,7 @@ import pytest_asyncio
 import majula
 from majula.errors import ConnectionLost, DeadlineExceeded, NoProvider, ProviderLost, RemoteError
 from majula.testing import Node
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -348,7 +348,7 @@ async def test_call_goes_to_the_synchronous_worker_with_a_free_thread(node, opti
     def read(is_long: bool = False):
         if is_long:
             has_begun.set()
-            go.wait(PATIENCE_S)
+            go.wait(TIMEOUT_S)
         return "busy"
 
     def program():
@@ -357,8 +357,8 @@ async def test_call_goes_to_the_synchronous_worker_with_a_free_thread(node, opti
             web, other = (stack.enter_context(majula.sync.connect(node.address(gateway))) for gateway in (0, 1))
             stack.callback(go.set)
             busy.register("read", read, sync=True)
-            long = web.start_call("read", True, timeout_s=PATIENCE_S)
-            assert has_begun.wait(PATIENCE_S)
+            long = web.start_call("read", True, timeout_s=TIMEOUT_S)
+            assert has_begun.wait(TIMEOUT_S)
             idle.register("read", lambda: "idle", sync=True)
             if is_cancelled:
                 long.cancel()

@@ -11,7 +11,7 @@ import pytest
 from majula.admin.machine import background
 from majula.testing import Node
 from tests.local_gateway import RawWebSocket, exchange, request, status_of
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 
 async def fill(node, pages):
@@ -24,7 +24,7 @@ async def fill(node, pages):
 
 async def change(node, **sections):
     async with background.connect(node.address()) as command:
-        return await command.change_config(sections, timeout_s=PATIENCE_S)
+        return await command.change_config(sections, timeout_s=TIMEOUT_S)
 
 
 async def check_monitoring(node, words):
@@ -72,7 +72,7 @@ async def test_a_store_and_the_metrics_work_at_a_gateway_that_is_full_and_overlo
         await change(node, limits={"memory_bytes": "1 MiB"})
         await node.until_said("gateway.overloaded")
         await change(node, stores=[{"name": "jobs"}])
-        assert await client.store("jobs").append("a", 1, timeout_s=PATIENCE_S) == 1
+        assert await client.store("jobs").append("a", 1, timeout_s=TIMEOUT_S) == 1
         await check_monitoring(node, "limits.connections (1)")
 
 

@@ -22,7 +22,7 @@ from majula.testing import Node
 from majula.wire.sizes import SHARED_BYTES, STORE_ENVELOPE_BYTES
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.pair import linked
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -86,7 +86,7 @@ class Ends:
 
     async def _call(self, function: str, large: object, small: object) -> object:
         async def send(one: object) -> object:
-            return await self.sender.call(f"{function}_{self.name}", one, timeout_s=PATIENCE_S)
+            return await self.sender.call(f"{function}_{self.name}", one, timeout_s=TIMEOUT_S)
 
         _, outcome, _ = await self._between_small(send, large, small)
         if isinstance(outcome, BaseException):
@@ -96,7 +96,7 @@ class Ends:
     async def _deliver(self, send: Callable[[Any], Awaitable[object]], value: object) -> None:
         _, outcome, _ = await self._between_small(send, value, b"small")
         expected = [b"small", b"small"] if isinstance(outcome, BaseException) else [b"small", value, b"small"]
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             is_whole = [await self.arrived.get() for _ in expected] == expected
         assert is_whole
         if isinstance(outcome, BaseException):
@@ -123,14 +123,14 @@ class Ends:
     async def retained(self, value: object) -> None:
         await self.sender.publish("kept", value, retain=True, ack=True)
         async with await self.receiver.subscribe("kept", retained=True) as subscription:
-            is_whole = (await subscription.receive(timeout_s=PATIENCE_S)).payload == value
+            is_whole = (await subscription.receive(timeout_s=TIMEOUT_S)).payload == value
         await self.sender.publish("kept", b"", retain=True, ack=True)
         assert is_whole
 
     async def stored(self, value: object) -> None:
-        await self.sender.store("jobs").append("job", value, timeout_s=PATIENCE_S)
+        await self.sender.store("jobs").append("job", value, timeout_s=TIMEOUT_S)
         store = self.receiver.store("jobs")
-        fetched = await store.fetch("worker", wait_s=60, timeout_s=PATIENCE_S)
+        fetched = await store.fetch("worker", wait_s=60, timeout_s=TIMEOUT_S)
         await store.settle("worker", fetched)
         is_whole = [message.payload for message in fetched] == [value]
         assert is_whole
@@ -253,7 +253,7 @@ async def test_what_is_sent_before_the_connection_meets_the_limit_of_its_gateway
         with pytest.raises(TooLarge):
             await client.call("any", bytes(MIB))
         assert await asyncio.gather(*sent) == ["delivered", "too_large", "delivered"]
-        assert [len((await subscription.receive(timeout_s=PATIENCE_S)).data) for _ in range(11)] == [1_000] * 10 + [4]
+        assert [len((await subscription.receive(timeout_s=TIMEOUT_S)).data) for _ in range(11)] == [1_000] * 10 + [4]
         assert "code=too_large" in caplog.text
         await (await connecting).close()
 
@@ -263,7 +263,7 @@ async def test_a_message_over_the_default_limit_may_be_published_before_the_conn
         subscription, client = await receiver.subscribe("early"), majula.connect(mesh.nodes["a"].address())
         await client.publish("early", bytes(LARGE))
         async with client:
-            assert len((await subscription.receive(timeout_s=PATIENCE_S)).data) == LARGE
+            assert len((await subscription.receive(timeout_s=TIMEOUT_S)).data) == LARGE
 
 
 async def check_plain_http(node: Node, limit: int) -> None:
@@ -298,8 +298,8 @@ def check_blocking_client(node: Node, transport: str, limit: int) -> None:
         client.register(f"echo_{transport}", lambda value: value, sync=True)
         client.publish("blocking", payload)
         arrived = [
-            subscription.receive(timeout_s=PATIENCE_S).data,
-            client.call(f"echo_{transport}", payload, timeout_s=PATIENCE_S),
+            subscription.receive(timeout_s=TIMEOUT_S).data,
+            client.call(f"echo_{transport}", payload, timeout_s=TIMEOUT_S),
         ]
         is_whole = arrived == [payload] * 2
         assert is_whole

@@ -12,8 +12,8 @@ import pytest_asyncio
 import majula
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.relay import Relay
-from tests.patience import PATIENCE_S
 from tests.releases import release_tree
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.compact]
 
@@ -52,7 +52,7 @@ async def all_clients(stack, node):
 async def expect(subscriptions, *payloads):
     """These are the next payloads of each subscription, in any order."""
     for subscription in subscriptions:
-        assert {(await subscription.receive(timeout_s=PATIENCE_S)).payload for _ in payloads} == {*payloads}
+        assert {(await subscription.receive(timeout_s=TIMEOUT_S)).payload for _ in payloads} == {*payloads}
 
 
 @pytest.mark.parametrize("name", ["a", "old"])
@@ -134,7 +134,7 @@ async def test_what_changed_while_the_own_node_restarted_comes_once(mesh, stack)
     relay.retarget(mesh.nodes["b"].ports[0])
     relay.mend()
     for client in clients:
-        await client.subscribe("reconnected", timeout_s=PATIENCE_S)
+        await client.subscribe("reconnected", timeout_s=TIMEOUT_S)
     mesh.relays[LINK].mend()
     await mesh.until_linked()
     await expect(subscriptions, "new", b"")

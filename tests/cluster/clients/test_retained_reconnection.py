@@ -11,8 +11,8 @@ import pytest_asyncio
 import majula
 from majula.testing import Node
 from tests.cluster.rigs.relay import Relay
-from tests.patience import PATIENCE_S
 from tests.releases import release_tree
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -52,13 +52,13 @@ async def miss_a_removal(node, service, scheme, encoding, topic="orders.held") -
     async with Relay(node.ports[0]) as relay, majula.connect(f"{scheme}://127.0.0.1:{relay.port}", encoding=encoding) as page:
         orders = await page.subscribe("orders.>", retained=True)
         await service.publish(topic, "open", retain=True, ack=True)
-        assert {(await orders.receive(timeout_s=PATIENCE_S)).topic for _ in range(len(OPEN) + 1)} == {*OPEN, topic}
+        assert {(await orders.receive(timeout_s=TIMEOUT_S)).topic for _ in range(len(OPEN) + 1)} == {*OPEN, topic}
         relay.cut()
         if scheme == "http":  # its session outlasts a short cut
             await service.disconnect(page.client_id)
         await service.publish(topic, retain=True, ack=True)
         relay.mend()
-        removal = await orders.receive(timeout_s=PATIENCE_S)
+        removal = await orders.receive(timeout_s=TIMEOUT_S)
         assert (removal.topic, removal.payload, removal.retained) == (topic, b"", True)
         return bytes(relay.recorded["back"])
 
@@ -87,7 +87,7 @@ async def test_a_client_of_0_4_0_gets_the_removal_that_it_has_missed(present):
             for message in client.subscribe("lamps.*", retained=True):
                 print(message.payload, flush=True)
     """
-    async with Relay(node.ports[0]) as relay, asyncio.timeout(PATIENCE_S):
+    async with Relay(node.ports[0]) as relay, asyncio.timeout(TIMEOUT_S):
         command = (*as_release(), sys.executable, "-c", program, f"ws://127.0.0.1:{relay.port}")
         process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
         try:

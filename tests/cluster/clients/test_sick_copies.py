@@ -15,8 +15,8 @@ from majula.errors import MajulaError
 from tests.cluster.rigs.mesh_rig import PAIR, PATIENT, MeshRig
 from tests.cluster.rigs.terminal import run_majula
 from tests.cluster.rigs.transports import WAYS, address_of
-from tests.patience import until
 from tests.releases import release_tree
+from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.compact]
 

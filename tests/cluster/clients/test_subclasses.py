@@ -10,7 +10,7 @@ from markupsafe import Markup
 
 import majula
 from majula.testing import SyncNode
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 class Masked(str):
@@ -40,7 +40,7 @@ async def client(request, node, text):
     address = {"native": node.address(), "ws": node.url().replace("http", "ws"), "http": node.url()}[transport]
     options = {"codec": codec, "encoding": codec if transport == "ws" else "msgpack", "agent": text("agent")}
     client_id = text(f"c{next(_numbers)}")
-    async with asyncio.timeout(PATIENCE_S), majula.connect(text(address), client_id=client_id, **options) as connected:
+    async with asyncio.timeout(TIMEOUT_S), majula.connect(text(address), client_id=client_id, **options) as connected:
         assert connected.client_id == client_id
         yield connected
 
@@ -97,7 +97,7 @@ async def test_jobs(client, text):
 
 async def test_keys_locks_and_elections(client, text):
     group = client.raft(text("state"))
-    async with group.lock(text("<door>"), wait_s=PATIENCE_S) as lock:
+    async with group.lock(text("<door>"), wait_s=TIMEOUT_S) as lock:
         assert lock.group == "state.lock.<door>"
         await group.put(text("<a>/b"), value_of(text), duty=lock)
     async with client.election(text("<leader>"), backed_by=text("state"), candidate=text("me")) as duty:

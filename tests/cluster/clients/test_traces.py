@@ -13,8 +13,8 @@ import majula
 from majula.testing import SyncNode
 from tests.cluster.rigs.transports import WAYS, address_of
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
 from tests.traces import Traces
+from tests.waiting import TIMEOUT_S
 
 user = ContextVar("user", default="nobody")
 
@@ -37,9 +37,9 @@ async def test_a_trace_leads_through_a_call_a_topic_a_private_message_and_a_stor
         await client.register("order", lambda: client.publish("ordered"))
         await client.subscribe("ordered", lambda _: client.send(client.client_id))
         client.on_message(lambda _: store.append("ship", 1))
-        await store.consume(way, done.put, start="new", timeout_s=PATIENCE_S)
+        await store.consume(way, done.put, start="new", timeout_s=TIMEOUT_S)
         await client.call("order")
-        await asyncio.wait_for(done.get(), PATIENCE_S)
+        await asyncio.wait_for(done.get(), TIMEOUT_S)
         await client.drain()
     (last,) = [span for span in traces.spans() if span.name == "process sqlite"]
     path = ["order", "order", "publish ordered", "process ordered", "send", "process", "append sqlite", "process sqlite"]
@@ -58,11 +58,11 @@ def test_each_message_of_a_batch_has_its_own_span_and_context_in_the_synchronous
     with majula.sync.connect(node.address(), middleware=[traces.telemetry], threads=1) as client:
         store = client.store(engine)
         token = user.set("worker")
-        store.consume("batch", handle, start="new", timeout_s=PATIENCE_S)
+        store.consume("batch", handle, start="new", timeout_s=TIMEOUT_S)
         user.reset(token)
         with traces.tracer.start_as_current_span("import"):
             store.append_many(majula.NewMessage("t", 1, headers={"own": own}) for own in "abc")
-        assert [seen.get(timeout=PATIENCE_S) for _ in "abc"] == [(own, "worker") for own in "abc"]
+        assert [seen.get(timeout=TIMEOUT_S) for _ in "abc"] == [(own, "worker") for own in "abc"]
         client.drain()
     consumed = [span for span in traces.spans() if span.name == f"process {engine}"]
     assert [traces.path(span) for span in consumed] == [["import", f"append {engine}", f"process {engine}"]] * 3

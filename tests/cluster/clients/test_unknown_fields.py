@@ -14,8 +14,8 @@ from majula.errors import InvalidRequest
 from majula.raft import operations as raft
 from majula.store import operations as stores
 from tests.cluster.rigs.mesh_rig import MeshRig
-from tests.patience import until
 from tests.releases import RELEASES, release_tree
+from tests.waiting import until
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 

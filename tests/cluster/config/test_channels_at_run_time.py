@@ -17,7 +17,7 @@ import majula
 from majula.errors import ConfigError
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.mesh_rig import PATIENT
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -43,14 +43,14 @@ async def links(node: Node) -> set[str]:
 
 def can_connect(port: int) -> bool:
     try:
-        socket.create_connection(("127.0.0.1", port), timeout=PATIENCE_S).close()
+        socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S).close()
     except ConnectionRefusedError:
         return False
     return True
 
 
 async def until_reached(client: majula.Client, *nodes: str) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while {route.destination for route in await client.routes()} != set(nodes):
             await asyncio.sleep(POLL_S)
 
@@ -74,7 +74,7 @@ async def test_channel_is_there_when_the_change_is_answered_and_gone_when_its_re
     await client.remove_channel("east")
     assert await links(node) == set() and not can_connect(new)
     assert await node.pid(f"gateway:{node.ports[0]}") == gateway
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (await client.status()).state != "serving":
             await asyncio.sleep(0.05)
 

@@ -19,7 +19,7 @@ import pytest_asyncio
 from tests.cluster.rigs.node_rig import REPOSITORY, NodeRig, descendants
 from tests.cluster.rigs.transports import Api
 from tests.local_gateway import RawWebSocket
-from tests.patience import PATIENCE_S, POLL_S, until
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -91,7 +91,7 @@ async def test_change_is_not_answered_before_a_gateway_obeys_that_was_started_wh
     await node.pause("supervisor:root")
     try:
         os.kill(former, signal.SIGKILL)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not any(_is_gateway(pid, role) for pid in descendants(data) - {former}):
                 await asyncio.sleep(0.002)  # its supervisor has started it; nobody can say so
         await Api(node, 1).set_hosts("attic.local")
@@ -115,7 +115,7 @@ async def test_gateway_and_node_tree_that_die_keep_what_was_changed(node: NodeRi
     assert await api.serves("garden.local")
     await node.harm("supervisor:root", signal.SIGKILL)
     # A tree that is started anew begins with the configuration of the node's start; config tells what has changed since.
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not await api.serves("garden.local"):
             await asyncio.sleep(POLL_S)
 
@@ -152,11 +152,11 @@ async def test_node_whose_terminal_goes_away_ends(tmp_path: Path) -> None:
     try:
         loop = asyncio.get_running_loop()
         said = b""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while b"is ready" not in said:
                 said += await loop.run_in_executor(None, os.read, terminal, 4_096)
         os.close(terminal)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             _, status = await loop.run_in_executor(None, os.waitpid, pid, 0)
         assert os.waitstatus_to_exitcode(status) == 0
     except BaseException:

@@ -14,7 +14,7 @@ from majula.testing.processes import send
 from tests.cluster.rigs.mesh_rig import PATIENT, TRIANGLE, MeshRig
 from tests.cluster.rigs.node_rig import record_recovery
 from tests.cluster.rigs.raft_rig import NAMES, group_section, until_states
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -115,7 +115,7 @@ async def test_duty_ends_with_the_gateway_or_the_node_and_the_next_takes_over(me
                 node.process.terminate()
                 assert await node.ended() == 0
         await duty.lost()
-        assert await asyncio.wait_for(second, PATIENCE_S) > duty.token
+        assert await asyncio.wait_for(second, TIMEOUT_S) > duty.token
     if fault != "gateway killed":
         await mesh.stop(at)
         await mesh.restart(at)

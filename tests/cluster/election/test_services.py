@@ -18,7 +18,7 @@ from majula.testing import Node
 from tests.cluster.rigs.node_rig import REPOSITORY
 from tests.cluster.rigs.raft_rig import until_states
 from tests.cluster.rigs.terminal import MAJULA
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -18,7 +18,7 @@ from majula.testing import Node, free_ports
 from tests import small_disk
 from tests.cluster.rigs.findings_rig import Stage, until_passes
 from tests.cluster.telemetry.findings_of_mesh import Cluster, fake_clock
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 DAY_S = 86_400
 
@@ -46,7 +46,7 @@ async def service():
 
 
 async def get(address, **headers):
-    async with asyncio.timeout(PATIENCE_S), aiohttp.request("GET", f"http://{address}/", headers=headers) as answer:
+    async with asyncio.timeout(TIMEOUT_S), aiohttp.request("GET", f"http://{address}/", headers=headers) as answer:
         assert await answer.text() == "ok\n"
 
 

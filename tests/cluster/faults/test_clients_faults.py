@@ -25,7 +25,7 @@ from majula.errors import ConnectionLost, DeadlineExceeded, Draining, MajulaErro
 from tests.blocking import VARIABLE, found_in
 from tests.cluster.rigs.node_clients import GUARD_S, Clients, Load
 from tests.cluster.rigs.node_rig import NodeRig, always_below, children, descendants, is_alive, record_recovery
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 on_the_nodes_loop = pytest.mark.asyncio(loop_scope="module")
 

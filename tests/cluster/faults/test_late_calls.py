@@ -13,8 +13,8 @@ from majula.wire.deadlines import TICK_S
 from tests.cluster.rigs.mesh_rig import LINE, PATIENT, MeshRig
 from tests.cluster.rigs.store_rig import command
 from tests.cluster.rigs.transports import WAYS, attached
-from tests.patience import until
 from tests.releases import release_tree
+from tests.waiting import until
 
 OPEN_WITH_GROUP = """
 mesh: {dead_after_s: 600, remote_policy: [{nodes: ['*'], allow: ['*:*']}]}

@@ -13,7 +13,7 @@ from tests.cluster.rigs.faulty_node import MODULE, REASON, order_fault
 from tests.cluster.rigs.mesh_rig import MeshRig
 from tests.cluster.rigs.node_rig import free_ports
 from tests.crashes import provokes
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 ROLES = (
     *("supervisor:root", "supervisor:control", "supervisor:data", "config", "telemetry"),
@@ -71,7 +71,7 @@ async def work(mesh, folder, number):
 
 async def until_it_works(mesh, folder, number):
     """Links and tables return a moment after the roles, and no event says when all are back."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             with suppress(MajulaError, OSError, EOFError):
                 return await asyncio.wait_for(work(mesh, folder, number), 10)

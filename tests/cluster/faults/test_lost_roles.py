@@ -7,7 +7,7 @@ import pytest_asyncio
 
 from majula.errors import NotNow
 from majula.testing import Mesh
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
@@ -44,8 +44,8 @@ async def test_identity_returns_with_the_same_key(mesh, fault):
 
 async def test_list_of_stores_returns_with_their_messages(mesh, fault):
     client = await mesh.connect("n2")
-    await client.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=PATIENCE_S)
-    sequence = await client.store("jobs").append("t", 1, timeout_s=PATIENCE_S)
+    await client.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=TIMEOUT_S)
+    sequence = await client.store("jobs").append("t", 1, timeout_s=TIMEOUT_S)
     await replace(mesh.nodes["n2"], "stores", fault)
 
     async def is_listed():
@@ -57,7 +57,7 @@ async def test_list_of_stores_returns_with_their_messages(mesh, fault):
 async def test_automatic_link_is_dialed_again(mesh, fault):
     node, client = mesh.nodes["n1"], await mesh.connect("n1")
     (address,) = [line.address for line in (await (await mesh.connect("n3")).channels()) if line.type == "server"]
-    await client.change_config({"mesh": {"peers": [{"id": "n3", "addresses": [address]}]}}, timeout_s=PATIENCE_S)
+    await client.change_config({"mesh": {"peers": [{"id": "n3", "addresses": [address]}]}}, timeout_s=TIMEOUT_S)
     await node.until_said("link.up", "link:auto")
     lines = len(node.events)
     await replace(node, "link:auto", fault)

@@ -20,7 +20,7 @@ from majula.errors import MajulaError
 from tests.cluster.rigs.node_clients import GUARD_S, Load, running_node
 from tests.cluster.rigs.node_rig import record_recovery
 from tests.crashes import provokes
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 
 def starve(pid: int) -> None:

@@ -16,8 +16,8 @@ from tests.cluster.rigs.node_clients import GUARD_S, Clients, Load, running_node
 from tests.cluster.rigs.node_rig import NodeRig, descendants, is_alive, record_recovery
 from tests.cluster.rigs.transports import Api
 from tests.crashes import provokes
-from tests.patience import POLL_S
 from tests.small_disk import fill, mounted
+from tests.waiting import POLL_S
 
 
 async def test_exception_in_the_runner_ends_the_node_with_70_and_its_reason(

@@ -21,7 +21,7 @@ from tests.cluster.rigs.mesh_rig import LINE, MeshRig
 from tests.cluster.rigs.raft_load import GROUP, RaftLoad
 from tests.netns.long_run import services
 from tests.netns.long_run.ledger import Ledger
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 MINUTES = float(os.environ.get("MAJULA_MINUTES", "2"))
 LAYOUTS = {"default": "", "compact": "processes: compact", "links_in_gateway": "mesh: {links_in: gateway}"}
@@ -54,7 +54,7 @@ class BusyMesh:
         """Wait until a use of each feature that begins from now on has worked."""
         now = time.monotonic()
         while late := [(load.near, name) for load in self._loads for name, began_at in load.done.items() if began_at < now]:
-            assert time.monotonic() < now + PATIENCE_S, (late, [dict(load.errors) for load in self._loads])
+            assert time.monotonic() < now + TIMEOUT_S, (late, [dict(load.errors) for load in self._loads])
             await asyncio.sleep(0.02)
 
 
@@ -77,7 +77,7 @@ async def busy_mesh(folder, layout, **options):
                 await busy.goes_on()
                 for load in loads:
                     load.end()
-                async with asyncio.timeout(PATIENCE_S):
+                async with asyncio.timeout(TIMEOUT_S):
                     await asyncio.wait(tasks)
         for load in loads:
             print(

@@ -30,7 +30,7 @@ from tests.cluster.rigs.identity_rig import join
 from tests.cluster.rigs.mesh_rig import MeshRig
 from tests.cluster.rigs.node_rig import NodeRig
 from tests.cluster.rigs.signaling_rig import SignalingRig
-from tests.patience import until
+from tests.waiting import until
 
 COMPACT = "processes: compact"
 

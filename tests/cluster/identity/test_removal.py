@@ -22,7 +22,7 @@ from majula.testing import free_ports
 from majula.transfer.operations import START, TransferStartRequest
 from tests.cluster.rigs.identity_rig import Machines, join, until_event, until_reached
 from tests.cluster.rigs.raft_rig import listed
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.compact
 
@@ -43,7 +43,7 @@ async def until_registered(server, *nodes):
 
 async def until_ended(reader):
     with suppress(ConnectionResetError):
-        assert await asyncio.wait_for(reader.read(), PATIENCE_S) == b""
+        assert await asyncio.wait_for(reader.read(), TIMEOUT_S) == b""
 
 
 async def test_removed_node_loses_all_it_had_and_stays_out(machines, tmp_path):
@@ -54,7 +54,7 @@ async def test_removed_node_loses_all_it_had_and_stays_out(machines, tmp_path):
 
     async def connect_to_home():
         opened = await laptop.client.open_tunnel("home", port)
-        ends = [await asyncio.open_connection(*opened.listen.split(":")), await asyncio.wait_for(accepted.get(), PATIENCE_S)]
+        ends = [await asyncio.open_connection(*opened.listen.split(":")), await asyncio.wait_for(accepted.get(), TIMEOUT_S)]
         for _, writer in ends:
             machines.stack.callback(writer.close)
         ends[1][1].write(b"hello")
@@ -103,7 +103,7 @@ async def test_removed_node_loses_all_it_had_and_stays_out(machines, tmp_path):
     members = await vps.client.nodes(all=True)
     assert [(one.node, bool(one.last_seen)) for one in members] == [("away", False), ("home", True), ("vps", True)]
     assert all(one.certificate_expires for one in members)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (await home.client.nodes())[-1].health != "healthy":
             await asyncio.sleep(0.05)
     assert "cluster.remove" in str(await vps.client.audit())
@@ -195,7 +195,7 @@ async def test_replacement_of_a_forgotten_member_is_reached_and_registered_at_on
     await vps.client.forget_node("laptop")
     await join(vps, laptop)
     await machines.start(laptop)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while await answering_key(home, "laptop") != (await laptop.client.identity()).key:
             await asyncio.sleep(0.05)
     await vps.until(lambda: len(vps.said("signaling.online")) == 2)
@@ -214,7 +214,7 @@ async def test_removal_that_cannot_be_stored_shows_in_the_health_and_voids_invit
         path.mkdir()
     with pytest.raises(Unavailable):
         await vps.client.remove_node("laptop")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while "would lose the removal" not in str(await vps.client.nodes()):
             await asyncio.sleep(0.05)
 

@@ -19,7 +19,7 @@ from majula.runner.exits import NOT_READY, USAGE, NodeExit
 from majula.wire.addresses import link_address
 from tests.cluster.rigs.homes import Home, public_address
 from tests.cluster.rigs.servers import SINGLE_JOIN, Machines, printed_command, servers_at, until_servers
-from tests.patience import block_until
+from tests.waiting import block_until
 
 
 class Mesh:

@@ -23,7 +23,7 @@ from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_RE
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
 from tests.cluster.rigs.homes import JOIN, Home, public_address
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 
 def altered(invite: str, **fields: str) -> str:
@@ -70,7 +70,7 @@ def test_single_node_is_left_alone_by_another_up_and_can_join_later(home: Home, 
 
 
 def await_heartbeat(machine: Home, peer: str, seconds: tuple[float, float]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while True:
         lines = json.loads(machine.run(f"majula links --peer {peer} --json"))["links"]
         if [(line["heartbeat_s"], line["dead_after_s"]) for line in lines] == [seconds]:

@@ -18,8 +18,8 @@ from majula.identity.invites import read_invitation
 from majula.runner.exits import BAD_CONFIG, NOT_READY, NodeExit
 from majula.testing import free_ports
 from tests.cluster.rigs.homes import JOIN, Home, ask, public_address
-from tests.patience import block_until
 from tests.releases import release_tree
+from tests.waiting import block_until
 
 
 def command(home: Home, name: str, /, **options: object) -> None:

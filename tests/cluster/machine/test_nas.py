@@ -14,8 +14,8 @@ from majula.testing.processes import is_alive
 from majula.transfer.operations import NO_TIMES
 from tests.cluster.rigs.homes import JOIN, Home, public_address
 from tests.cluster.rigs.proxy_rig import Service, run_at
-from tests.patience import until
 from tests.refused_calls import in_shell, refusing
+from tests.waiting import until
 
 OLD_KERNEL, OLD_CONTAINER, NO_UTIME = ("old_kernel", "ENOSYS"), ("pidfd", "EPERM"), ("times", "EPERM")
 

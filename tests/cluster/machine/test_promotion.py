@@ -13,7 +13,7 @@ from majula.config.plain import given_values
 from majula.wire.addresses import link_address
 from tests.cluster.rigs.homes import Home, public_address
 from tests.cluster.rigs.servers import SINGLE_JOIN, Machines, printed_command, until_servers
-from tests.patience import block_until
+from tests.waiting import block_until
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from majula.api.node_status import read_status
 from majula.errors import Unavailable
 from majula.system.clock import lasts
 from tests.cluster.rigs.homes import Home
-from tests.patience import PATIENCE_S, POLL_S
 from tests.releases import RELEASES, release_tree
+from tests.waiting import POLL_S, TIMEOUT_S
 
 
 @pytest.fixture(params=RELEASES)
@@ -60,7 +60,7 @@ def read_until(home, is_wanted):
         assert keeps(msgspec.to_builtins(status), sent) and render(status).startswith("node old: ")
         return not is_wanted(status)
 
-    assert not lasts(is_missing, PATIENCE_S, pause_s=POLL_S)
+    assert not lasts(is_missing, TIMEOUT_S, pause_s=POLL_S)
     return seen[-1]
 
 

@@ -24,7 +24,7 @@ from majula.testing import free_ports
 from majula.testing.processes import is_alive
 from tests import small_disk
 from tests.cluster.rigs.homes import JOIN, Home, public_address
-from tests.patience import PATIENCE_S, block_until
+from tests.waiting import TIMEOUT_S, block_until
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +43,7 @@ def home(tmp_path_factory: pytest.TempPathFactory, vps: Home) -> Iterator[Home]:
 
 
 def failure(home: Home, command: str, **options: object) -> NodeExit:
-    """Of a command in this process, where a test can change its patience."""
+    """Of a command in this process, where a test can change its timeout."""
     with pytest.MonkeyPatch.context() as patch, pytest.raises(NodeExit) as failed:
         for name, value in home.variables.items():
             patch.setenv(name, value)
@@ -131,7 +131,7 @@ def test_node_that_has_refused_its_file_comes_back_with_its_last_revision(home: 
         (home.data_dir / name).write_bytes(b"")
     said = home.run("majula up")  # it starts the node by the command of its service
     assert "denials included, are not in force" in said and "identity.key is damaged" in said
-    assert background.link_of(load_node_config(home.file, text=good).config, "", PATIENCE_S).state == "up"
+    assert background.link_of(load_node_config(home.file, text=good).config, "", TIMEOUT_S).state == "up"
     assert home.file.read_bytes() == wrong
     home.file.write_bytes(good)
     for name in ("identity.key", "identity/node.crt"):

@@ -16,7 +16,7 @@ from majula.testing import free_ports
 from tests.cluster.rigs.homes import JOIN, Home, public_address
 from tests.forks import stand_in, variables_for_shell
 from tests.named import REPOSITORY
-from tests.patience import block_until
+from tests.waiting import block_until
 
 GUIDE = (REPOSITORY / "docs/guides/systems.md").read_text()
 BOOT_LINES = re.findall(r"\| `([^`]*/majula up[^`]*)` \|", GUIDE)

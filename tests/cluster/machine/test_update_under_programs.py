@@ -13,8 +13,8 @@ import majula
 from majula.runner.exits import CRASHED
 from majula.testing import Node
 from tests.cluster.rigs.raft_rig import until_states
-from tests.patience import until
 from tests.releases import REPOSITORY, SURVIVING_UPDATES, release_tree
+from tests.waiting import until
 
 MAJULA = ("-m", "majula.api.cli.start")
 WORKER = """

@@ -8,9 +8,9 @@ import pytest_asyncio
 
 from majula.topics import operations as topics
 from tests.cluster.rigs.mesh_rig import LINE, PATIENT, MeshRig
-from tests.patience import until
 from tests.releases import release_tree
 from tests.unit.http.clients import HttpClient, following, package
+from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.compact, pytest.mark.parametrize("node", ["a", "c"])]
 

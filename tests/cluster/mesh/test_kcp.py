@@ -15,7 +15,7 @@ from majula.kcp.segments import HEADER, PUSH, UNKNOWN, control
 from tests.cluster.rigs.mesh_load import Stream
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import free_ports, record_recovery
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -84,7 +84,7 @@ async def messages(mesh, *, is_dialed_again):
 
 
 async def until_link(client, condition):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not (found := list(filter(condition, await client.links()))):
             await asyncio.sleep(POLL_S)
     return found[0]
@@ -143,7 +143,7 @@ async def test_malformed_packets_are_dropped_and_counted(mesh):
 
     node = mesh.nodes["a"]
     before = await invalid()
-    async with messages(mesh, is_dialed_again=False), asyncio.timeout(PATIENCE_S):
+    async with messages(mesh, is_dialed_again=False), asyncio.timeout(TIMEOUT_S):
         mesh.nat.alter = precede
         while await invalid() != before + 6:
             await asyncio.sleep(0.05)

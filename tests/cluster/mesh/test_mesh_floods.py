@@ -20,7 +20,7 @@ from tests.cluster.rigs.mesh_load import ends
 from tests.cluster.rigs.mesh_rig import MeshRig
 from tests.cluster.rigs.node_clients import Load
 from tests.cluster.rigs.node_rig import NodeRig
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -52,7 +52,7 @@ async def rig(mesh: MeshRig) -> AsyncIterator[MeshRig]:
         assert node.said("child.died", after=lines) == [], "\n".join(node.errors)
 
 
-async def _until_router(node: NodeRig, figure: str, at_least: int, *, within_s: float = PATIENCE_S) -> dict[str, Any]:
+async def _until_router(node: NodeRig, figure: str, at_least: int, *, within_s: float = TIMEOUT_S) -> dict[str, Any]:
     """The figures come with the answers to pings."""
     async with asyncio.timeout(within_s):
         while (found := (await node.roles())["router"]["statistics"]).get(figure, 0) < at_least:
@@ -62,7 +62,7 @@ async def _until_router(node: NodeRig, figure: str, at_least: int, *, within_s: 
 
 async def _until_slow(client: majula.Client, *peers: str) -> None:
     """Until the status names these; figures are told once a second."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while [line.peer for line in (await client.status()).slow_peers] != list(peers):
             await asyncio.sleep(0.05)
 
@@ -105,14 +105,14 @@ async def test_calls_that_a_congested_link_on_their_way_cannot_take_are_overload
 
         async def call() -> int:
             try:
-                found: int = await near.call("size", bytes(200_000), timeout_s=PATIENCE_S)
+                found: int = await near.call("size", bytes(200_000), timeout_s=TIMEOUT_S)
             except Overloaded:
                 refused.set()
                 return 0
             return found
 
         calls = []
-        async with asyncio.timeout(PATIENCE_S / 2):  # long before the calls' deadline
+        async with asyncio.timeout(TIMEOUT_S / 2):  # long before the calls' deadline
             while not refused.is_set():
                 calls.append(asyncio.create_task(call()))
                 await asyncio.sleep(0)

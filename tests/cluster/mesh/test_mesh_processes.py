@@ -14,7 +14,7 @@ from tests.cluster.rigs.mesh_load import CLEAR, Stream, ends
 from tests.cluster.rigs.mesh_rig import BOTH_LAYOUTS, LINE, MeshRig
 from tests.cluster.rigs.node_clients import CALLERS, Load
 from tests.cluster.rigs.node_rig import NodeRig, record_recovery
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -145,7 +145,7 @@ async def test_a_node_that_is_killed_and_started_again_is_the_same_node_and_the_
         await rig.restart("c")
         await rig.until_linked()
         record_recovery("node", "killed and restarted", time.monotonic() - began, _FILE)
-        async with asyncio.timeout(PATIENCE_S):  # b's announcement alone makes a route, to c as a remembers it
+        async with asyncio.timeout(TIMEOUT_S):  # b's announcement alone makes a route, to c as a remembers it
             while (after := {line.node: line.boot_epoch for line in await client.nodes()})["c"] == before["c"]:
                 await asyncio.sleep(0.05)
     assert after["c"] > before["c"]

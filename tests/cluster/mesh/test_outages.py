@@ -15,8 +15,8 @@ from majula.identity.files import init_authority
 from tests.cluster.rigs.identity_rig import Machines, join, until_reached
 from tests.cluster.rigs.mesh_rig import LINE, PATIENT, TRIANGLE, MeshRig
 from tests.cluster.rigs.relay import Relay
-from tests.patience import until
 from tests.releases import release_tree
+from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.compact]
 

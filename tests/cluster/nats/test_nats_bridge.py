@@ -21,7 +21,7 @@ from majula.testing import Mesh, Node
 from majula.testing.processes import free_ports, send
 from tests.cluster.rigs.nats_rig import on_duty, section, take, until_bridge
 from tests.nats_servers import NatsServers
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

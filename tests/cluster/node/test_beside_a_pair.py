@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from majula.api.cli.main import main
 from majula.testing import Node
 from tests.cluster.rigs.pair import linked
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -41,7 +41,7 @@ class Machine:
         return [line.strip() for line in (await self.run(words, 6)).splitlines()[2:]]
 
     async def until_printed(self, words, pattern):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not re.search(pattern, text := await self.run(words, None)):
                 await asyncio.sleep(POLL_S)
         return text

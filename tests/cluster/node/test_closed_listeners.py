@@ -25,7 +25,7 @@ from tests.cluster.rigs.findings_rig import Stage, until_passes
 from tests.cluster.rigs.proxy_rig import Service
 from tests.cluster.rigs.terminal import run_majula
 from tests.cluster.telemetry.findings_of_proxies import nginx
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 EXPOSE = [{"address": "127.0.0.1", "ports": ["1024-65535"]}]
 
@@ -208,7 +208,7 @@ async def test_listeners_without_a_certificate_stay_closed_until_its_files_are_r
     assert [str(stage.folder) in text for text in (await closed_of(node)).values()] == [True] * 3
 
     await client.reload_config()
-    await client.change_config({"channels": {"in": {"listen_addr": f"127.0.0.1:{moved}"}}}, timeout_s=PATIENCE_S)
+    await client.change_config({"channels": {"in": {"listen_addr": f"127.0.0.1:{moved}"}}}, timeout_s=TIMEOUT_S)
     with pytest.raises(ConfigError, match=r"tls\.crt cannot be read"):
         await client.change_config({"channels": {"more": {**channel, "name": "more", "listen_addr": f"127.0.0.1:{added}"}}})
 
@@ -241,9 +241,9 @@ async def test_nginx_serves_one_port_while_the_other_is_taken_and_keeps_its_conn
     settings = {"http": f"127.0.0.1:{http}", "https": f"127.0.0.1:{https}", "certificates": [files.entry]}
     node = await stage.start(stage.node(proxy=settings, tunnel={"expose": EXPOSE}))
     client = await node.connect()
-    await client.set_proxy("safe", "safe.localhost", service.url, timeout_s=PATIENCE_S)
+    await client.set_proxy("safe", "safe.localhost", service.url, timeout_s=TIMEOUT_S)
     with pytest.raises(Unavailable, match=f"stored, but not served yet: .*{http}: address in use"):
-        await client.set_proxy("plain", "plain.localhost", service.url, timeout_s=PATIENCE_S)
+        await client.set_proxy("plain", "plain.localhost", service.url, timeout_s=TIMEOUT_S)
     listed = await client.ask(proxy.LIST, proxy.ProxiesRequest())
     assert {line.name: line.urls for line in listed.proxies} == {"plain": (), "safe": (f"https://safe.localhost:{https}/",)}
     assert f"127.0.0.1:{http}: address in use" in listed.problem
@@ -257,10 +257,10 @@ async def test_nginx_serves_one_port_while_the_other_is_taken_and_keeps_its_conn
     assert await get(f"http://127.0.0.1:{http}/", headers={"Host": "plain.localhost"}) == 200
     await before.send_str("still here")
     assert await before.receive_str() == "still here"
-    await client.remove_proxy("plain", timeout_s=PATIENCE_S)
+    await client.remove_proxy("plain", timeout_s=TIMEOUT_S)
     assert (await client.ask(proxy.LIST, proxy.ProxiesRequest())).problem == ""
 
-    await client.change_config({"tunnel": {"expose": None}}, timeout_s=PATIENCE_S)  # this reaches the former master too
+    await client.change_config({"tunnel": {"expose": None}}, timeout_s=TIMEOUT_S)  # this reaches the former master too
     assert (await before.receive()).type != aiohttp.WSMsgType.TEXT
     await until(lambda: not psutil.pid_exists(former))
     assert psutil.pid_exists(int((node.run_dir / "nginx" / "nginx.pid").read_text()))

@@ -14,7 +14,7 @@ from majula.api.http.sessions import SECRET_HEADER
 from majula.testing import Mesh, Node
 from tests.cluster.rigs.nats_rig import on_duty, section
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 ENDLESS = "drain_s: 3600\n"
 
@@ -31,21 +31,21 @@ async def test_bridge_refuses_new_calls_while_a_running_one_still_uses_the_node_
 
     with NatsServers(tmp_path) as servers:
         extra = f"{ENDLESS}processes: {layout}\n{section(servers.urls, 'a', functions=['shop.*'])}"
-        async with Node(extra=extra) as node, await nats.connect(servers.urls) as plain, asyncio.timeout(PATIENCE_S):
+        async with Node(extra=extra) as node, await nats.connect(servers.urls) as plain, asyncio.timeout(TIMEOUT_S):
             client = await node.connect()
             await client.register("shop.order", order)
             await client.register("shop.look", lambda: 1)
             await on_duty(client)
             exports, prices = await plain.subscribe("both.>"), await plain.subscribe("price")
-            running = asyncio.create_task(plain.request("call.a.shop.order", timeout=PATIENCE_S))
+            running = asyncio.create_task(plain.request("call.a.shop.order", timeout=TIMEOUT_S))
             await has_begun.wait()
             node.process.terminate()
             with pytest.raises(nats.errors.NoRespondersError):
                 await look_until_refused(plain)
             may_go_on.set()
-            await plain.publish((await prices.next_msg(PATIENCE_S)).reply, b"7")
+            await plain.publish((await prices.next_msg(TIMEOUT_S)).reply, b"7")
             assert (await running).data == b"7"
-            assert (await exports.next_msg(PATIENCE_S)).subject == "both.ordered"
+            assert (await exports.next_msg(TIMEOUT_S)).subject == "both.ordered"
             assert await node.ended() == 0
             drained = [event["role"] for event in node.said("child.drained")]
             assert drained[:2] == ["nats", f"gateway:{node.ports[0]}"]
@@ -53,7 +53,7 @@ async def test_bridge_refuses_new_calls_while_a_running_one_still_uses_the_node_
 
 async def look_until_refused(plain):
     while True:
-        assert (await plain.request("call.a.shop.look", timeout=PATIENCE_S)).data == b"1"
+        assert (await plain.request("call.a.shop.look", timeout=TIMEOUT_S)).data == b"1"
 
 
 async def until_requests(node, count):
@@ -64,7 +64,7 @@ async def until_requests(node, count):
 @pytest.mark.compact
 async def test_idle_connections_of_every_kind_do_not_prolong_the_stop():
     extra = ENDLESS + "raft: [{group: g, peers: [n1, n2]}]"
-    async with Mesh(extra=extra) as mesh, AsyncExitStack() as stack, asyncio.timeout(PATIENCE_S):
+    async with Mesh(extra=extra) as mesh, AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_S):
         node = mesh.nodes["n1"]
         http = await stack.enter_async_context(aiohttp.ClientSession(node.url()))
         holder, near, far = await mesh.connect("n2"), await node.connect(), await mesh.connect("n2")
@@ -126,7 +126,7 @@ async def test_running_request_of_a_mapped_path_is_answered_and_its_endless_ones
         await (web.WebSocketResponse() if "Upgrade" in request.headers else events).prepare(request)
         return await asyncio.Future()
 
-    async with RawTestServer(serve) as server, Mesh(extra=ENDLESS) as mesh, asyncio.timeout(PATIENCE_S):
+    async with RawTestServer(serve) as server, Mesh(extra=ENDLESS) as mesh, asyncio.timeout(TIMEOUT_S):
         node = mesh.nodes["n1"]
         await (await mesh.connect("n2")).expose(str(server.port))
         async with aiohttp.ClientSession(node.url(), raise_for_status=True) as http:

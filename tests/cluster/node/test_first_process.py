@@ -9,7 +9,7 @@ import pytest
 
 from majula.testing import free_ports
 from tests.netns.needs import missing
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 MAJULA = str(Path(sys.executable).with_name("majula"))
 REPOSITORY = Path(__file__).parents[3]
@@ -62,7 +62,7 @@ def test_sigterm_during_the_start_ends_the_node_as_at_any_other_time(tmp_path, c
         cwd=tmp_path,
         env=variables,
         capture_output=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     assert done.returncode == 0, done.stderr

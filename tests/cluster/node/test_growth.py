@@ -38,9 +38,9 @@ from tests.cluster.rigs.passing_names import (
 )
 from tests.cluster.rigs.proxy_rig import Service
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S, until
 from tests.signing import SECRET
 from tests.sizes import grown
+from tests.waiting import TIMEOUT_S, until
 
 HOST = "127.0.38.1"  # of this test alone, so that the port after the joining port is free too
 SETTLED_S = 5.0
@@ -115,10 +115,10 @@ class Machine(Node):
     async def sizes(self):
         """Of all its processes together."""
         roles = {line["pid"]: role for role, line in (await self.roles()).items()}
-        answer = await asyncio.to_thread(ask, self.run_dir / "control.sock", {"command": "sizes"}, timeout_s=PATIENCE_S)
+        answer = await asyncio.to_thread(ask, self.run_dir / "control.sock", {"command": "sizes"}, timeout_s=TIMEOUT_S)
         sizes = Counter(answer["sizes"])
         for role in roles.values():
-            sizes.update(json.loads((await self.client.debug_stacks(role, timeout_s=PATIENCE_S)).threads[0]))
+            sizes.update(json.loads((await self.client.debug_stacks(role, timeout_s=TIMEOUT_S)).threads[0]))
         return sizes
 
 
@@ -180,7 +180,7 @@ class Scene:
 
     async def _use(self, near, far, uses):
         for use in uses:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await use(self._pair(near, far), f"name{next(self._numbers)}")
 
     async def pass_names(self, far, times):
@@ -239,9 +239,9 @@ async def leaks(machines, play):
     something, is no leak: a table that has grown must do so again."""
     await play(1)
     before, suspects = await sizes_of_nodes(machines), None
-    for patience_s in (SETTLED_S, PATIENCE_S):
+    for timeout_s in (SETTLED_S, TIMEOUT_S):
         await play(10)
-        deadline = time.monotonic() + patience_s  # no event says that all timers have fired
+        deadline = time.monotonic() + timeout_s  # no event says that all timers have fired
         while True:
             after = await sizes_of_nodes(machines)
             found = {name: sizes for name, sizes in grown(before, after, by=NOISE).items() if not suspects or name in suspects}

@@ -4,7 +4,7 @@ import pytest
 
 from majula.testing import Node
 from tests.cluster.rigs.faulty_node import MODULE, order_fault
-from tests.patience import until
+from tests.waiting import until
 
 
 @pytest.mark.parametrize(("layout", "faults"), [("separate", ["import", "starve"]), ("single", ["import"])])

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from majula.testing import free_ports
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 # While a role starts, a library prints and warns, and a thread fails.
 NOISE = """
@@ -38,7 +38,7 @@ def command(folder, text):
 
 
 def refusal(folder, text):
-    done = subprocess.run(command(folder, text), cwd=folder, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    done = subprocess.run(command(folder, text), cwd=folder, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     return done.returncode, done.stderr.splitlines()
 
 
@@ -67,7 +67,7 @@ def test_refusal_is_plain_on_a_terminal(tmp_path):
     reading, terminal = pty.openpty()
     with open(reading, "rb", 0) as screen, open(terminal, "wb") as stderr:
         words = command(tmp_path, "nonsense: 1\nlog: {format: json}")
-        subprocess.run(words, cwd=tmp_path, stderr=stderr, timeout=PATIENCE_S, check=False)
+        subprocess.run(words, cwd=tmp_path, stderr=stderr, timeout=TIMEOUT_S, check=False)
         assert screen.read(4_096).startswith(b"node.yaml:4:1: ")
 
 

@@ -14,7 +14,7 @@ import majula
 from majula.testing import Mesh, Node
 from majula.wire.values import Encoded
 from tests.cluster.rigs.memory import used_mib
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -23,7 +23,7 @@ from majula.system.programs import child_command
 from majula.testing import free_ports
 from tests.cluster.rigs.mesh_rig import until_all_see_all
 from tests.crashes import read_line
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 LAYOUTS = Path(__file__).parents[3] / "cluster_configs"
 FOLDERS = sorted(path.name for path in LAYOUTS.iterdir() if path.is_dir() and path.name != "templates")
@@ -70,7 +70,7 @@ class Cluster:
     async def until_printed(self, text: str) -> str:
         """The first line with it."""
         assert self.process.stdout is not None
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while line := (await self.process.stdout.readline()).decode().rstrip("\n"):
                 self.lines.append(line)
                 if text in line:
@@ -80,7 +80,7 @@ class Cluster:
     async def ended(self) -> int:
         """Its exit code; what it says meanwhile is read."""
         assert self.process.stdout is not None
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             self.lines += (await self.process.stdout.read()).decode().splitlines()
             return await self.process.wait()
 

@@ -17,7 +17,7 @@ from majula.testing import Node, free_ports
 from tests.cluster.rigs.memory import used_mib
 from tests.cluster.rigs.pair import linked
 from tests.local_gateway import client_frame
-from tests.patience import until
+from tests.waiting import until
 
 MIB = 1 << 20
 SMALL = {"MAJULA_MEMORY_MIB": "256"}  # The mark is 192 MiB.

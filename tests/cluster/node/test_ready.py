@@ -8,7 +8,7 @@ import pytest
 
 from majula.testing import Node
 from tests.cluster.rigs.node_rig import free_ports
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 SECRET = secrets.token_hex(32)
 LINK, GROUP = "a link to another node", "a current copy of the Raft group main"
@@ -38,7 +38,7 @@ async def get(node, path, **headers):
 async def until_it_waits_for(node, *expected):
     client = await node.connect()
     token = await client.create_token(scopes=["observe:status"])
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (answer := await get(node, "ready", Authorization=f"Bearer {token.secret}"))[1]["waits_for"] != list(expected):
             await asyncio.sleep(POLL_S)
     assert answer[0] == (503 if expected else 200)

@@ -16,7 +16,7 @@ from tests.cluster.rigs import faulty_node
 from tests.cluster.rigs.mesh_load import Stream
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.crashes import provokes
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -50,7 +50,7 @@ async def mesh(tmp_path_factory, port):
 
 async def echoes(reader, writer):
     writer.write(b"line\n")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         return await reader.readline() == b"line\n"
 
 
@@ -99,7 +99,7 @@ async def test_end_of_the_process_resets_tunnel_connections_and_loses_nothing_el
     (tmp_path / "note").write_text(fault)
     old, old_writer = await asyncio.open_connection("127.0.0.1", port)
     assert await echoes(old, old_writer)
-    async with asyncio.timeout(PATIENCE_S), Stream(mesh, "b", "a") as stream:
+    async with asyncio.timeout(TIMEOUT_S), Stream(mesh, "b", "a") as stream:
         if fault.startswith("SIG"):
             send(before["tunnel"], signal.Signals[fault])
         else:

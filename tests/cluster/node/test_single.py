@@ -24,7 +24,7 @@ from tests.cluster.rigs.faulty_node import MODULE, REASON, order_fault
 from tests.cluster.rigs.node_rig import descendants, is_alive
 from tests.cluster.rigs.raft_rig import when_led
 from tests.crashes import provokes
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -83,8 +83,8 @@ async def test_role_that_can_restarts_in_place(node, role, fault):
 
 async def test_role_with_sockets_takes_a_new_process_which_has_the_changes_and_not_the_unread_file(node):
     async with majula.connect(node.address()) as client:
-        await client.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=PATIENCE_S)
-        await client.store("jobs").append("t", 1, timeout_s=PATIENCE_S)
+        await client.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=TIMEOUT_S)
+        await client.store("jobs").append("t", 1, timeout_s=TIMEOUT_S)
     pid, text = await node.pid("router"), node.config.read_text()
     node.config.write_text("half: [an edit")
     died = await fail(node, "tunnel", "raise", "tree.died")
@@ -94,7 +94,7 @@ async def test_role_with_sockets_takes_a_new_process_which_has_the_changes_and_n
     assert roles["store:jobs"]["pid"] not in (0, pid)
     assert len(node.said("node.ready")) == 1
     async with majula.connect(node.address()) as client:
-        assert await client.store("jobs").append("t", 2, timeout_s=PATIENCE_S) == 2
+        assert await client.store("jobs").append("t", 2, timeout_s=TIMEOUT_S) == 2
     with pytest.raises(Unauthorized):
         async with majula.connect(node.url(), token="none"):
             pass
@@ -136,7 +136,7 @@ async def test_killed_watchdog_takes_its_process_along_even_if_that_is_stopped()
         pid = await node.pid("router")
         os.kill(pid, signal.SIGSTOP)
         node.process.kill()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while is_alive(pid):
                 await asyncio.sleep(POLL_S)
 
@@ -154,7 +154,7 @@ async def test_owner_raises_the_memory_limit_that_the_process_has_passed():
     async with Node(extra=f"{SINGLE}\nlimits: {{memory_bytes: 1 MiB}}") as node:
         await node.until_said("gateway.overloaded")
         async with background.connect(node.address()) as command:
-            await command.change_config({"limits": {"memory_bytes": "1 GiB"}}, timeout_s=PATIENCE_S)
+            await command.change_config({"limits": {"memory_bytes": "1 GiB"}}, timeout_s=TIMEOUT_S)
         await node.until_said("gateway.relieved")
 
 
@@ -198,12 +198,12 @@ async def test_role_that_ends_the_process_again_and_again_goes_into_quarantine_a
     provokes("told to fail")
     async with Node(extra=f"{SINGLE}\n{TUNNEL}", module=MODULE) as node:
         async with majula.connect(node.address()) as client:  # each new process hears of this change again
-            await client.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=PATIENCE_S)
+            await client.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=TIMEOUT_S)
         order_fault(node.run_dir, "tunnel", f"always {fault}")
         for _ in range(BudgetLimits().deaths):
             await node.until_said("tree.died", after=len(node.events))
         await node.until_said("child.quarantined", "tunnel")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while (status := await node.status())["state"] != "degraded":  # the roles behind it start now
                 await asyncio.sleep(POLL_S)
         assert "tunnel" in status["problem"]

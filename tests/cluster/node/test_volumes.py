@@ -20,9 +20,9 @@ from majula.proxy import operations as proxy
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.proxy_rig import Service
 from tests.cluster.telemetry.findings_of_proxies import nginx
-from tests.patience import PATIENCE_S, POLL_S
 from tests.small_disk import mounted
 from tests.volumes import FS_GROUP, UID, apply_fs_group, mode_of, needs_root, write_secret
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = [needs_root, pytest.mark.compact]
 
@@ -98,7 +98,7 @@ tunnel: {{expose: [{{address: 127.0.0.1, ports: [1024-65535]}}]}}"""
                 await pod.until_said("link.up")
                 await pod.until_said("proxy.started")
                 inside = ("nsenter", "--mount", f"--target={pod.process.pid}", *_AS_USER)
-                async with asyncio.timeout(PATIENCE_S):
+                async with asyncio.timeout(TIMEOUT_S):
                     while json.loads(await command(inside, "status", "--json"))["findings"]:  # the group is reading its file
                         await asyncio.sleep(POLL_S)
                 assert len([one for one in pod.events if "private again" in one.get("reason", "")]) == 1

@@ -15,7 +15,7 @@ from cryptography import x509
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.acme_rig import Pebble, age, needs_pebble
 from tests.cluster.rigs.proxy_rig import Service
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = [needs_pebble, pytest.mark.asyncio(loop_scope="module")]
 

@@ -17,7 +17,7 @@ from majula.errors import InvalidRequest
 from majula.proxy.operations import MAP, MappedPath
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.proxy_rig import listens, run_at
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),

@@ -12,8 +12,8 @@ from majula.errors import InvalidRequest
 from majula.proxy.operations import ProxyTarget
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.proxy_rig import ProxyRig, Service, run_at
-from tests.patience import until
 from tests.releases import release_tree
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.compact,

@@ -16,7 +16,7 @@ import pytest
 from majula.testing import Node, free_ports
 from majula.testing.processes import is_alive
 from tests.cluster.rigs.proxy_rig import RawService, Service, read_status, visitor
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.compact, pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
 
@@ -50,7 +50,7 @@ class Site:
         new.replace(self.program)
 
     async def publish(self, name):
-        await self.client.set_proxy(name, f"{name}.test", self.service.url, timeout_s=PATIENCE_S)
+        await self.client.set_proxy(name, f"{name}.test", self.service.url, timeout_s=TIMEOUT_S)
 
     async def is_served(self, name="shop"):
         with contextlib.suppress(aiohttp.ServerDisconnectedError):
@@ -91,7 +91,7 @@ async def test_stop_after_an_update_waits_for_a_request_that_the_former_program_
     site = Site(tmp_path)
     async with site.running(), RawService() as slow:
         await site.client.change_config({"drain_s": 3_600})
-        await site.client.set_proxy("slow", "slow.test", slow.url, timeout_s=PATIENCE_S)
+        await site.client.set_proxy("slow", "slow.test", slow.url, timeout_s=TIMEOUT_S)
         async with visitor(site.port, "slow.test", "/held") as (reader, _):
             await until(lambda: slow.seen["GET", "/held"])
             events = len(site.node.events)
@@ -111,7 +111,7 @@ async def test_former_program_serves_on_and_takes_changes_while_the_update_fails
         former = site.master()
         await site.publish("gone")
         site.install(BROKEN)
-        await site.client.remove_proxy("gone", timeout_s=PATIENCE_S)
+        await site.client.remove_proxy("gone", timeout_s=TIMEOUT_S)
         await site.publish("blog")
         assert [await site.is_served(name) for name in ("shop", "blog", "gone")] == [True, True, False]
         assert site.master() == former
@@ -119,7 +119,7 @@ async def test_former_program_serves_on_and_takes_changes_while_the_update_fails
         assert await site.problems() == ["nginx_outdated"]
 
         site.install()
-        await site.client.remove_proxy("blog", timeout_s=PATIENCE_S)
+        await site.client.remove_proxy("blog", timeout_s=TIMEOUT_S)
         await until(lambda: site.master() not in (None, former))
         assert [await site.is_served(name) for name in ("shop", "blog")] == [True, False]
 
@@ -153,7 +153,7 @@ async def test_removal_is_in_force_although_no_nginx_can_start_and_a_port_has_be
             site.install(BROKEN)
             (obstacle := site.node.run_dir / "nginx/tried.conf").unlink()
             obstacle.mkdir()  # as with a missing library, the former program cannot run a test either
-            await site.client.remove_proxy("shop", timeout_s=PATIENCE_S)
+            await site.client.remove_proxy("shop", timeout_s=TIMEOUT_S)
             assert [await site.is_served(name) for name in ("shop", "gone")] == [False, True]
 
             obstacle.rmdir()

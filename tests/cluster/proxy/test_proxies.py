@@ -36,8 +36,8 @@ from majula.testing.processes import children, is_alive
 from tests import small_disk
 from tests.cluster.rigs.node_rig import free_ports, record_recovery
 from tests.cluster.rigs.proxy_rig import ProxyRig, Service
-from tests.patience import until
 from tests.statuses import undeclared
+from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
 

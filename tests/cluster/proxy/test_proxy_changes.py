@@ -17,7 +17,7 @@ from majula.errors import NotFound, Unavailable
 from majula.proxy.operations import CERTIFICATES, ProxyTarget
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.proxy_rig import ProxyRig, Service
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
 

@@ -20,7 +20,7 @@ import trustme
 from majula.proxy.operations import MAP, MappedPath
 from majula.testing import Node
 from tests.cluster.rigs.node_rig import free_ports
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [
     pytest.mark.compact,
@@ -114,7 +114,7 @@ class Response(NamedTuple):
 
 async def send(port, case, *, prefix="", host="localhost", source="127.0.0.1"):
     def exchange():
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S, source_address=(source, 0))
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S, source_address=(source, 0))
         with contextlib.closing(connection):
             headers = [("Host", host), *case.headers, ("X-Answer", json.dumps(case.answer or {}))]
             if is_chunked := isinstance(case.body, list):

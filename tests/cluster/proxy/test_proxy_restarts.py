@@ -13,7 +13,7 @@ import pytest_asyncio
 from majula.proxy.operations import MAP, REMOVE, MappedPath, ProxyRemoveRequest, ProxyTarget
 from tests.cluster.rigs.node_rig import free_ports
 from tests.cluster.rigs.proxy_rig import ProxyRig, RawService, Service, read_status, visitor
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.compact,

@@ -10,7 +10,7 @@ import pytest_asyncio
 from majula.proxy.operations import MAP, MappedPath, ProxyTarget
 from tests.cluster.rigs.mesh_rig import PAIR
 from tests.cluster.rigs.proxy_rig import ProxyRig, RawService, Service, read_status, visitor
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.compact,
@@ -38,7 +38,7 @@ async def until_passed(rig, name):
 @pytest.mark.parametrize("link_ends", [False, True])
 async def test_running_and_new_requests_outlast_a_stall_in_which_the_checks_fail(rig, link_ends):
     relay = rig.mesh.relays[PAIR[0]]
-    async with RawService() as service, contextlib.AsyncExitStack() as stack, asyncio.timeout(PATIENCE_S):
+    async with RawService() as service, contextlib.AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_S):
 
         async def post(port, host, path):
             return (await stack.enter_async_context(visitor(port, host, path, "POST")))[0]
@@ -61,7 +61,7 @@ async def test_running_and_new_requests_outlast_a_stall_in_which_the_checks_fail
 
 async def test_visitor_goes_to_another_target_while_the_link_outlasts_a_stall(rig):
     relay = rig.mesh.relays[PAIR[0]]
-    async with RawService() as far, RawService() as near, asyncio.timeout(PATIENCE_S):
+    async with RawService() as far, RawService() as near, asyncio.timeout(TIMEOUT_S):
         targets = ProxyTarget(far.url, "b"), ProxyTarget(near.url.replace("127.0.0.1", "localhost"), "a")
         await rig.set("pair", *targets, strategy="round_robin", check_failures=100)
         relay.freeze()

@@ -15,7 +15,7 @@ import pytest_asyncio
 from majula.proxy.operations import CONFIG, MAP, REMOVE, MappedPath, ProxyRemoveRequest, ProxyTarget
 from majula.tunnel.operations import EXPOSE, ExposeRequest
 from tests.cluster.rigs.proxy_rig import ProxyRig, RawService, Service, read_status, visitor
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.compact,

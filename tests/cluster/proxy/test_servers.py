@@ -19,7 +19,7 @@ from majula.testing.processes import descendants, send
 from tests.cluster.rigs.acme_rig import Pebble, age, needs_pebble
 from tests.cluster.rigs.homes import JOIN, Home, public_address
 from tests.cluster.rigs.proxy_rig import Service
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = [needs_pebble, pytest.mark.asyncio(loop_scope="module")]
 
@@ -187,7 +187,7 @@ async def test_only_listed_servers_prove_for_each_other_and_the_list_changes_wit
 
     await rig.vps.says("majula servers remove vps3")
     assert (await challenge(rig, rig.vps3, tokens[0]), await challenge(rig, rig.vps, tokens[1])) == (404, 404)
-    for _ in range(2):  # the pause after a second failure outlasts the test's patience
+    for _ in range(2):  # the pause after a second failure outlasts the test's timeout
         assert "must lead to proxy.http of this node\n" in await serve(rig, rig.vps3, "late.test", code=1)
     assert await rig.vps.says("majula proxies config") == configuration
 

@@ -13,7 +13,7 @@ import pytest_asyncio
 
 from majula.proxy.operations import SET, ProxySetRequest, ProxyTarget
 from tests.cluster.rigs.proxy_rig import ProxyRig, Service
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.compact,
@@ -85,7 +85,7 @@ class Visitor:
         self._writer.write(len(payload).to_bytes(3) + struct.pack("!BBI", kind, flags, stream) + payload)
 
     async def _receive(self):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             length, kind, flags, stream = struct.unpack("!3sBBI", await self._reader.readexactly(9))
             payload = await self._reader.readexactly(int.from_bytes(length))
         if kind == SETTINGS and flags != ACK:

@@ -15,7 +15,7 @@ from majula.config.operations import CHANGE, ConfigChangeRequest
 from majula.proxy.operations import ProxyTarget
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.proxy_rig import ProxyRig, Service, recipe, run_at
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.compact,

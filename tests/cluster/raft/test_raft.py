@@ -17,7 +17,7 @@ from majula.testing.processes import send
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import record_recovery
 from tests.cluster.rigs.raft_rig import NAMES, TRIANGLE, get, group_section, leader, put
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -49,7 +49,7 @@ async def test_writes_go_on_when_the_process_of_the_leader_fails(
     pid = await mesh.nodes[first].pid("raft_group:orders")
     began = time.monotonic()
     send(pid, signal.Signals[fault])  # after SIGSTOP, its supervisor kills it
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         after = at = 0
         while not after:
             with suppress(Unavailable):  # a request waits 2 s for a leader; a split vote takes longer

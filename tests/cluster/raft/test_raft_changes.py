@@ -27,8 +27,8 @@ from tests.cluster.rigs.node_rig import NodeRig
 from tests.cluster.rigs.raft_load import GROUP, RaftLoad
 from tests.cluster.rigs.raft_rig import ROLE, TRUSTING, leader, linked, listed, votes
 from tests.forks import MAJULA
-from tests.patience import PATIENCE_S
 from tests.releases import release_tree
+from tests.waiting import TIMEOUT_S
 
 REPOSITORY = Path(__file__).parents[3]
 
@@ -51,7 +51,7 @@ def printed_command(text: str) -> str:
 
 async def until_shown(node: NodeRig, text: str) -> None:
     """Wait until `majula status` has it. Its figures come once a second."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while text not in render(read_status(await node.status())):
             await asyncio.sleep(0.05)
 
@@ -60,7 +60,7 @@ async def until_metric(node: NodeRig, name: str, is_wanted: Callable[[float], bo
     """Wait for a value of the group's metric."""
     client = await node.connect()
     pattern = re.compile(rf'^majula_raft_{name}{{role="{ROLE}"}} (.+)$', re.MULTILINE)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not any(is_wanted(float(value)) for value in pattern.findall(await client.metrics())):
             await asyncio.sleep(0.05)
 

@@ -22,8 +22,8 @@ from majula.raft.restore import read_member
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.node_rig import NodeRig
 from tests.cluster.rigs.raft_rig import TRUSTING, LastingMesh, linked, listed
-from tests.patience import PATIENCE_S, until
 from tests.releases import release_tree
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -53,7 +53,7 @@ async def remove_entry(mesh: LastingMesh, name: str, group: str) -> None:
     """Returns when node a has heard of it."""
     await run(mesh.nodes[name], f"majula raft configure {group} --remove")
     client = await mesh.client("a")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while any(line.group == group and name in running_nodes(line) for line in (await client.raft_groups()).groups):
             await asyncio.sleep(0.05)
 
@@ -91,7 +91,7 @@ async def test_watches_notice_that_their_group_was_founded_anew(mesh: LastingMes
 
     await group.destroy()
     await group.create(["a"])
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         with pytest.raises(Compacted, match="only at revision"):
             await anext(group.watch(after=former.revision))
         assert (await group.put("same", "new")).revision == former.revision
@@ -113,7 +113,7 @@ async def test_destroy_refuses_an_empty_node_and_a_misspelled_group(mesh: Lastin
 async def test_configure_and_join_succeed_before_the_other_founders_are_there(mesh: LastingMesh) -> None:
     assert "a is founding: it waits for c" in await run(mesh.nodes["a"], "majula raft configure early a c")
     client = await mesh.client("b")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while all(line.group != "early" for line in (await client.raft_groups()).groups):
             await asyncio.sleep(0.05)
     assert "b is learner: it waits for c" in await run(mesh.nodes["b"], "majula raft join early")

@@ -24,7 +24,7 @@ from tests import small_disk
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.raft_load import GROUP, RaftLoad
 from tests.cluster.rigs.raft_rig import ROLE, Group
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -96,7 +96,7 @@ async def test_quiet_watches_go_on_when_the_leader_moves_after_many_other_change
         for value in ("handed over", "killed"):
             waiting = asyncio.ensure_future(anext(changes))
             for turn in range(11):
-                await group.write({f"busy/{number}": turn for number in range(1_000)}, timeout_s=PATIENCE_S)
+                await group.write({f"busy/{number}": turn for number in range(1_000)}, timeout_s=TIMEOUT_S)
             leader = await three.leader()
             if value == "killed":
                 await three.mesh.nodes[leader].kill(ROLE)
@@ -104,7 +104,7 @@ async def test_quiet_watches_go_on_when_the_leader_moves_after_many_other_change
                 await group.lead(next(name for name in three.names if name != leader))
             await three.leader()
             await group.put("quiet/x", value)
-            assert (await asyncio.wait_for(waiting, PATIENCE_S)).value == value
+            assert (await asyncio.wait_for(waiting, TIMEOUT_S)).value == value
         await changes.aclose()
         with pytest.raises(Compacted):
             await anext(group.watch("busy/", after=start))
@@ -115,7 +115,7 @@ async def test_group_whose_disks_are_full_says_so_and_goes_on_when_there_is_room
         group = client.raft(GROUP)
         await group.put("full", "before")
         async with three.harmed("a", "disk full"), three.harmed("b", "disk full"):
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 with pytest.raises(DiskFull):
                     while True:  # what the disks have reserved takes some more
                         with suppress(Unavailable):  # a leader whose disk is full hands over
@@ -148,7 +148,7 @@ async def test_learner_a_million_keys_behind_catches_up_under_load(tmp_path: Pat
         page = 0
         while page < 1_000:
             with suppress(Unavailable):  # an election on a busy machine
-                await keys.write({f"{page}.{number}": os.urandom(128) for number in range(1_000)}, timeout_s=PATIENCE_S)
+                await keys.write({f"{page}.{number}": os.urandom(128) for number in range(1_000)}, timeout_s=TIMEOUT_S)
                 page += 1
         async with RaftLoad(mesh, "abc") as load:
             await load.goes_on()

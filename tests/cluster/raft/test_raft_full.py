@@ -8,7 +8,7 @@ from majula.errors import LimitReached
 from tests.cluster.rigs.findings_rig import until_passes
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.store_rig import command
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.compact
 

@@ -18,7 +18,7 @@ from majula.raft import operations as raft
 from majula.raft.store import FILE
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.raft_rig import NAMES, TRIANGLE, get, group_section, leader, put
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -38,7 +38,7 @@ class World:
 
     async def status(self, node: str, condition: Callable[[raft.StatusAnswer], bool]) -> raft.StatusAnswer:
         """The first status of the member at a node for which it is true."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             client = await self.mesh.client(node)
             while True:
                 try:
@@ -144,7 +144,7 @@ async def test_node_joins_as_a_learner_gets_a_copy_of_what_the_log_has_no_more_a
     answer = await learner.ask(raft.GET, raft.GetRequest("orders", "piece.1", local=True))
     assert len(answer.value) == PIECE - 1_024 and answer.at == near.at
     await learner.ask(raft.LEAVE, raft.LeaveRequest("orders"))
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while "raft_group:orders" in await world.mesh.nodes["d"].roles():
             await asyncio.sleep(0.05)
 

@@ -17,7 +17,7 @@ from majula.raft.store import FILE, Store
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.raft_rig import NAMES, TRIANGLE, get, group_section, leader, put
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.compact
 
@@ -61,7 +61,7 @@ async def test_group_begins_anew_from_a_backup_and_from_a_stopped_member(tmp_pat
         for name in NAMES:
             await mesh.restart(name)
         orders = (await mesh.client("c")).raft("orders")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not (advice := re.search(r"is lost.*`majula (.*)` at c", (await orders.status(node="c")).problem)):
                 await asyncio.sleep(0.05)
         for name in NAMES:

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from majula.storage import write_file
 from tests.cluster.rigs.node_rig import free_ports
-from tests.patience import until
+from tests.waiting import until
 
 needs_pebble = pytest.mark.skipif(not shutil.which("pebble"), reason="needs lego and pebble")
 

@@ -34,7 +34,7 @@ from majula.testing import Node, free_ports
 from tests import small_disk
 from tests.cluster.rigs.node_clients import GUARD_S
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import until
+from tests.waiting import until
 
 TRANSIENT_ERRORS = (AssertionError, MajulaError, aiohttp.ClientError)
 """What a check may raise while a change has not yet reached every role."""

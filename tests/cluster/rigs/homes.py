@@ -18,7 +18,7 @@ from majula.runner.exits import NodeExit
 from majula.testing import free_ports
 from tests.crashes import STATE_LOG, watch_log
 from tests.forks import own_server, variables_for_shell
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 JOIN = "majula join --token - --port $PORT"
 
@@ -51,7 +51,7 @@ class Home:
         return said
 
     def await_status(self, words: str) -> str:
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while words not in (said := self.run("majula status")):
             assert time.monotonic() < deadline, said
             time.sleep(0.5)

@@ -10,7 +10,7 @@ from majula.identity.files import load_keys, store_certificates
 from majula.identity.invites import accept, join_request
 from majula.identity.operations import JOIN
 from majula.testing import Node, free_ports
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 class Machines:
@@ -52,6 +52,6 @@ async def until_event(node, name, **fields):
 
 
 async def until_reached(node, *names):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while {line.node for line in await node.client.nodes() if line.is_reachable} != {node.node_id, *names}:
             await asyncio.sleep(0.05)

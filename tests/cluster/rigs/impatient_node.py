@@ -7,8 +7,8 @@ from majula.runner.__main__ import main
 from tests.cluster.rigs.findings_node import replace
 
 if __name__ == "__main__":
-    replace(late_write, PATIENCE_S=0.5)
-    replace(last_seen, PATIENCE_S=0.25)
+    replace(late_write, WRITE_TIMEOUT_S=0.5)
+    replace(last_seen, WRITE_TIMEOUT_S=0.25)
     replace(disk, STALLED_S=0.5)
     replace(tokens, CLOSE_S=0.5)
     replace(log_relay, _FLUSH_S=0.25)

@@ -22,8 +22,8 @@ from majula.telemetry.lines import LineLimit
 from majula.telemetry.operations import StacksAnswer
 from majula.topics.matcher import Matcher
 from tests.cluster.rigs.findings_node import replace
-from tests.patience import PATIENCE_S
 from tests.sizes import sizes_of_process
+from tests.waiting import TIMEOUT_S
 
 SOON_S = 0.5
 
@@ -111,7 +111,7 @@ if __name__ == "__main__":
     patient = partial(PingSettings, misses=120)
     replace(plan, PingSettings=patient, _COMPACT_PINGS=patient())
     replace(inspector, stacks=sizes_as_stacks)
-    replace(telemetry, INSPECTION_S=PATIENCE_S)  # a walk through a heap takes far longer than a look at the stacks
+    replace(telemetry, INSPECTION_S=TIMEOUT_S)  # a walk through a heap takes far longer than a look at the stacks
     replace(ControlSocket, _answer=sizes_or_answer)
     gc.freeze()
     replace(gc, freeze=lambda: None)  # it would hide the objects of the roles from the measure

@@ -14,7 +14,7 @@ import majula
 from majula.errors import Overloaded
 from tests.cluster.rigs.mesh_rig import MeshRig
 from tests.cluster.rigs.node_clients import Clients
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 CLEAR = {"answer", "provider_lost", "no_provider", "no_such_node", "unavailable", "overloaded"}
 """How a call may end while its path breaks: none of them waits for its deadline."""
@@ -73,7 +73,7 @@ class Stream:
 
     async def __aexit__(self, *_: object) -> None:
         self._is_over = True
-        async with self._clients, asyncio.timeout(PATIENCE_S):
+        async with self._clients, asyncio.timeout(TIMEOUT_S):
             await self._sending
             self.outcomes.update(await asyncio.gather(*self._futures))
 
@@ -86,7 +86,7 @@ class Stream:
         await self._until_at_least(len(self.received) + messages, received=True)
 
     async def _until_at_least(self, number: int, *, received: bool) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while (len(self.received) if received else self.sent) < number:
                 self._news.clear()
                 await self._news.wait()
@@ -106,7 +106,7 @@ class Stream:
         while not self._is_over and self.sent != self._limit:
             for _ in range(self.BURST):
                 try:
-                    self._futures.append(self._ann.send_nowait("bob", self.sent, node=self._far, ttl_s=PATIENCE_S))
+                    self._futures.append(self._ann.send_nowait("bob", self.sent, node=self._far, ttl_s=TIMEOUT_S))
                 except Overloaded:
                     break  # the rest of this burst: nobody acknowledges now
                 self.sent += 1

@@ -14,7 +14,7 @@ import majula
 from majula.errors import MajulaError
 from tests.cluster.rigs.node_rig import NodeRig, free_ports
 from tests.cluster.rigs.relay import Relay
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 Dial = tuple[str, str]
 """(who dials, whom)."""
@@ -175,7 +175,7 @@ class MeshRig:
         return "\n".join(f"{name}: {line}" for line in lines)
 
     async def _until_reached(self, name: str, condition: Callable[[dict[str, str]], bool]) -> dict[str, str]:
-        async with asyncio.timeout(PATIENCE_S), majula.connect(self.nodes[name].address()) as client:
+        async with asyncio.timeout(TIMEOUT_S), majula.connect(self.nodes[name].address()) as client:
             while True:
                 try:
                     routes = {route.destination: route.next_hop for route in await client.routes()}
@@ -199,7 +199,7 @@ class MeshRig:
 
 async def until_all_see_all(gateways: dict[str, int]) -> None:
     for name, port in gateways.items():
-        async with asyncio.timeout(PATIENCE_S), majula.connect(f"http://127.0.0.1:{port}") as client:
+        async with asyncio.timeout(TIMEOUT_S), majula.connect(f"http://127.0.0.1:{port}") as client:
             while True:
                 try:
                     reached = {route.destination for route in await client.routes()}

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from majula import errors
 from majula.actors.io.nats import NatsConnection
 from majula.nats.settings import NatsSettings
-from tests.patience import until
+from tests.waiting import until
 
 
 def section(urls, site, **more):

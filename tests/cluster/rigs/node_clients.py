@@ -14,7 +14,7 @@ from typing import Any, Self
 import majula
 from majula.errors import MajulaError
 from tests.cluster.rigs.node_rig import NodeRig
-from tests.patience import until_notified
+from tests.waiting import until_notified
 
 GUARD_S = 30.0
 """Against a hang; no promise."""

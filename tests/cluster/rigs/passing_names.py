@@ -16,8 +16,8 @@ from majula.proxy.entries import ProxyTarget
 from majula.proxy.operations import MAP, UNMAP, MappedPath
 from majula.testing import Node, free_ports
 from tests.cluster.rigs.proxy_rig import Service
-from tests.patience import until
 from tests.signing import signed
+from tests.waiting import until
 
 GROUP, STORE = "orders", "journal"
 GROUPS = [{"group": GROUP, "peers": ["hub"]}]

@@ -20,7 +20,7 @@ from tests.cluster.rigs.node_rig import free_ports
 from tests.cluster.rigs.terminal import run_majula
 from tests.documents.blocks import blocks_of
 from tests.named import REPOSITORY
-from tests.patience import until
+from tests.waiting import until
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 

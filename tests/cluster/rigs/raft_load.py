@@ -18,7 +18,7 @@ from majula.raft.operations import ChangeLine
 from tests.cluster.rigs.mesh_rig import MeshRig
 from tests.linearizability.checker import check
 from tests.linearizability.history import ANY, History, Operation, Value
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 GROUP = "orders"
 CLEAR = {"connection_lost", "deadline_exceeded", "unavailable"}
@@ -58,7 +58,7 @@ class RaftLoad:
         self._is_over = True
         await asyncio.gather(*self._clients)
         if error is None:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await asyncio.gather(*map(self._read_all, self._names))
             outcomes = Counter(f"{operation.kind} {operation.outcome}" for operation in self.history)
             print(f"{len(self.history)} operations: {dict(outcomes)}; errors: {dict(self.errors)}")
@@ -73,7 +73,7 @@ class RaftLoad:
         def done() -> int:
             return sum(operation.kind == "write" and operation.outcome == "done" for operation in self.history[begin:])
 
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while done() < writes:
                 self._news.clear()
                 await self._news.wait()
@@ -107,7 +107,7 @@ class RaftLoad:
     async def watches_catch_up(self) -> int:
         """Wait until all watches have the last acknowledged write. Returns its revision."""
         last = max(change.revision for change in self._written)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             for task, changes in self._watched.items():
                 while not changes or changes[-1].revision < last:
                     assert not task.done(), task.exception()

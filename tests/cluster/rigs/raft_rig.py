@@ -22,7 +22,7 @@ from tests import small_disk
 from tests.cluster.rigs.mesh_rig import MeshRig
 from tests.cluster.rigs.node_rig import NodeRig, descendants
 from tests.cluster.rigs.raft_load import GROUP
-from tests.patience import PATIENCE_S, POLL_S, until
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 NAMES = ("a", "b", "c")
 TRIANGLE = (("b", "a"), ("c", "a"), ("c", "b"))
@@ -46,7 +46,7 @@ async def get(client: majula.Client, key: str) -> object:
 
 async def listed(client: majula.Client, condition: Callable[[raft.GroupLine], bool]) -> raft.GroupLine:
     """The group as the client's node knows it, once the condition is true."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             for line in (await client.ask(raft.LIST, raft.GroupsRequest())).groups:
                 if line.group == "orders" and condition(line):
@@ -93,7 +93,7 @@ class Group:
     # --- looking
 
     async def status(
-        self, name: str, condition: Callable[[StatusAnswer], bool] = lambda status: True, *, timeout_s: float = PATIENCE_S
+        self, name: str, condition: Callable[[StatusAnswer], bool] = lambda status: True, *, timeout_s: float = TIMEOUT_S
     ) -> StatusAnswer:
         """The first status of a member for which it is true."""
         async with asyncio.timeout(timeout_s):
@@ -111,14 +111,14 @@ class Group:
 
     async def leader(self) -> str:
         """After a cut there may be two for a moment: the one with the highest term."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not (leading := [status for status in await self.statuses() if status.state == "leader"]):
                 await asyncio.sleep(0.05)
         return max(leading, key=lambda status: status.term).node
 
     async def until_equal(self) -> None:
         """All members have applied the same writes, and have the same keys and values."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             found = await self.statuses()
             while len({status.at for status in found}) > 1:
                 await asyncio.sleep(0.05)
@@ -189,7 +189,7 @@ class Group:
 
     async def _write_until_full(self, name: str) -> None:
         """SQLite uses the space within its files again, so a member may not notice a full disk for thousands of small writes."""
-        async with asyncio.timeout(PATIENCE_S), majula.connect(self.mesh.nodes[name].address()) as client:
+        async with asyncio.timeout(TIMEOUT_S), majula.connect(self.mesh.nodes[name].address()) as client:
             while "full" not in (await self.status(name)).problem:
                 with suppress(DeadlineExceeded, DiskFull, Unavailable):  # another member is harmed, too
                     await client.raft(GROUP).put(os.urandom(8).hex(), bytes(100_000))

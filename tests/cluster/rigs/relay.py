@@ -9,7 +9,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Literal, Self
 
-from tests.patience import until_notified
+from tests.waiting import until_notified
 
 Direction = Literal["there", "back"]
 """`there`: from who connected to the target; `back`: the other way."""

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.rigs.homes import JOIN, Home, public_address
-from tests.patience import block_until
+from tests.waiting import block_until
 
 SINGLE_JOIN = f"{JOIN} --single"
 

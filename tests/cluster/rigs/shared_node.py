@@ -6,7 +6,7 @@ import asyncio
 
 import majula
 from majula.testing import SyncNode
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 _LOOKS = "zz-looks"
 
@@ -14,7 +14,7 @@ _LOOKS = "zz-looks"
 async def until_deserted(node: SyncNode) -> None:
     """Until nobody is attached, subscribes or offers a function. What a client then does with `sync` comes after that at every
     gateway. Retained values stay."""
-    async with asyncio.timeout(PATIENCE_S), majula.connect(node.address(), client_id=_LOOKS) as client:
+    async with asyncio.timeout(TIMEOUT_S), majula.connect(node.address(), client_id=_LOOKS) as client:
         while not await _is_deserted(client):
             await asyncio.sleep(POLL_S)
 

@@ -9,7 +9,7 @@ from majula.identity.keys import NodeKeys
 from majula.identity.trust import Trust
 from majula.signaling.protocol import Refusal, decode
 from tests.cluster.rigs.node_rig import NodeRig, free_ports
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 
 class SignalingRig(NodeRig):
@@ -52,7 +52,7 @@ class SignalingRig(NodeRig):
 
 async def until_way(client, peer, way):
     """The link to a peer, once it takes this way."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             for line in await client.links(peer):
                 if line.way == way:

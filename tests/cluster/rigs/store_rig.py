@@ -8,7 +8,7 @@ import aiohttp
 from click.testing import CliRunner
 
 from majula.api.cli.main import main
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 ENGINES = ("sqlite", "nats")
 
@@ -26,7 +26,7 @@ async def post(node, path, /, **body):
 
 async def take(store, count, consumer="c", **options):
     found = []
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while len(found) < count:
             found += await store.fetch(consumer, limit=min(256, count - len(found)), wait_s=5, **options)
     return found

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from majula.api.cli.main import main
 from majula.testing import SyncNode
 from tests.forks import MAJULA
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 from .node_rig import REPOSITORY
 
@@ -29,7 +29,7 @@ async def run_majula(*words: str, given: str = "") -> tuple[int, str, str]:
         stderr=asyncio.subprocess.PIPE,
         cwd=REPOSITORY,
     )
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         out, error = await process.communicate(given.encode())
     assert process.returncode is not None
     return process.returncode, out.decode(), error.decode()

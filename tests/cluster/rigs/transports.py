@@ -12,7 +12,7 @@ from majula.testing import Node
 from tests.cluster.rigs.node_clients import GUARD_S
 from tests.cluster.rigs.node_rig import NodeRig
 from tests.local_gateway import RawWebSocket
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 WAYS = ("native", "websocket", "json", "http")
 each_way = pytest.mark.parametrize("way", WAYS)
@@ -46,7 +46,7 @@ class Api:
         headers = {"Host": host} if host else {}
         url = f"http://127.0.0.1:{self.port}/majula{path}"
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(PATIENCE_S)) as web,
+            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as web,
             web.request(method, url, json=body, headers=headers) as response,
         ):
             return response.status, await response.json()

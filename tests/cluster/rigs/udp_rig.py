@@ -7,7 +7,7 @@ import contextlib
 import socket
 from collections.abc import Callable, Iterator
 
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 MAX_DATAGRAM_BYTES = 65_507
 """The largest datagram of IPv4."""
@@ -44,7 +44,7 @@ class Program:
     async def ask(self, data: bytes) -> bytes:
         """Send until a new answer comes, as programs do. A question that was sent twice may be answered twice."""
         loop = asyncio.get_running_loop()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 self.socket.send(data)
                 with contextlib.suppress(TimeoutError):

@@ -10,8 +10,8 @@ from majula.admin.machine import background
 from majula.errors import Conflict, InvalidRequest, MajulaError, NotFound
 from majula.testing import free_ports
 from tests.cluster.rigs.homes import JOIN, Home, ask, public_address
-from tests.patience import block_until
 from tests.releases import release_tree
+from tests.waiting import block_until
 
 
 def second_address():

@@ -16,7 +16,7 @@ from majula.nat.remembered import with_ways
 from majula.testing import free_ports
 from tests.cluster.rigs.findings_rig import start_again, until_passes
 from tests.cluster.rigs.signaling_rig import SignalingRig, until_way
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 PEERS = with_ways({}, {"b": (bytes(32), ("192.0.2.1", 1))}, 0)
 COMPACT = "processes: compact\nmesh: {dead_after_s: 600, auto_connect: traffic}"
@@ -86,7 +86,7 @@ async def test_stranger_at_a_remembered_address_learns_nothing_and_the_peer_is_l
             stranger.bind(endpoint_of(address))
             stranger.setblocking(False)
             await start_again(a)
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 request, sender = await loop.sock_recvfrom(stranger, 2_000)
                 heard = [request]
                 number = int.from_bytes(request[:4], "little")

@@ -23,7 +23,7 @@ from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.node_rig import NodeRig, record_recovery
 from tests.cluster.rigs.signaling_rig import SignalingRig, until_way
 from tests.conformance.seed_client import SeedClient
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -57,7 +57,7 @@ async def test_request_for_a_link_is_in_the_audit(nodes):
     client = await nodes[1].connect()
     with pytest.raises(NoRoute):
         await client.connect_to_node("audited")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while ("links.connect", "audited") not in [(entry.what, entry.detail.get("peer")) for entry in await client.audit()]:
             await asyncio.sleep(0.05)  # the answer may overtake its entry
 
@@ -96,7 +96,7 @@ async def test_commands_show_the_way_the_nat_and_the_nodes(nodes):
 
 async def test_capabilities_of_a_node_stay_text_in_the_terminal(nodes, web):
     server = nodes[0]
-    async with await server.register(web, server.trust("odd")) as websocket, asyncio.timeout(PATIENCE_S):
+    async with await server.register(web, server.trust("odd")) as websocket, asyncio.timeout(TIMEOUT_S):
         await websocket.send_bytes(encode(Report("odd-version", ("\x1b[2Jone\ntwo", "three"))))
         while "odd-version" not in (shown := await command(server, "signaling", "nodes")):
             await asyncio.sleep(POLL_S)

@@ -8,7 +8,7 @@ import pytest_asyncio
 
 from majula.errors import DeadlineExceeded, NoSuchNode
 from tests.cluster.rigs.signaling_rig import SignalingRig
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -17,7 +17,7 @@ LONG = [pytest.param(modes, marks=pytest.mark.long) for modes in ("listed-listed
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module", params=["listed-all", *LONG])
 async def nodes(request, tmp_path_factory):
-    # No silence ends a link within the patience of these tests.
+    # No silence ends a link within the timeout of these tests.
     first, second = (
         f"mesh: {{dead_after_s: 600, auto_connect: {mode}, peers: {[{'id': peer}] if mode == 'listed' else []}}}"
         for mode, peer in zip(request.param.split("-"), "ba", strict=True)
@@ -28,7 +28,7 @@ async def nodes(request, tmp_path_factory):
 
 
 async def until_one_direct_link(a, b):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             found = [[line for line in await client.links() if line.state == "up"] for client in (a, b)]
             if all([line.way for line in lines] == ["direct"] for lines in found):

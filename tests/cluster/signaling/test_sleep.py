@@ -14,7 +14,7 @@ from majula.election.operations import ElectionJoinRequest, ElectionStatusReques
 from tests.cluster.rigs.findings_rig import until_passes
 from tests.cluster.rigs.node_rig import NodeRig, free_ports
 from tests.cluster.rigs.sleep_rig import SYSTEMS, Clocks, Nat, asleep
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.parametrize("system", SYSTEMS)]
 
@@ -79,7 +79,7 @@ async def test_key_with_a_ttl_expires(scene, system):
     await group.get("long")  # so its timer has started
     await sleep(scene, system)
     assert (await group.get("long")).left_s < 2_500
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (await group.get("short")).revision:
             await asyncio.sleep(POLL_S)
 
@@ -106,7 +106,7 @@ async def test_temporary_tunnel_ends(scene, system):
 async def test_first_answer_has_the_former_duty_no_more(scene, system, backed_by):
     client, group = scene.client, f"{system}-{backed_by}"
     await client.ask(election.JOIN, ElectionJoinRequest(group, "", 500, backed_by))
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not (token := (await client.ask(election.STATUS, ElectionStatusRequest(group, wait_s=1.0))).token):
             pass
     await sleep(scene, system)

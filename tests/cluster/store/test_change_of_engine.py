@@ -10,7 +10,7 @@ from majula.errors import ConfigError
 from majula.testing import Node
 from tests.cluster.rigs.findings_rig import until_passes
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -25,19 +25,19 @@ class Owner:
 
     async def configure(self, name, engine, **more):
         store = {"name": name, "engine": engine, "replicas": 1, "max_bytes": "1 MiB", "attempts": 0} | more
-        await self.client.change_config({"stores": [store]}, timeout_s=PATIENCE_S)
+        await self.client.change_config({"stores": [store]}, timeout_s=TIMEOUT_S)
         return self.client.store(name)
 
     async def fill(self, name, engine, **more):
         store = await self.configure(name, engine, **more)
-        await store.append_many([NewMessage("job", number) for number in range(3)], timeout_s=PATIENCE_S)
+        await store.append_many([NewMessage("job", number) for number in range(3)], timeout_s=TIMEOUT_S)
         return store
 
     async def remove(self):
-        await self.client.change_config({"stores": None}, timeout_s=PATIENCE_S)
+        await self.client.change_config({"stores": None}, timeout_s=TIMEOUT_S)
 
     async def hidden(self):
-        lines = (await self.client.stores(timeout_s=PATIENCE_S)).stores
+        lines = (await self.client.stores(timeout_s=TIMEOUT_S)).stores
         return " ".join(one.text for line in lines for one in line.findings if one.code == "messages_hidden")
 
     async def until_hidden(self, words):
@@ -49,7 +49,7 @@ class Owner:
 
 async def take(store, consumer, count, how="done"):
     while count:
-        messages = await store.fetch(consumer, limit=count, wait_s=1, timeout_s=PATIENCE_S)
+        messages = await store.fetch(consumer, limit=count, wait_s=1, timeout_s=TIMEOUT_S)
         await store.settle(consumer, messages, how)
         count -= len(messages)
 
@@ -78,7 +78,7 @@ async def test_change_is_refused_until_the_queue_and_its_dead_letters_are_empty(
     await until_passes(only_the_dead_letter_refuses)
     await take(owner.client.store(f"{name}-dead"), "operator", 1)
     await until_passes(lambda: owner.configure(name, new, attempts=1))  # a stream deletes a moment after the acknowledgement
-    await jobs.append("job", 4, timeout_s=PATIENCE_S)
+    await jobs.append("job", 4, timeout_s=TIMEOUT_S)
     assert await owner.hidden() == ""
 
 
@@ -92,7 +92,7 @@ async def test_log_changes_when_it_has_consumers_and_all_have_finished(owner, ol
         for consumer, count in reads.items():
             await take(log, consumer, count)
     await owner.configure(name, new, kind="log")
-    await log.append("job", 4, timeout_s=PATIENCE_S)
+    await log.append("job", 4, timeout_s=TIMEOUT_S)
     assert await owner.hidden() == ""
 
 

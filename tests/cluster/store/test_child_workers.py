@@ -19,8 +19,8 @@ import majula.sync
 from majula import NewMessage
 from majula.testing import SyncNode
 from tests import child_jobs
-from tests.patience import PATIENCE_S, POLL_S, until
 from tests.unit.sdk.handlers import meeting
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 ROOT = Path(child_jobs.__file__).parent.parent
 GOOD_JOBS = 200
@@ -105,7 +105,7 @@ async def running(*arguments):
 
 
 async def until_empty(store):
-    async with asyncio.timeout(3 * PATIENCE_S):
+    async with asyncio.timeout(3 * TIMEOUT_S):
         while await store.peek(limit=1):
             await asyncio.sleep(10 * POLL_S)
 
@@ -174,7 +174,7 @@ async def test_a_job_that_a_drain_cuts_off_cleans_up_and_is_neither_done_nor_fai
         *_, cleaning = await meet()
         cleaning.close()
         await worker.communicate()
-    (job,) = await store.fetch("workers", wait_s=PATIENCE_S / 2)
+    (job,) = await store.fetch("workers", wait_s=TIMEOUT_S / 2)
     assert job.failures == 0
 
 
@@ -186,7 +186,7 @@ async def test_a_job_that_the_end_of_its_program_cuts_off_cleans_up_and_is_neith
         *_, cleaning = await meet()
         cleaning.close()
         assert await worker.wait() == 0
-    (job,) = await client.store("left").fetch("workers", wait_s=PATIENCE_S / 2)
+    (job,) = await client.store("left").fetch("workers", wait_s=TIMEOUT_S / 2)
     assert job.failures == 0
 
 
@@ -218,7 +218,7 @@ async def test_a_child_that_holds_the_lock_ends_with_its_killed_worker_although_
         child = psutil.Process(pid)
         os.kill(worker.pid, signal.SIGKILL)
         try:
-            assert await asyncio.wait_for(reader.read(), PATIENCE_S) == b""
+            assert await asyncio.wait_for(reader.read(), TIMEOUT_S) == b""
         finally:
             with suppress(psutil.NoSuchProcess):
                 child.kill()
@@ -230,7 +230,7 @@ async def test_a_program_ends_although_its_client_is_open_and_a_job_hangs(node, 
         _, reader, _ = await meet()
         await worker.communicate(b"\n")
         assert (worker.returncode, await reader.read()) == (0, b"")
-    (job,) = await client.store("unclosed").fetch("workers", wait_s=PATIENCE_S / 2)
+    (job,) = await client.store("unclosed").fetch("workers", wait_s=TIMEOUT_S / 2)
     assert job.failures == 0
 
 

@@ -28,7 +28,7 @@ from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.store_rig import command, contents, post, take
 from tests.documents.walking import document
 from tests.named import REPOSITORY
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -73,14 +73,14 @@ class Scene:
 
 
 async def ended(worker, code):
-    output, errors = await asyncio.wait_for(worker.communicate(), PATIENCE_S)
+    output, errors = await asyncio.wait_for(worker.communicate(), TIMEOUT_S)
     assert worker.returncode == code, errors[-2_000:]
     assert b"Traceback" not in errors, errors[-2_000:]
     return output, errors
 
 
 async def read_until(stream, text=b"\n"):
-    return await asyncio.wait_for(stream.readuntil(text), PATIENCE_S)
+    return await asyncio.wait_for(stream.readuntil(text), TIMEOUT_S)
 
 
 def is_gone(pid):

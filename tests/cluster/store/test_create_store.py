@@ -14,7 +14,7 @@ from majula.testing import Node
 from tests.cluster.rigs.pair import linked
 from tests.cluster.rigs.store_rig import command
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -45,7 +45,7 @@ async def client(nodes):
 
 async def append_once(client, name):
     """Unlike `store.append`, this does not wait for the store."""
-    await client.call(f"@store.{name}.append", {"messages": [{"topic": "job"}]}, timeout_s=PATIENCE_S)
+    await client.call(f"@store.{name}.append", {"messages": [{"topic": "job"}]}, timeout_s=TIMEOUT_S)
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "nats"])

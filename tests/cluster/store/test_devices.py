@@ -18,8 +18,8 @@ from tests.cluster.rigs.findings_rig import start_again
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.pair import linked
 from tests.cluster.rigs.store_rig import command, post
-from tests.patience import PATIENCE_S, until
 from tests.releases import release_tree
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -40,9 +40,9 @@ async def until_offered(client, name, *nodes):
 async def read(store, count):
     """The next messages of a store."""
     found = []
-    async with asyncio.timeout(2 * PATIENCE_S):
+    async with asyncio.timeout(2 * TIMEOUT_S):
         while len(found) < count:
-            batch = await store.fetch("reader", limit=min(count - len(found), 256), wait_s=5, timeout_s=PATIENCE_S)
+            batch = await store.fetch("reader", limit=min(count - len(found), 256), wait_s=5, timeout_s=TIMEOUT_S)
             await store.settle("reader", batch)
             found += batch
     return found

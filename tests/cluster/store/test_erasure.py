@@ -15,8 +15,8 @@ from majula.testing import Node
 from tests.cluster.rigs.pair import linked
 from tests.cluster.rigs.store_rig import command, post, take
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
 from tests.unit.store.rig import stored_bytes
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -33,7 +33,7 @@ async def nodes(tmp_path_factory):
         pair = Node(extra=own), Node(node_id="n2", extra="processes: single", entry="auth: token")
         async with linked(*pair):
             assert (await command(pair[0], "allow", "n2", "admin:stores")).exit_code == 0
-            await (await pair[1].connect()).store("chat").forget("nobody", timeout_s=PATIENCE_S)
+            await (await pair[1].connect()).store("chat").forget("nobody", timeout_s=TIMEOUT_S)
             yield pair
 
 
@@ -69,15 +69,15 @@ async def test_message_is_erased_from_another_node_for_all_readers_and_leaves_th
         cursors = []
         for text in ("hello", "hunter2", "bye"):
             last = await chat.append("room.7", text)
-            cursors.append((await live.receive(timeout_s=PATIENCE_S)).cursor)
+            cursors.append((await live.receive(timeout_s=TIMEOUT_S)).cursor)
         done = await command(nodes[1], "store", "erase", "chat", last - 1)
         assert (done.exit_code, done.stdout) == (0, "erased 1 message of chat\n")
         assert b"hunter2" not in stored_bytes(nodes[0].data_dir / "stores/chat.sqlite3")
         for start in ({"last": 2}, {"last": 50}):
             async with chat.follow("room.7", **start) as late:
-                assert [(await late.receive(timeout_s=PATIENCE_S)).payload for _ in range(2)] == ["hello", "bye"]
+                assert [(await late.receive(timeout_s=TIMEOUT_S)).payload for _ in range(2)] == ["hello", "bye"]
         async with chat.follow("room.7", after=cursors[1]) as resumed:
-            assert (await resumed.receive(timeout_s=PATIENCE_S)).payload == "bye"
+            assert (await resumed.receive(timeout_s=TIMEOUT_S)).payload == "bye"
     assert [message.payload for message in await chat.history("room.*")] == await payloads(chat) == ["hello", "bye"]
     again = await command(nodes[1], "store", "erase", "chat", last - 1)
     assert again.exit_code != 0 and f"chat has no message {last - 1}" in again.stderr

@@ -14,7 +14,7 @@ from majula.testing import Mesh, free_ports
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.proxy_rig import web_server
 from tests.event_source import EventSource
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -10,7 +10,7 @@ import pytest
 import majula
 from majula.testing import Node
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 STEP = 50
 
@@ -32,14 +32,14 @@ class Producers:
     async def __aexit__(self, kind, *_):
         self._is_ending = True
         try:
-            async with asyncio.timeout(0 if kind else PATIENCE_S):
+            async with asyncio.timeout(0 if kind else TIMEOUT_S):
                 await asyncio.gather(*self._tasks)
         finally:
             await self._client.close()
 
     async def go_on(self):
         goal = len(self.confirmed) + STEP
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while len(self.confirmed) < goal:
                 for task in self._tasks:
                     assert not task.done(), task.exception()
@@ -48,7 +48,7 @@ class Producers:
     async def _produce(self):
         while not self._is_ending:
             number = next(self._numbers)
-            await self._client.store(self._store).append("n", number, timeout_s=PATIENCE_S)
+            await self._client.store(self._store).append("n", number, timeout_s=TIMEOUT_S)
             self.confirmed.append(number)
             await asyncio.sleep(0.005)
 
@@ -67,10 +67,10 @@ async def stored(node, count):
     client = await node.connect()
     store = client.store("events")
     found = {}
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
-            messages = await store.fetch("reader", limit=256, timeout_s=PATIENCE_S)
-            await store.settle("reader", messages, timeout_s=PATIENCE_S)
+            messages = await store.fetch("reader", limit=256, timeout_s=TIMEOUT_S)
+            await store.settle("reader", messages, timeout_s=TIMEOUT_S)
             found.update({message.sequence: message.payload for message in messages})
             if not messages and len(set(found.values())) >= count:
                 return list(found.values())
@@ -84,7 +84,7 @@ async def survive(folder, servers, store, kind):
             await node.kill(f"store:{store}")
             await producers.go_on()
             if len(servers.urls) > 1:
-                await (await node.connect()).store("events").fetch("reader", timeout_s=PATIENCE_S)
+                await (await node.connect()).store("events").fetch("reader", timeout_s=TIMEOUT_S)
                 leader = servers.leader_of("events")
                 leader.kill()
                 await producers.go_on()

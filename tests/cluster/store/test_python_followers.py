@@ -20,9 +20,9 @@ from majula.testing import Node
 from tests.cluster.rigs.mesh_rig import PATIENT, MeshRig
 from tests.cluster.rigs.store_rig import command
 from tests.cluster.rigs.transports import WAYS, address_of, attached, each_way
-from tests.patience import PATIENCE_S
 from tests.releases import release_tree
 from tests.signing import SHOP_ENTRY, signed
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -43,11 +43,11 @@ async def store(node):
 
 
 async def append(store, topic, values):
-    await store.append_many([majula.NewMessage(topic, value) for value in values], timeout_s=PATIENCE_S)
+    await store.append_many([majula.NewMessage(topic, value) for value in values], timeout_s=TIMEOUT_S)
 
 
 async def take(follower, count):
-    return [(await follower.receive(timeout_s=PATIENCE_S)).payload for _ in range(count)]
+    return [(await follower.receive(timeout_s=TIMEOUT_S)).payload for _ in range(count)]
 
 
 @asynccontextmanager

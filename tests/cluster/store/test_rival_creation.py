@@ -7,8 +7,8 @@ import pytest
 
 from majula.errors import ConfigError, Conflict, MajulaError, NotNow
 from tests.cluster.rigs.mesh_rig import LINE, PATIENT, MeshRig
-from tests.patience import until
 from tests.releases import release_tree
+from tests.waiting import until
 
 JOBS = {"stores": [{"name": "jobs"}]}
 

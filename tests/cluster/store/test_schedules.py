@@ -12,9 +12,9 @@ import pytest
 from majula.testing import Node
 from tests.cluster.rigs.store_rig import command, take
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S, POLL_S
 from tests.releases import release_tree
 from tests.unit.store.rig import at
+from tests.waiting import POLL_S, TIMEOUT_S
 from tests.wall_clock import Clock, library
 
 pytestmark = pytest.mark.skipif(not library(), reason="needs libfaketime: apt-get install faketime")
@@ -152,7 +152,7 @@ async def forwarded_by(nodes):
     """The jobs in the stream, after each node has added and forwarded what is due."""
     for node in nodes:
         client = await node.connect()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while [line.messages for line in (await client.stores()).stores if line.schedules] != [0]:
                 await asyncio.sleep(POLL_S)
     return await client.store("jobs").peek(limit=100)

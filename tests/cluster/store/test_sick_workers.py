@@ -18,8 +18,8 @@ from tests import child_jobs
 from tests.cluster.rigs.findings_rig import cancel
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.cluster.rigs.store_rig import take
-from tests.patience import until
 from tests.releases import release_tree
+from tests.waiting import until
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 

@@ -17,7 +17,7 @@ from majula.testing import Node
 from tests.cluster.rigs.pair import linked
 from tests.cluster.rigs.store_rig import ENGINES, command, contents, fail, post, take
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -34,7 +34,7 @@ async def nodes(tmp_path_factory):
         pair = Node(extra=own), Node(node_id="n2", extra=other, entry="auth: token")
         async with linked(*pair):
             assert (await command(pair[0], "allow", "n2", "admin:stores")).exit_code == 0
-            await (await pair[1].connect()).store("jobs").forget("nobody", timeout_s=PATIENCE_S)
+            await (await pair[1].connect()).store("jobs").forget("nobody", timeout_s=TIMEOUT_S)
             yield pair
 
 
@@ -92,7 +92,7 @@ async def test_handler_of_a_deleted_job_goes_on_and_its_failure_leaves_nothing(c
 
     sequence = await queue.append("t", "deleted")
     worker = await queue.consume("c", work)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         await began.wait()
         assert await queue.delete(sequence)
         deleted.set()
@@ -229,6 +229,6 @@ async def test_worker_runs_new_jobs_beside_jobs_that_always_postpone_themselves(
 
     await queue.append_many([NewMessage("hook")] * 60 + [NewMessage("mail", at) for at in range(10)])
     worker = await queue.consume("c", work, concurrency=4)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         assert [await mails.get() for _ in range(10)] == list(range(10))
     await worker.stop()

@@ -16,7 +16,7 @@ from majula.testing import SyncNode
 from majula.wire.sizes import STORE_ENVELOPE_BYTES
 from tests.cluster.rigs.store_rig import take
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.compact
 
@@ -75,7 +75,7 @@ async def client(node):
 
 
 async def line_when(client, store, condition):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             line = next(line for line in (await client.stores()).stores if line.name == store.name)
             if not line.problem and condition(line):
@@ -94,7 +94,7 @@ async def fetch(client, store, **fields):
 
 
 async def fetch_some(client, store, **fields):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not (found := await fetch(client, store, wait_s=5, **fields)):
             pass
     return [SimpleNamespace(**one) for one in found]
@@ -208,7 +208,7 @@ async def test_messages_that_a_log_deletes_unread_are_counted_and_reported(clien
     assert [one.sequence for one in await take(store, 2)] == [4, 5]
     line = await line_when(client, store, lambda line: line.last_sequence == 5)
     assert (line.unread_deleted, codes(line)) == (3, ["unread_deleted"])
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while (await anext(events)).payload["fields"]["store"] != store.name:
             pass
         while f'majula_store_unread_deleted_total{{role="store:{store.name}"}} 3' not in await client.metrics():
@@ -359,7 +359,7 @@ async def test_largest_message_can_be_fetched_also_as_a_dead_letter(client, engi
 async def test_publications_are_captured_in_order(client, engine):
     store, pattern = client.store(f"captured-{engine}"), f"{engine}.meters.>"
     await store.fetch("c")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while pattern not in [line.topic for line in (await client.topics()).topics]:
             await asyncio.sleep(0.05)
     await client.publish(f"{engine}.other", "not this")

@@ -12,7 +12,7 @@ from majula.errors import Conflict, Draining, NoProvider, Unavailable
 from majula.testing import Mesh, Node
 from tests.cluster.rigs.findings_rig import problem_when
 from tests.cluster.rigs.mesh_rig import PATIENT
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 JOBS = "stores: [{name: jobs}]\n"
 
@@ -26,7 +26,7 @@ async def append_through(node, faults):
     async def write():
         while not is_over:
             number = next(numbers)
-            confirmed[number] = await store.append("t", number, timeout_s=PATIENCE_S)
+            confirmed[number] = await store.append("t", number, timeout_s=TIMEOUT_S)
             progress.release()
 
     async def more_are_confirmed():
@@ -77,9 +77,9 @@ async def test_damaged_file_is_named_in_status_and_errors_and_other_stores_go_on
         path.write_bytes(b"something else" * 1_000)
         await node.start()
         await node.wait_ready()
-        await client.store("other").append("t", 1, timeout_s=PATIENCE_S)
+        await client.store("other").append("t", 1, timeout_s=TIMEOUT_S)
         assert f"{path} is damaged" in await problem_when(node, lambda problem: "damaged" in problem)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not await client.services(function="@store.jobs.append"):
                 await asyncio.sleep(0.05)
         with pytest.raises(Unavailable, match="is damaged"):
@@ -104,7 +104,7 @@ async def test_dead_letter_that_finds_no_room_stays_in_its_queue_and_losses_are_
         assert lines["jobs"].messages == 1
         assert "jobs-dead is full" in lines["jobs"].problem
 
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while "m" not in [line.topic for line in (await client.topics()).topics]:
                 await asyncio.sleep(0.05)
         for _ in range(5):
@@ -119,7 +119,7 @@ async def test_dead_letter_that_finds_no_room_stays_in_its_queue_and_losses_are_
             with urllib.request.urlopen(f"http://127.0.0.1:{node.ports[0]}/metrics") as page:
                 return page.read().decode().splitlines()
 
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not set(wanted) <= set(await asyncio.to_thread(metrics)):
                 await asyncio.sleep(0.1)
         await problem_when(node, lambda problem: "captured messages were lost: the queue meters is full" in problem)

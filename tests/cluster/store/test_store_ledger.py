@@ -13,7 +13,7 @@ import majula
 from majula.testing import Node
 from tests.cluster.rigs.findings_rig import until_passes
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 from tests.wall_clock import Clock, library
 
 DAY_S = 86_400
@@ -45,11 +45,11 @@ class Scene:
 
     async def work_until(self, condition):
         """Meanwhile, workers that have left are replaced."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not await condition():
                 while len(self.workers) < 2:
-                    client = await majula.connect(self.node.address(), timeout_s=PATIENCE_S)
-                    await client.store("jobs").consume("workers", self.handler_of(client), concurrency=8, timeout_s=PATIENCE_S)
+                    client = await majula.connect(self.node.address(), timeout_s=TIMEOUT_S)
+                    await client.store("jobs").consume("workers", self.handler_of(client), concurrency=8, timeout_s=TIMEOUT_S)
                     self.workers.append(client)
                 await asyncio.sleep(0.01)
 
@@ -85,7 +85,7 @@ class Scene:
             for _ in range(20)
         ]
         self.due_at |= {job.id: time.monotonic() + job.delay_s - 0.002 for job in jobs}
-        await self.client.store("jobs").append_many(jobs, timeout_s=PATIENCE_S)
+        await self.client.store("jobs").append_many(jobs, timeout_s=TIMEOUT_S)
 
         async def some_have_begun():
             return sum(job.id in self.ran for job in jobs) >= 3
@@ -114,7 +114,7 @@ class Scene:
         self.due_at.clear()
 
     async def is_empty(self):
-        return not await self.client.store("jobs").peek(limit=1, timeout_s=PATIENCE_S)
+        return not await self.client.store("jobs").peek(limit=1, timeout_s=TIMEOUT_S)
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 12))])
@@ -150,7 +150,7 @@ async def test_forward_loses_nothing_after_a_restore_and_repeats_nothing_that_th
             client = await node.connect()
 
             async def forwarded(payload, delay_s=0.0):
-                await client.store("outbox").append("t", payload, delay_s=delay_s, timeout_s=PATIENCE_S)
+                await client.store("outbox").append("t", payload, delay_s=delay_s, timeout_s=TIMEOUT_S)
 
                 async def is_empty():
                     assert not await client.store("outbox").peek()
@@ -162,7 +162,7 @@ async def test_forward_loses_nothing_after_a_restore_and_repeats_nothing_that_th
             await forwarded("before", delay_s=0.5)
             await stop_and_restore(node, "outbox", tmp_path / "backup")
             await forwarded("after")
-            assert [one.payload for one in await client.store("events").peek(timeout_s=PATIENCE_S)] == [
+            assert [one.payload for one in await client.store("events").peek(timeout_s=TIMEOUT_S)] == [
                 "saved",
                 "before",
                 "after",

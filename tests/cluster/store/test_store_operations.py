@@ -22,7 +22,7 @@ from majula.testing import Node
 from tests.cluster.rigs.pair import linked
 from tests.cluster.rigs.store_rig import ENGINES, command, contents, fail, post, take
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -184,7 +184,7 @@ async def test_retry_loses_and_doubles_nothing_when_its_command_store_or_node_is
             await client.store("jobs-dead").peek(limit=1)  # both are offered again
             newest = max([0, *(one.sequence for one in await contents(client.store("jobs")))])
             running = asyncio.create_task(retry())
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while not running.done() and not await client.store("jobs").peek(start=newest + 1, limit=1):
                     pass
             await fault() if fault else running.cancel()

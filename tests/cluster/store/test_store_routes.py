@@ -13,7 +13,7 @@ import pytest_asyncio
 from majula.testing import Mesh
 from tests.cluster.rigs.mesh_rig import PATIENT
 from tests.local_gateway import exchange, request, status_of
-from tests.patience import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

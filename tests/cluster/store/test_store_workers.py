@@ -21,8 +21,8 @@ from majula.testing import Node, SyncNode
 from tests import child_jobs
 from tests.cluster.rigs.store_rig import take
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
 from tests.releases import release_tree
+from tests.waiting import TIMEOUT_S
 
 ENGINES = ("sqlite", "nats")
 OF_EACH_ENGINE = {
@@ -141,7 +141,7 @@ async def test_a_job_that_kills_its_worker_is_the_only_dead_letter(node, client,
             restarting.cancel()
         return exits, [one.payload for one in await client.store(f"{name}-dead").peek()]
 
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         results = await asyncio.gather(*(exits_and_dead_letters(f"crash-{attempts}-{engine}") for attempts in (1, 4)))
     assert results == [([9] * 3, ["poison"]), ([9] * 4, ["poison"])]  # the first two crashes prove nothing
 
@@ -158,7 +158,7 @@ async def test_workers_that_are_drained_again_and_again_run_each_job_at_its_firs
             is_due.set()
         await asyncio.sleep(message.payload % 8 / 500)
 
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while len(attempts) < 200:
             async with majula.connect(node.address()) as worker:
                 is_due.clear()
@@ -179,7 +179,7 @@ async def test_each_orderly_end_hands_jobs_back_at_once_side_by_side_and_without
         await asyncio.Event().wait()
 
     for attempt, ending in enumerate(["stop", "close", "drain", "close"], 1):
-        async with asyncio.timeout(PATIENCE_S), majula.connect(node.address()) as own:
+        async with asyncio.timeout(TIMEOUT_S), majula.connect(node.address()) as own:
             worker = await own.store(store.name).consume("workers", handle, concurrency=8)
             assert [await begun.get() for _ in range(4)] == [(attempt, 0, False)] * 4
             if ending == "stop":
@@ -197,7 +197,7 @@ async def test_a_job_that_has_finished_is_done_when_its_client_has_closed(node, 
         handled = threading.Event()
         with majula.sync.connect(node.address()) as own:
             own.store(store.name).consume("workers", lambda _: handled.set())
-            assert handled.wait(PATIENCE_S)
+            assert handled.wait(TIMEOUT_S)
 
     await store.append("job", "async")
     handled = asyncio.Event()
@@ -228,7 +228,7 @@ def test_a_synchronous_handler_postpones_and_gives_up_also_through_a_future(node
 
 def test_the_job_of_a_synchronous_handler_that_still_runs_is_not_handed_to_another_at_once(node, monkeypatch):
     monkeypatch.setattr("majula.api.sdk.consumer._THREAD_S", 0)
-    meeting = threading.Barrier(2, timeout=PATIENCE_S)
+    meeting = threading.Barrier(2, timeout=TIMEOUT_S)
     with majula.sync.connect(node.address()) as client:
         store = client.store("running")
         store.append("job", 1)
@@ -243,7 +243,7 @@ def test_the_job_of_a_synchronous_handler_that_still_runs_is_not_handed_to_anoth
 async def test_a_worker_of_version_0_3_works_and_its_done_after_a_retry_deletes_nothing(node, client, release, engine):
     store = client.store(f"released-{engine}")
     await store.append_many(NewMessage("job", kind) for kind in ("plain", "postponed"))
-    async with asyncio.timeout(PATIENCE_S), running(RELEASED, node.address(), store.name, cwd=release):
+    async with asyncio.timeout(TIMEOUT_S), running(RELEASED, node.address(), store.name, cwd=release):
         dead = await first_dead_letter(client, store.name)
     assert (dead.payload, dead.headers["Majula-Attempts"]) == ("postponed", "2")
     assert "plain" not in [one.payload for one in await store.peek()]
@@ -267,7 +267,7 @@ async def test_a_node_of_version_0_3_loses_no_job_and_its_file_opens(release, tm
         await store.append_many(NewMessage("job", kind) for kind in ("running", "settled", "later", "hopeless"))
         worker = await store.consume("workers", handle, concurrency=4, backoff_s=0)
         errors = set()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while len(errors) < 3:
                 errors.add((await first_dead_letter(client, "jobs")).headers["Majula-Error"])
         assert {error.partition(" at /")[0] for error in errors} == {"by hand", "RetryLater: in 0 s", "GiveUp: no"}
@@ -299,7 +299,7 @@ async def test_child_processes_work_at_a_store_of_0_3_0_and_its_workers_at_a_sto
         store = await client.create_store("timed", attempts=1, schedules=[{"name": "n", "cron": "@yearly", "topic": "t"}])
         await store.append("job", "postponed")
         program = RELEASED.replace("assert not hasattr", "assert hasattr")
-        async with asyncio.timeout(PATIENCE_S), running(program, node.address(), "timed", cwd=release):
+        async with asyncio.timeout(TIMEOUT_S), running(program, node.address(), "timed", cwd=release):
             assert (await first_dead_letter(client, "timed")).headers["Majula-Error"] == "later"
 
 
@@ -389,19 +389,19 @@ def test_a_synchronous_worker_holds_only_jobs_that_it_has_begun_also_while_callb
 
     def block(message):
         begun.put(message.payload)
-        finish.wait(PATIENCE_S)
+        finish.wait(TIMEOUT_S)
 
     with majula.sync.connect(node.address(), threads=2) as client:
         try:
             for topic in ("a", "b"):
                 client.subscribe(topic, block)
                 client.publish(topic, topic)
-                assert begun.get(timeout=PATIENCE_S) == topic
+                assert begun.get(timeout=TIMEOUT_S) == topic
             store = client.store("threads")
             store.append_many(NewMessage("job", at) for at in range(10))
             store.consume("workers", block, concurrency=8)
             store.consume("workers", block, concurrency=1)
-            assert {begun.get(timeout=PATIENCE_S) for _ in range(3)} == {0, 1, 2}
+            assert {begun.get(timeout=TIMEOUT_S) for _ in range(3)} == {0, 1, 2}
             assert [one.payload for one in store.fetch("workers", limit=10)] == list(range(3, 10))
         finally:
             finish.set()
@@ -413,7 +413,7 @@ def test_a_thread_that_is_past_its_timeout_fails_its_attempt_and_keeps_its_slot(
 
     def handle(message):
         begun.put((message.payload, finish.is_set()))
-        finish.wait(PATIENCE_S)
+        finish.wait(TIMEOUT_S)
 
     with majula.sync.connect(node.address()) as client:
         store = client.store("slot")
@@ -424,7 +424,7 @@ def test_a_thread_that_is_past_its_timeout_fails_its_attempt_and_keeps_its_slot(
         store.append("job", "for another worker")
         assert [one.payload for one in store.fetch("workers")] == ["next"]
         finish.set()
-        assert [begun.get(timeout=PATIENCE_S) for _ in range(2)] == [("hangs", False), ("for another worker", True)]
+        assert [begun.get(timeout=TIMEOUT_S) for _ in range(2)] == [("hangs", False), ("for another worker", True)]
         assert "handler_timeout_s" in dead.headers["Majula-Error"]
         client.drain()
 
@@ -448,7 +448,7 @@ async def test_a_delayed_job_is_seen_by_peek_and_not_by_a_worker(client):
 
 async def test_a_message_that_is_larger_than_the_buffer_of_its_client_is_stored(node):
     async with majula.connect(node.address(), buffer_bytes=1 << 16) as client:
-        appends = (client.store("large").append("scan", bytes(1 << 20), timeout_s=PATIENCE_S) for _ in range(3))
+        appends = (client.store("large").append("scan", bytes(1 << 20), timeout_s=TIMEOUT_S) for _ in range(3))
         assert sorted(await asyncio.gather(*appends)) == [1, 2, 3]
 
 
@@ -471,7 +471,7 @@ async def test_a_worker_uses_a_store_of_the_last_release_and_goes_on_when_its_no
         await node.stop()
         (tmp_path / "release").rename(tmp_path / "replaced")
         await node.start()
-        await store.append("job", "after", timeout_s=PATIENCE_S)
+        await store.append("job", "after", timeout_s=TIMEOUT_S)
         dead = await first_dead_letter(client, "jobs")
         assert dead.payload == "after" and dead.headers["Majula-Error"].startswith("ZeroDivisionError: division by zero at ")
         await worker.drain()

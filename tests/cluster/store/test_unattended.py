@@ -13,7 +13,7 @@ from majula import NewMessage
 from tests.cluster.rigs.findings_rig import Stage, until_passes
 from tests.cluster.telemetry.findings_of_stores import MISSES_WORKERS
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 DAY_S = 86_400
 
@@ -37,7 +37,7 @@ async def start(stage, engine, names, *, nodes="a"):
     clients = [await node.connect() for node in started]
     for client in clients:
         for name in names:
-            await client.store(name).peek(timeout_s=PATIENCE_S)
+            await client.store(name).peek(timeout_s=TIMEOUT_S)
     return clients
 
 

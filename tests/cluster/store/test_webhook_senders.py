@@ -8,7 +8,7 @@ import urllib.request
 import pytest
 
 from majula.testing import SyncNode
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 ADDED = "raw=false&topic=other&node=n2&bodySHA256=%7e"
 LARGEST = 1 << 20
@@ -41,7 +41,7 @@ def send_by_urllib(url, token, body):
     passwords.add_password(None, url, "hook", token)
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPBasicAuthHandler(passwords))
     try:
-        answer = opener.open(url, body, timeout=PATIENCE_S)
+        answer = opener.open(url, body, timeout=TIMEOUT_S)
     except urllib.error.HTTPError as refusal:
         answer = refusal
     with answer:
@@ -69,7 +69,7 @@ def test_a_command_gets_in_after_the_challenge(node, owner, token, tmp_path, *, 
     if not shutil.which(words[0]):
         pytest.skip(f"needs {words[0]}")
     (tmp_path / "body").write_bytes(bytes(size_bytes))
-    subprocess.run([*words, url_of(node)], cwd=tmp_path, check=True, timeout=PATIENCE_S)
+    subprocess.run([*words, url_of(node)], cwd=tmp_path, check=True, timeout=TIMEOUT_S)
     assert take_job(owner).payload == bytes(size_bytes)
 
 

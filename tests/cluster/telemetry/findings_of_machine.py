@@ -34,7 +34,7 @@ from tests.cluster.rigs.findings_rig import (
 )
 from tests.crashes import provokes
 from tests.local_gateway import exchange, request
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 class Installation:
@@ -77,7 +77,7 @@ class HungMounts:
 
     def _run(self, *command, **options):
         inside = ["nsenter", "--mount", f"--target={self._stage.watched.process.pid}"]
-        subprocess.run([*inside, *command], check=True, timeout=PATIENCE_S, **options)
+        subprocess.run([*inside, *command], check=True, timeout=TIMEOUT_S, **options)
 
 
 # --- the tree of roles
@@ -359,11 +359,11 @@ async def share_and_key_are_added_while_the_node_runs(stage):
     tls = {"cert_file": str(key), "key_file": str(key)}
     channel = {"type": "server", "listen_addr": f"127.0.0.1:{free_ports(1)[0]}", "tcp": {"tls": tls}}
     yield
-    await client.change_config({"files": [{"path": str(share)}], "channels": [channel]}, timeout_s=PATIENCE_S)
+    await client.change_config({"files": [{"path": str(share)}], "channels": [channel]}, timeout_s=TIMEOUT_S)
     key.chmod(0o640)
     yield
     key.chmod(0o600)
-    await client.change_config({"files": None}, timeout_s=PATIENCE_S)
+    await client.change_config({"files": None}, timeout_s=TIMEOUT_S)
 
 
 @scene(

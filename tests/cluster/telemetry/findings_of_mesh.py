@@ -21,7 +21,7 @@ from tests.cluster.rigs.findings_rig import Expected, cancel, run_named_command,
 from tests.cluster.rigs.homes import public_address
 from tests.cluster.rigs.identity_rig import join
 from tests.cluster.rigs.terminal import run_majula
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 from tests.wall_clock import Clock, library
 
 DAY_S = 86_400
@@ -45,7 +45,7 @@ async def other_node_retains_more_than_this_one_may(stage):
     yield
     await asyncio.gather(*(other.publish(f"meter.{at}", bytes(1_000), retain=True, ack=True) for at in range(200)))
     yield
-    await (await a.connect()).change_config({"limits": {"retained_bytes": "1 MiB"}}, timeout_s=PATIENCE_S)
+    await (await a.connect()).change_config({"limits": {"retained_bytes": "1 MiB"}}, timeout_s=TIMEOUT_S)
 
 
 @scene(Expected(findings.RETAINED_NOT_SEALED, "topic_manager", "older than 0.3.0: b"))
@@ -214,7 +214,7 @@ async def node_is_removed_while_the_disk_of_another_is_full(stage):
     stage.observer = vps.client
     yield
     small_disk.fill(disk / "filler")
-    removal = asyncio.create_task(vps.client.remove_node("laptop", timeout_s=PATIENCE_S))  # it waits for `home`
+    removal = asyncio.create_task(vps.client.remove_node("laptop", timeout_s=TIMEOUT_S))  # it waits for `home`
     stage.push_async_callback(cancel, removal)
     yield
     (disk / "filler").unlink()
@@ -349,11 +349,11 @@ async def two_of_three_voters_lose_their_own_link(stage):
     await stage.start(a, b, c)
     client = await c.connect()
     yield
-    await client.change_config({"channels": {"a": None}}, timeout_s=PATIENCE_S)
+    await client.change_config({"channels": {"a": None}}, timeout_s=TIMEOUT_S)
     await until_passes(warns_in_raft_status, a, "orders")
     await until_passes(warns_in_raft_status, a)
     yield
-    await client.change_config({"channels": {"a": to_a}}, timeout_s=PATIENCE_S)
+    await client.change_config({"channels": {"a": to_a}}, timeout_s=TIMEOUT_S)
 
 
 async def warns_in_raft_status(node, *group):
@@ -374,7 +374,7 @@ async def group_restarts_and_is_slow_to_elect(stage):
     await asyncio.gather(*map(start_again, nodes))
     yield
     # Instead of waiting for ten minutes.
-    await (await nodes[1].connect()).change_config({"raft": {"orders": {"election_s": 1.5}}}, timeout_s=PATIENCE_S)
+    await (await nodes[1].connect()).change_config({"raft": {"orders": {"election_s": 1.5}}}, timeout_s=TIMEOUT_S)
 
 
 @scene(Expected(findings.RAFT_FULL, GROUP, "the group orders is full"))
@@ -405,7 +405,7 @@ async def election_is_backed_by_a_group_that_does_not_exist(stage):
     yield
     await client.ask(JOIN, ElectionJoinRequest("reports", backed_by="orders"))
     yield
-    await client.raft("orders").create(["a"], timeout_s=PATIENCE_S)
+    await client.raft("orders").create(["a"], timeout_s=TIMEOUT_S)
 
 
 @scene(Expected(findings.RAFT_PEERS_BEHIND, GROUP, "the members are a, b, but the file of a lists a:"))

@@ -15,7 +15,7 @@ from majula.proxy.nginx import PID_FILE
 from majula.testing import free_ports
 from tests.cluster.rigs.findings_rig import Expected, scene
 from tests.cluster.rigs.proxy_rig import Service
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 ROLE = "proxy_manager"
 
@@ -52,7 +52,7 @@ async def certificate_ends_soon_and_another_site_is_dead(stage):
     client = await start(stage, certificates=[issue(stage.folder, "blog", days_left=80)])
     services = {name: await stage.enter_async_context(Service()) for name in ("blog", "shop")}
     for name, service in services.items():
-        await client.set_proxy(name, f"{name}.localhost", service.url, check_interval_s=0.5, timeout_s=PATIENCE_S)
+        await client.set_proxy(name, f"{name}.localhost", service.url, check_interval_s=0.5, timeout_s=TIMEOUT_S)
     yield
     issue(stage.folder, "blog", days_left=5)
     await services["shop"].__aexit__()
@@ -71,7 +71,7 @@ async def files_of_certificates_are_lost(stage):
     authority.issue_cert("blog.localhost").configure_cert(tls)
     client = await start(stage, certificates=[issue(stage.folder, "blog", days_left=80)], ca_file=ca_file)
     service = await stage.enter_async_context(Service(tls))
-    await client.set_proxy("blog", "blog.localhost", service.url, tls_name="blog.localhost", timeout_s=PATIENCE_S)
+    await client.set_proxy("blog", "blog.localhost", service.url, tls_name="blog.localhost", timeout_s=TIMEOUT_S)
     yield
     (stage.folder / "blog.pem").write_text("")
     ca_file.unlink()
@@ -90,7 +90,7 @@ async def nginx_ends_and_its_installation_is_broken(stage):
     program.symlink_to(nginx())
     client = await start(stage, environment={"PATH": f"{program.parent}:{os.environ['PATH']}"})
     service = await stage.enter_async_context(Service())
-    await client.set_proxy("blog", "blog.localhost", service.url, timeout_s=PATIENCE_S)
+    await client.set_proxy("blog", "blog.localhost", service.url, timeout_s=TIMEOUT_S)
     yield
     program.unlink()
     program.write_text("#!/bin/sh\necho 'nginx: error while loading shared libraries: libpcre2-8.so.0' >&2\nexit 127\n")
@@ -125,9 +125,9 @@ async def root_enables_the_proxy(stage):
         pytest.skip("needs root")
     client = await (await stage.start(stage.node(environment={"SHOWS_ROOT": "1"}))).connect()
     yield
-    await client.change_config({"proxy": {"http": f"127.0.0.1:{free_ports(1)[0]}"}}, timeout_s=PATIENCE_S)
+    await client.change_config({"proxy": {"http": f"127.0.0.1:{free_ports(1)[0]}"}}, timeout_s=TIMEOUT_S)
     yield
-    await client.change_config({"proxy": None}, timeout_s=PATIENCE_S)  # another user's node takes the proxy over
+    await client.change_config({"proxy": None}, timeout_s=TIMEOUT_S)  # another user's node takes the proxy over
 
 
 @scene(

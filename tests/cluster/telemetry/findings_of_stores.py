@@ -13,7 +13,7 @@ from majula.store.operations import MAX_UNSETTLED
 from tests.cluster.rigs.findings_rig import Expected, cancel, run_named_command, scene, until_passes
 from tests.cluster.rigs.store_rig import take
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 STREAM = {"name": "events", "engine": "nats", "replicas": 1, "max_bytes": "1 MiB", "attempts": 0}
 MISSES_WORKERS = {"MISSES_WORKERS": "1"}
@@ -163,9 +163,9 @@ async def two_nodes_offer_one_store(stage):
     _, b = await stage.pair({"stores": [{"name": "jobs", "attempts": 0}]}, {"mesh": {"remote_policy": policy}})
     other = await b.connect()
     yield
-    await other.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=PATIENCE_S)
+    await other.change_config({"stores": [{"name": "jobs", "attempts": 0}]}, timeout_s=TIMEOUT_S)
     yield
-    await other.remove_store("jobs", timeout_s=PATIENCE_S)
+    await other.remove_store("jobs", timeout_s=TIMEOUT_S)
 
 
 # --- NATS
@@ -201,10 +201,10 @@ async def nats_is_away_while_a_forwarded_log_overflows(stage):
 @scene(Expected(findings.MESSAGES_HIDDEN, "store:events", "1 waiting message in the stream events"))
 async def store_is_removed_and_added_with_another_engine(stage):
     _, client = await start_with_nats(stage, STREAM)
-    await client.store("events").append("event", 1, timeout_s=PATIENCE_S)
+    await client.store("events").append("event", 1, timeout_s=TIMEOUT_S)
     yield
     for stores in (None, [STREAM | {"engine": "sqlite"}]):
-        await client.change_config({"stores": stores}, timeout_s=PATIENCE_S)
+        await client.change_config({"stores": stores}, timeout_s=TIMEOUT_S)
     yield
     await run_named_command(stage.watched, findings.MESSAGES_HIDDEN)
 
@@ -212,7 +212,7 @@ async def store_is_removed_and_added_with_another_engine(stage):
 @scene(Expected(findings.STORE_LOSS, "store:events", "was deleted or wiped"))
 async def stream_is_wiped(stage):
     server, client = await start_with_nats(stage, STREAM)
-    await client.store("events").append("event", 1, timeout_s=PATIENCE_S)
+    await client.store("events").append("event", 1, timeout_s=TIMEOUT_S)
     yield
     server.kill()
     shutil.rmtree(server.folder / "jetstream")
@@ -230,7 +230,7 @@ async def another_stream_takes_the_storage_of_the_account(stage):
     yield
     await other.jetstream().add_stream(name="other", subjects=["other"])
     for _ in range(20):
-        await other.jetstream().publish("other", bytes(100 << 10), timeout=PATIENCE_S)
+        await other.jetstream().publish("other", bytes(100 << 10), timeout=TIMEOUT_S)
     stage.keep_doing(partial(client.store("events").append, "event", bytes(100 << 10), timeout_s=1))
     yield
     await other.jetstream().delete_stream("other")
@@ -242,12 +242,12 @@ async def account_allows_no_further_consumer(stage):
     account = {"jetstream": {"max_consumers": 1}, "users": [{"user": "site", "password": "secret"}]}
     _, client = await start_with_nats(stage, STREAM | {"kind": "log"}, accounts={"A": account}, no_auth_user="site")
     events = client.store("events")
-    await events.fetch("first", timeout_s=PATIENCE_S)
+    await events.fetch("first", timeout_s=TIMEOUT_S)
     yield
     stage.keep_doing(partial(events.fetch, "second", timeout_s=1))
     yield
     await events.forget("first")
-    await events.fetch("second", timeout_s=PATIENCE_S)
+    await events.fetch("second", timeout_s=TIMEOUT_S)
 
 
 @scene(Expected(findings.NEW_JOBS_STARVED, "store:events", "JetStream has delivered only retries of the queue events"))
@@ -261,7 +261,7 @@ async def retries_on_jetstream_keep_a_new_job_waiting(stage):
         if job.topic == "hook" and not is_hook_back:
             raise RetryLater(0)
 
-    await events.append_many([NewMessage("hook")] * 20, timeout_s=PATIENCE_S)
+    await events.append_many([NewMessage("hook")] * 20, timeout_s=TIMEOUT_S)
     held = await take(events, 20, "workers")
     yield
     await events.settle("workers", held, "postpone")

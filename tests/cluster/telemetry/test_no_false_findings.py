@@ -16,7 +16,7 @@ from majula.proxy.operations import ProxyTarget
 from majula.testing import Mesh
 from majula.testing.processes import free_ports
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 MINUTES = float(os.environ.get("MAJULA_MINUTES", "10"))
 BATCH = 50
@@ -34,7 +34,7 @@ async def findings_of(mesh):
 
 
 async def until_healthy(mesh):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while await findings_of(mesh):
             await asyncio.sleep(0.1)
 

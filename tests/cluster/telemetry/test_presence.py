@@ -16,7 +16,7 @@ from majula.testing import Mesh, Node
 from majula.wire.frames import encode_frame
 from majula.wire.headers import PROTOCOL_VERSION, Hello
 from tests.documents.blocks import blocks_of
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -57,7 +57,7 @@ async def next_ids(events: Any, prefix: str, topic: str) -> set[str]:
     """Read one event for each client of a crowd, and return their ids. The events must be in order and on this topic."""
     payloads = []
     while len(payloads) < CROWD:
-        event = await events.receive(timeout_s=PATIENCE_S)
+        event = await events.receive(timeout_s=TIMEOUT_S)
         if event.payload["fields"]["client_id"].startswith(prefix):
             assert event.topic == topic
             payloads.append(event.payload)

@@ -17,7 +17,7 @@ from majula.testing.processes import free_ports
 from tests.cluster.rigs.findings_rig import problem_when
 from tests.cluster.rigs.terminal import run_majula
 from tests.nats_servers import NatsServers
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 async def printed(node, *words):
@@ -33,7 +33,7 @@ async def test_losses_while_the_node_was_down_are_problems_until_they_are_accept
         async with node:
             client = await node.connect()
             for name, payload in (("events", b"gone"), ("jobs", b"first payload"), ("jobs", b"second payload")):
-                await client.store(name).append("t", payload, timeout_s=PATIENCE_S)
+                await client.store(name).append("t", payload, timeout_s=TIMEOUT_S)
             servers.kill()
             await problem_when(node, lambda problem: all(f"{role}: " in problem for role in ("nats", "store:events")))
         shutil.rmtree(servers[0].folder / "jetstream")
@@ -48,7 +48,7 @@ async def test_losses_while_the_node_was_down_are_problems_until_they_are_accept
             assert "was deleted or wiped" in said[0] and "messages kept: 1; lost: 1" in said[1]
             await problem_when(node, lambda problem: not problem)
             client = await node.connect()
-            assert [one.payload for one in await client.store("jobs").fetch("c", timeout_s=PATIENCE_S)] == [b"second payload"]
+            assert [one.payload for one in await client.store("jobs").fetch("c", timeout_s=TIMEOUT_S)] == [b"second payload"]
             with pytest.raises(NotFound, match="no store job;"):
                 await client.accept_store_loss("job")
 

@@ -16,7 +16,7 @@ from majula.config import load_node_config
 from majula.errors import InvalidRequest
 from majula.testing import Node, SyncNode, free_ports
 from majula.testing.processes import descendants, is_alive
-from tests.patience import POLL_S
+from tests.waiting import POLL_S
 
 REPOSITORY = Path(__file__).parents[3]
 

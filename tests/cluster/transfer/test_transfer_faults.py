@@ -22,7 +22,7 @@ from majula.transfer.protocol import BLOCK_BYTES
 from tests import small_disk
 from tests.cluster.rigs.mesh_rig import PAIR, PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import record_recovery
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -53,13 +53,13 @@ class Uploads:
 
     async def until_state(self, line, *states):
         """Its line, once it has ended or is in one of these states."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while line.state not in (*states, *transfer.FINAL):
                 (line,) = (await self.client.transfers(id=line.id, wait_s=0.1)).transfers
         return line
 
     async def until_sent(self, count):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await self.relay.until(lambda: self.sent >= count)
 
     async def arrives(self, line):
@@ -199,7 +199,7 @@ async def test_full_disk_leaves_no_final_name_and_the_copy_goes_on_when_there_is
         with pytest.raises(DiskFull):
             await uploads.start("disk/second")
         operator = await mesh.client("a")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while f"the transfer {line.id} waits: " not in (await operator.status()).problem:
                 await asyncio.sleep(0.1)
         (disk / "filler").unlink()

@@ -11,7 +11,7 @@ from majula.testing import Mesh
 from tests.cluster.rigs.node_rig import free_ports
 from tests.cluster.rigs.terminal import run_majula
 from tests.forks import MAJULA
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -59,7 +59,7 @@ async def target():
 
 def echoed(host, port, kind):
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind) as client:
-        client.settimeout(PATIENCE_S)
+        client.settimeout(TIMEOUT_S)
         client.connect((host, port))
         client.send(b"hello")
         return client.recv(5)
@@ -133,7 +133,7 @@ async def test_command_that_holds_a_free_port_advises_that_port(mesh, target):
     pipe = asyncio.subprocess.PIPE
     command = await asyncio.create_subprocess_exec(*MAJULA, *words, stdout=pipe, stderr=pipe)
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             port = int((await command.stdout.readline()).rpartition(b":")[2])
             said = await command.stderr.readuntil(b" --address")
     finally:

@@ -14,7 +14,7 @@ import pytest_asyncio
 from majula.testing.processes import free_ports
 from majula.tunnel.remote_listeners import LEASE_S, REPEAT_S
 from tests.cluster.rigs.mesh_rig import PAIR, MeshRig
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -70,7 +70,7 @@ async def is_open(port: int) -> bool:
 async def test_port_closes_with_the_last_rule(mesh: MeshRig) -> None:
     """The first test here: later ones let `b` expose a service."""
     client, (port,) = await mesh.client("b"), free_ports(1)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         await client.add_tunnel(str(port), "b:5432", "only", at="a")
         assert "does not expose" in await client.check_tunnel("only")
         while not await is_open(port):
@@ -83,7 +83,7 @@ async def test_port_closes_with_the_last_rule(mesh: MeshRig) -> None:
 
 async def test_service_is_reached_through_the_other_node_until_its_tunnel_is_removed(mesh: MeshRig, service: int) -> None:
     client, (port,) = await mesh.client("b"), free_ports(1)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         await client.add_tunnel(str(port), f"b:{service}", "lines", at="a")
         assert await client.check_tunnel("lines") == ""
         assert await echoed(port) == b"line\n"
@@ -105,7 +105,7 @@ async def test_service_may_speak_udp(mesh: MeshRig) -> None:
             one.bind(("127.0.0.1", 0))
             one.setblocking(False)
         target = str(service.getsockname()[1])
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await client.expose(target, ("a",))
             await client.add_tunnel(str(port), f"b:{target}/udp", "datagrams", at="a")
             assert await client.check_tunnel("datagrams") == ""
@@ -122,7 +122,7 @@ async def test_service_may_speak_udp(mesh: MeshRig) -> None:
 async def refusal(mesh: MeshRig, node: str, port: int, at: str) -> str:
     """Let `node` request a port of the node `at`. Returns the reason why it does not get it."""
     client = await mesh.client(node)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         await client.add_tunnel(str(port), f"{node}:5432", "refused", at=at)
         while not (line := (await client.tunnels())[-1]).error:
             await asyncio.sleep(0.05)
@@ -141,7 +141,7 @@ async def test_node_whose_policy_does_not_allow_it_does_not_listen_and_says_so(m
 
 async def test_check_names_an_unknown_node_before_anything_else(mesh: MeshRig) -> None:
     client = await mesh.client("b")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         await client.add_tunnel("1", "b:5432", "misspelt", at="A")
         assert await client.check_tunnel("misspelt") == "no node 'A' can be reached from here"
         await client.remove_tunnel("misspelt")
@@ -158,7 +158,7 @@ async def test_port_in_use_is_reported_by_both_nodes(mesh: MeshRig) -> None:
 async def until_state(mesh: MeshRig, state: str) -> None:
     """Node `b` says this of its only tunnel."""
     client = await mesh.client("b")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while [line.state for line in await client.tunnels()] != [state]:
             await asyncio.sleep(0.05)
 
@@ -175,7 +175,7 @@ async def published(mesh: MeshRig, service: int) -> int:
 @pytest.mark.parametrize(("node", "role"), [("a", "tunnel"), ("a", "config"), ("b", "tunnel")])
 async def test_port_stays_open_when_an_actor_dies(mesh: MeshRig, published: int, node: str, role: str) -> None:
     await mesh.nodes[node].kill(role)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         assert await echoed(published) == b"line\n"
     await until_state(mesh, "listening")
 
@@ -184,7 +184,7 @@ async def test_port_stays_open_while_the_link_is_cut(mesh: MeshRig, published: i
     relay = mesh.relays[PAIR[0]]
     relay.cut()
     await until_state(mesh, "waiting")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         waiting = asyncio.ensure_future(echoed(published))
         relay.mend()
         assert await waiting == b"line\n"
@@ -197,7 +197,7 @@ async def test_node_that_has_restarted_listens_again(mesh: MeshRig, published: i
     with pytest.raises(ConnectionRefusedError):
         await echoed(published)
     await mesh.restart("a")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             with contextlib.suppress(ConnectionRefusedError):
                 assert await echoed(published) == b"line\n"

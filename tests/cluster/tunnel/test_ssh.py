@@ -22,7 +22,7 @@ from majula.testing import Mesh
 from majula.testing.processes import free_ports
 from tests import openssh
 from tests.cluster.rigs.mesh_rig import PATIENT
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(not openssh.SSHD, reason="needs OpenSSH")
 
@@ -85,7 +85,7 @@ class User:
     def _run(self, command: list[str], code: int, given: str, environment: dict[str, str] | None) -> str:
         with tempfile.TemporaryFile("w+") as output:  # ssh in the background would hold a pipe open
             streams = {"input": given.encode(), "stdout": output, "stderr": output}
-            done = subprocess.run(command, **streams, cwd=self.folder, env=environment, timeout=PATIENCE_S, check=False)
+            done = subprocess.run(command, **streams, cwd=self.folder, env=environment, timeout=TIMEOUT_S, check=False)
             output.seek(0)
             said = output.read().strip()
         assert done.returncode == code, said
@@ -161,14 +161,14 @@ def test_ctrl_c_on_a_terminal_reaches_the_remote_command(user: User) -> None:
         os.close(theirs)
         assert process.stdout.readline() == b"ready\r\n"
         keyboard.write(b"\x03")
-        assert process.wait(PATIENCE_S) == 7
+        assert process.wait(TIMEOUT_S) == 7
 
 
 def test_signal_ends_ssh(user: User) -> None:
     with subprocess.Popen(user.command("home:{own} 'echo ready; cat'"), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout.readline() == b"ready\n"
         process.send_signal(signal.SIGTERM)
-        assert process.wait(PATIENCE_S) == 255
+        assert process.wait(TIMEOUT_S) == 255
 
 
 @pytest.mark.parametrize(

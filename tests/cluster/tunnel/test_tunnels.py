@@ -21,7 +21,7 @@ from majula.actors.tunnel.linger import LINGER_S
 from majula.testing.processes import free_ports, send
 from tests.cluster.rigs.mesh_rig import APART, PAIR, PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import record_recovery
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -49,7 +49,7 @@ class World:
     async def until_connected(self, count: int) -> None:
         """So many connections to the rules stand."""
         client = await self.mesh.client("a")
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while sum(tunnel.connections for tunnel in await client.tunnels()) != count:
                 await asyncio.sleep(0.05)
 
@@ -150,7 +150,7 @@ async def test_download_is_whole_although_its_link_is_cut(world: World, tmp_path
     loaded = tmp_path / "loaded"
     url = f"http://127.0.0.1:{world.ports['web']}/large"
     curl = await asyncio.create_subprocess_exec("curl", "--silent", "--show-error", "--fail", "--output", str(loaded), url)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         await relay.until(lambda: len(relay.recorded["there"]) - passed > SIZE // 4)
         relay.cut()
         assert curl.returncode is None
@@ -178,7 +178,7 @@ async def test_client_that_reads_nothing_stops_its_service_and_no_other(world: W
     assert len(await reader.readexactly(MIB)) == MIB
     stalled.transport.pause_reading()  # type: ignore[attr-defined]
     before = 0
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while world.source.sent > before:  # until all buffers on the way are full
             before = world.source.sent
             reader, writer = await world.connect("echo")
@@ -192,7 +192,7 @@ async def test_client_that_reads_nothing_stops_its_service_and_no_other(world: W
 async def test_connections_beyond_the_limit_are_reset_and_the_others_go_on(world: World) -> None:
     await world.until_connected(0)
     reader, writer = await world.connect("echo")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         writer.write(b"here")
         assert await reader.readexactly(4) == b"here"
         idle = [asyncio.ensure_future(world.is_reset("echo")) for _ in range(LIMIT + 5)]
@@ -222,7 +222,7 @@ async def test_connections_that_wait_for_their_path_give_way_to_a_new_one(world:
             assert await is_echoed(reader, writer)
             return reader, writer
 
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             oldest, *_, (newest, _) = [await connect("echo") for _ in range(LIMIT)]
             relay.cut()
             client = await world.mesh.client("a")
@@ -255,7 +255,7 @@ async def test_check_ends_its_connection_without_a_reset(world: World) -> None:
             ended.set_exception(error)
         writer.close()
 
-    async with asyncio.timeout(PATIENCE_S), await asyncio.start_server(serve, "127.0.0.1", int(target.rpartition(":")[2])):
+    async with asyncio.timeout(TIMEOUT_S), await asyncio.start_server(serve, "127.0.0.1", int(target.rpartition(":")[2])):
         assert await client.check_tunnel("refused") == ""
         assert await ended == b""
 
@@ -267,7 +267,7 @@ async def test_answer_that_was_written_before_a_reset_outlasts_a_lost_link(world
     with socket.create_server(("127.0.0.1", int(target.rpartition(":")[2]))) as server, socket.socket() as program:
         server.setblocking(False)
         program.setblocking(False)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await loop.sock_connect(program, ("127.0.0.1", world.ports["refused"]))
             await loop.sock_sendall(program, b"?")
             with (await loop.sock_accept(server))[0] as service:
@@ -316,7 +316,7 @@ async def test_killed_tunnel_actor_resets_its_connections_and_takes_new_ones(
     pid = await world.mesh.nodes[node].pid("tunnel")
     began = time.monotonic()
     send(pid, signal.Signals[fault])  # after SIGSTOP, its supervisor kills it
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         new = [await world.connect("echo") for _ in range(10)]
         for _, new_writer in new:
             new_writer.write(b"after")

@@ -10,7 +10,7 @@ import pytest_asyncio
 
 from majula.errors import PermissionDenied
 from majula.testing import Mesh
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -35,7 +35,7 @@ async def test_port_at_another_node_reaches_a_service_here_until_the_block_ends(
         writer.close()
 
     client = await mesh.connect("house")
-    async with asyncio.timeout(PATIENCE_S), await asyncio.start_server(greet, "127.0.0.1", 0) as server:
+    async with asyncio.timeout(TIMEOUT_S), await asyncio.start_server(greet, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
         await client.expose(str(port), to=("garage",))
         async with client.tunnel("house", str(port), node="garage", name="back") as address:
@@ -59,5 +59,5 @@ async def test_node_whose_policy_does_not_grant_the_scope_opens_no_port(mesh: Me
 
 async def test_tunnel_to_a_node_that_exposes_nothing_names_the_command(mesh: Mesh) -> None:
     client = await mesh.connect("house")
-    async with asyncio.timeout(PATIENCE_S), client.tunnel("garage", "5432", name="db"):
+    async with asyncio.timeout(TIMEOUT_S), client.tunnel("garage", "5432", name="db"):
         assert "`majula expose 127.0.0.1:5432 --to house`" in await client.check_tunnel("db")

@@ -18,7 +18,7 @@ from majula.testing import Node, free_ports
 from majula.tunnel.operations import OPEN, TunnelOpenRequest
 from majula.tunnel.proxy_protocol import proxy_header
 from tests.cluster.rigs.terminal import MAJULA
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -58,7 +58,7 @@ async def test_tunnel_is_open_when_it_is_added_and_its_connections_outlive_it(cl
     (port,) = free_ports(1)
     await client.expose(str(service))
     await client.add_tunnel(str(port), f"a:{service}", "lines")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(b"one\n")
         assert await reader.readline() == b"one\n"
@@ -78,7 +78,7 @@ async def test_service_is_told_who_has_connected(client: majula.Client, service:
     (port,) = free_ports(1)
     await client.expose(str(service))
     await client.add_tunnel(str(port), f"a:{service}", "told", proxy_protocol=True)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         expected = proxy_header(writer.get_extra_info("sockname"), ("127.0.0.1", port)) + b"one\n"
         writer.write(b"one\n")
@@ -94,7 +94,7 @@ async def test_connection_that_has_lost_its_address_does_not_reach_a_service_tha
     (port,) = free_ports(1)
     accepted = asyncio.Queue()
     server = await asyncio.start_server(lambda *ends: accepted.put_nowait(ends), "127.0.0.1", 0)
-    async with asyncio.timeout(PATIENCE_S), server:
+    async with asyncio.timeout(TIMEOUT_S), server:
         service = str(server.sockets[0].getsockname()[1])
         await client.expose(service)
         await client.add_tunnel(str(port), f"a:{service}", "told", proxy_protocol=True)
@@ -136,7 +136,7 @@ async def test_check_says_why_a_service_cannot_be_reached(client: majula.Client,
 async def test_status_names_a_tunnel_that_keeps_failing(client: majula.Client) -> None:
     port, nobody = free_ports(2)
     await client.add_tunnel(str(port), f"a:{nobody}", "unexposed")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while "the tunnel unexposed fails: node " not in (await client.status()).problem:
             with contextlib.suppress(ConnectionError):
                 reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -150,7 +150,7 @@ async def test_temporary_tunnel_is_open_within_its_block_also_if_the_config_acto
     node: Node, client: majula.Client, service: int
 ) -> None:
     await client.expose(str(service))
-    async with asyncio.timeout(PATIENCE_S), client.tunnel("a", str(service)) as address:
+    async with asyncio.timeout(TIMEOUT_S), client.tunnel("a", str(service)) as address:
         await node.kill("config")
         host, _, port = address.partition(":")
         reader, writer = await asyncio.open_connection(host, port)
@@ -165,9 +165,9 @@ async def test_temporary_tunnel_is_open_within_its_block_also_if_the_config_acto
 
 
 async def test_second_block_of_a_client_does_not_take_over_the_port_of_the_first(client: majula.Client) -> None:
-    async with asyncio.timeout(PATIENCE_S), client.tunnel("a", 1) as address:
+    async with asyncio.timeout(TIMEOUT_S), client.tunnel("a", 1) as address:
         port = int(address.partition(":")[2])
-    async with asyncio.timeout(PATIENCE_S), client.tunnel("a", 1, listen=port):
+    async with asyncio.timeout(TIMEOUT_S), client.tunnel("a", 1, listen=port):
         with pytest.raises(Conflict, match=f"this client has a tunnel {port} already"):
             async with client.tunnel("a", 2, listen=port):
                 pass
@@ -181,7 +181,7 @@ async def test_tunnel_that_lasts_survives_its_client_and_the_actors_and_ends_whe
     opened = await client.open_tunnel("a", str(service), name="lines", for_s=None)
     await client.close()
     host, _, port = opened.listen.partition(":")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         for role in ("config", "tunnel"):
             await node.kill(role)
             reader, writer = await asyncio.open_connection(host, port)
@@ -221,7 +221,7 @@ async def test_file_takes_over_the_port_of_a_temporary_tunnel_and_can_rename_it(
     node: Node, client: majula.Client, service: int
 ) -> None:
     await client.expose(str(service))
-    async with asyncio.timeout(PATIENCE_S), client.tunnel("a", str(service), name="mine") as address:
+    async with asyncio.timeout(TIMEOUT_S), client.tunnel("a", str(service), name="mine") as address:
         reader, writer = await asyncio.open_connection(*address.split(":"))
         await client.add_tunnel(address, f"a:{service}", "theirs")
         rules = (await client.config()).document["tunnel"]["rules"]
@@ -236,7 +236,7 @@ async def test_file_takes_over_the_port_of_a_temporary_tunnel_and_can_rename_it(
 
 
 async def test_datagrams_to_an_unknown_node_are_reported(node: Node, client: majula.Client) -> None:
-    async with asyncio.timeout(PATIENCE_S), client.tunnel("nowhere", "53", protocol="udp") as address:
+    async with asyncio.timeout(TIMEOUT_S), client.tunnel("nowhere", "53", protocol="udp") as address:
         host, _, port = address.partition(":")
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as program:
             while not (error := (await client.tunnels())[0].error):
@@ -269,7 +269,7 @@ async def start_command(node: Node, *given: str) -> asyncio.subprocess.Process:
 async def test_command_that_is_terminated_closes_its_port(node: Node, client: majula.Client, service: int) -> None:
     command = await start_command(node, f"a:{service}", "--json")
     assert command.stdout is not None
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         address = json.loads(await command.stdout.readline())["listen"]
         assert address in {line.listen for line in await client.tunnels()}
         command.terminate()
@@ -281,7 +281,7 @@ async def test_command_says_at_once_that_its_service_cannot_be_reached(node: Nod
     await client.change_config({"tunnel": {"no_path_s": 600}})
     command = await start_command(node, "nobody:5432")
     assert command.stderr is not None
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         assert b"no path leads to a node 'nobody'" in await command.stderr.readline()
         command.terminate()
         await command.wait()
@@ -290,7 +290,7 @@ async def test_command_says_at_once_that_its_service_cannot_be_reached(node: Nod
 
 async def test_command_that_keeps_its_port_says_it_too(node: Node, client: majula.Client) -> None:
     command = await start_command(node, "nobody:5432", "--keep", "--name", "kept")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         _, said = await command.communicate()
     await client.remove_tunnel("kept")
     assert command.returncode == 0 and b"no path leads to a node 'nobody'" in said

@@ -16,7 +16,7 @@ import pytest_asyncio
 from tests.cluster.rigs.mesh_rig import APART, LINE, PATIENT, MeshRig
 from tests.cluster.rigs.node_rig import free_ports
 from tests.cluster.rigs.udp_rig import MAX_DATAGRAM_BYTES, Program, serving
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -177,7 +177,7 @@ async def test_link_that_stands_still_drops_datagrams_beyond_its_queue(world: Wo
         before = await lost()
         relay = world.mesh.relays[LINE[0]]
         relay.freeze()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while await lost() == before:
                 for _ in range(20):
                     program.socket.send(bytes(50_000))

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 
 def program(name: str) -> str:
@@ -24,7 +24,7 @@ def program(name: str) -> str:
 
 def run(*command: str | Path) -> str:
     """What a program prints; it must end well."""
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -44,7 +44,7 @@ async def running(*command: str | Path) -> AsyncIterator[None]:
 
 async def until_open(port: int) -> None:
     """Wait until a server listens at this port of 127.0.0.1."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not _is_open(port):  # another process opens it
             await asyncio.sleep(POLL_S)
 

@@ -13,7 +13,7 @@ import pytest
 
 from majula import sync
 from majula.testing import SyncNode
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.compact
 
@@ -40,14 +40,14 @@ def generate(folder: Path, tool: str, *arguments: str) -> None:
     command = [found, "generate", *arguments]
     # Java's second compiler and its parallel collector cost more than they save in so short a run.
     environment = os.environ | {"PATH": path, "JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"}
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 def run(folder: Path, node: SyncNode, program: str) -> str:
     """What a program that uses the generated package prints."""
     command = [sys.executable, "-c", program, node.url()]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 

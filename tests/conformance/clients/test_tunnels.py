@@ -18,7 +18,7 @@ from majula.testing import free_ports
 from tests import openssh
 from tests.cluster.rigs.mesh_rig import LINE, PATIENT, MeshRig
 from tests.conformance.clients.programs import program, running, until_open
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.compact, pytest.mark.asyncio(loop_scope="module")]
 
@@ -96,7 +96,7 @@ async def said(*command: str | Path, given: bytes = b"") -> bytes:
     """What a program prints; it must end well."""
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=pipe)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         printed, errors = await process.communicate(given)
     assert process.returncode == 0, errors.decode()
     return printed
@@ -164,7 +164,7 @@ async def print_during(harm: Callable[[TextIO], Awaitable[None]], world: World, 
             await asyncio.create_subprocess_exec(*world.ssh("ssh", node), HOST, show, stdout=asyncio.subprocess.PIPE)
             for node in nodes
         ]
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             for session in sessions:
                 assert session.stdout is not None
                 assert await session.stdout.readline() == b"before\n"

@@ -18,8 +18,8 @@ from tests.netns.long_run.fleet import DATA, DISK, FILE, NAMES, SINGLE, Fleet, e
 from tests.netns.long_run.ledger import Ledger
 from tests.netns.long_run.services import ECHO_PORT, WEB_PORT
 from tests.netns.machines import NETS
-from tests.patience import block_until
 from tests.small_disk import fill
+from tests.waiting import block_until
 
 _HOLD_S = (19.0, 24.0)  # the tolerated failure, the two commands, and one more attempt
 _LONG_S = 85.0  # routers forget a node after a minute, and certificates expire

@@ -29,7 +29,7 @@ from tests.netns.long_run.memory import JUDGED_S, WARM_UP_S, Memory, title_of
 from tests.netns.long_run.outages import Outages
 from tests.netns.long_run.plan import KINDS, draw
 from tests.netns.machines import open_machines
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 _ROUND_S = 600.0
 _CALM_S = 3.0
@@ -223,7 +223,7 @@ class Run:
             return [f"{use} at {name}" for name in USES for use in USES[name] if worked_at.get((name, use), 0) < since]
 
         with self._changed:
-            assert self._changed.wait_for(lambda: not failing(), PATIENCE_S), f"these do not work again: {failing()}"
+            assert self._changed.wait_for(lambda: not failing(), TIMEOUT_S), f"these do not work again: {failing()}"
 
     def _until_well(self) -> None:
         """Every feature works, and every machine shows all machines as healthy."""
@@ -234,7 +234,7 @@ class Run:
         self._note(f"  all works after {working_s:.0f} s, and the status is clean after {time.monotonic() - since:.0f} s")
 
     def _until_clean(self) -> None:
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + TIMEOUT_S
 
         def until_clean(name: str) -> None:
             while signs := self._diagnose(name).signs:
@@ -258,7 +258,7 @@ class Run:
         meanwhile()
         with self._changed:
             assert self._changed.wait_for(lambda: self._idle == set(USES), _ROUND_S), f"only {self._idle} have finished"
-            self._changed.wait_for(lambda: not any(map(self.ledger.lost, ("store", "delayed", "messages"))), PATIENCE_S)
+            self._changed.wait_for(lambda: not any(map(self.ledger.lost, ("store", "delayed", "messages"))), TIMEOUT_S)
 
     def _collect(self) -> None:
         """Note the files and keys that are there, and delete them: they are no leak."""

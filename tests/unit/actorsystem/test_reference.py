@@ -15,7 +15,7 @@ from majula.actorsystem.reference import BASE_NAME
 from majula.actorsystem.single import SingleSystem
 from majula.messages.auth import Audited
 from majula.messages.supervision import Ping, Start, Started, StartFailed
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 
 def start_of(role):
@@ -42,7 +42,7 @@ class Recorder(MajulaActor):
         self.inbox.put_nowait((message, sender))
 
     async def next(self):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             return await self.inbox.get()
 
 
@@ -160,7 +160,7 @@ def holds_three_messages(pong):
 
 async def test_starting_actor_gets_wakeups_and_ends_of_children_when_it_has_started(scene):
     parent = scene.root("early parent")
-    await until(lambda: scene.outside.ask(parent.myAddress.actorAddressString, Ping(1), PATIENCE_S), holds_three_messages)
+    await until(lambda: scene.outside.ask(parent.myAddress.actorAddressString, Ping(1), TIMEOUT_S), holds_three_messages)
     assert parent.inbox.empty()
 
     parent.may_start.set()
@@ -223,5 +223,5 @@ async def test_wakeup_ends_with_its_actor(scene, parent):
     child.wakeupAfter(timedelta(days=1))
     (wakeup,) = [task for task in asyncio.all_tasks() if task.get_name() == "wakeup"]
     child.send(child.myAddress, ActorExitRequest())
-    await asyncio.wait([wakeup], timeout=PATIENCE_S)
+    await asyncio.wait([wakeup], timeout=TIMEOUT_S)
     assert wakeup.cancelled()

@@ -29,7 +29,7 @@ async def effects_after(*answers):
             raise answer
         return answer
 
-    result = await store_creation.create_patiently("jobs", ask, ask)
+    result = await store_creation.create_when_possible("jobs", ask, ask)
     assert not remaining
     return [item.effect for item in result.items]
 

@@ -17,9 +17,9 @@ from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import encode_run
 from majula.wire.headers import JSON, Error, Publish, Subscribe
 from tests.local_gateway import RawWebSocket, serve_http
-from tests.patience import until
 from tests.unit.http.clients import HttpClient
 from tests.unit.native.port import serve
+from tests.waiting import until
 
 # A round takes hundreds of turns, in which a publisher could send several times a client's queue.
 CROWD = 300

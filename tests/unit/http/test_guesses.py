@@ -18,7 +18,7 @@ from majula.gateway.accounts import refusal
 from majula.operations import all_operations
 from majula.wire.mistakes import fields_of
 from tests.local_gateway import serve_http
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 Web = aiohttp.ClientSession
 Socket = aiohttp.ClientWebSocketResponse
@@ -42,7 +42,7 @@ async def bob(web: Web) -> AsyncIterator[Socket]:
 
 async def exchange(socket: Socket, **package: Any) -> Any:
     await socket.send_json(package)
-    return await socket.receive_json(timeout=PATIENCE_S)
+    return await socket.receive_json(timeout=TIMEOUT_S)
 
 
 async def ask(web: Web, method: str, path: str, status: int, **more: Any) -> Any:
@@ -56,7 +56,7 @@ async def test_message_arrives_under_each_of_its_names(web: Web, bob: Socket, pa
     for name in (*NAMES, "args", "Message", "MSG"):
         for carrier in ("params", "data", "json"):
             assert "warning" not in await ask(web, "POST", path, 200, **{carrier: {name: "hi"}})
-            assert (await bob.receive_json(timeout=PATIENCE_S))["args"]["message"] == "hi"
+            assert (await bob.receive_json(timeout=TIMEOUT_S))["args"]["message"] == "hi"
 
 
 async def test_package_carries_its_message_under_each_of_its_names(bob: Socket) -> None:

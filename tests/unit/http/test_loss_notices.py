@@ -11,7 +11,7 @@ import majula
 from majula.wire.frames import encode_slow
 from majula.wire.headers import Slow
 from tests.local_gateway import serve_http
-from tests.patience import until
+from tests.waiting import until
 
 NOTICES = [Slow(7, 700), Slow(3, 0, between_nodes=True), Slow(1, 0, between_nodes=True, count_unknown=True)]
 PACKAGES = [

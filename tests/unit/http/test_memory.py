@@ -8,10 +8,10 @@ import aiohttp
 import pytest
 
 from majula.errors import Overloaded
-from majula.shedding import LARGE_BODY_BYTES, PROVIDER_PATIENCE_S
+from majula.shedding import LARGE_BODY_BYTES, PROVIDER_TIMEOUT_S
 from tests.local_gateway import RawWebSocket, body_of, client_frame, request, serve_http, status_of
-from tests.patience import until
 from tests.unit.http.clients import HttpClient, package
+from tests.waiting import until
 
 MESSAGES = "/majula/v1/topics/t/messages"
 LARGE = json.dumps({"message": "x" * 900_000}).encode()
@@ -177,7 +177,7 @@ async def test_page_that_stalls_within_a_message_is_told_why_it_is_ended(served)
     page = await open_page(served)
     page.writer.write(client_frame(1, LARGE)[:-1])
     (holding,) = await until(lambda: holdings(served), lambda found: found and found[0].held_bytes > len(LARGE))
-    assert holding.progress == served.gateway.switch.session_of("page").received_frames and holding.patience_s == 0
+    assert holding.progress == served.gateway.switch.session_of("page").received_frames and holding.stall_timeout_s == 0
     cut_off(served, holding)
     assert (await page.receive_json())["error"] == SHORTAGE.message
     assert (await page.close_code(), holdings(served)) == (1013, [])
@@ -186,7 +186,7 @@ async def test_page_that_stalls_within_a_message_is_told_why_it_is_ended(served)
 
 async def test_provider_has_the_longest_timeout(served, web):
     page = await open_page(served, {"method": "SUBSCRIBE", "topic": "t"}, {"method": "REGISTER_RPC", "fun": "f"})
-    assert [holding.patience_s for holding in await stall(served, web, page.writer)] == [PROVIDER_PATIENCE_S] * 2
+    assert [holding.stall_timeout_s for holding in await stall(served, web, page.writer)] == [PROVIDER_TIMEOUT_S] * 2
     page.writer.transport.abort()
 
 

@@ -14,7 +14,7 @@ from majula.auth.book import LEEWAY_S, encode_entry
 from majula.gateway.accounts import Accounts
 from majula.proxy.operations import MappedPath
 from tests.local_gateway import serve_http, status_of
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 TOKEN = make_token(bytes(32)).reveal()
 ENTRY = TokenEntry("tok-1", ("publish:a",), ("*",), expires_at=1_000.0)
@@ -42,7 +42,7 @@ class KeptConnection:
 
     async def status(self, sent):
         self.writer.write(sent)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             self.head = await self.reader.readuntil(b"\r\n\r\n")
             await self.reader.readexactly(int(re.search(rb"Content-Length: (\d+)", self.head)[1]))
         return status_of(self.head)
@@ -105,7 +105,7 @@ async def test_new_mapping_takes_a_known_head(kept):
 
 async def test_request_behind_a_known_one_is_checked(kept):
     kept.writer.write(post() + post("Origin: http://other.test", "Connection: close"))
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         await kept.reader.read()
     assert kept.served.transport.statistics()["http_refused"] == 1
 

@@ -10,8 +10,8 @@ import pytest
 
 from majula.gateway.settings import GatewayLimits
 from tests.local_gateway import RawWebSocket, Served, serve_http
-from tests.patience import until
 from tests.unit.http.clients import BASE, HttpClient, following, package
+from tests.waiting import until
 
 
 @pytest.fixture

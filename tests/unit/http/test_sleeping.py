@@ -9,12 +9,12 @@ import pytest
 from majula.api.websocket.connection import PING_S
 from majula.wire.websocket import CloseCode, Opcode
 from tests.local_gateway import RawWebSocket, client_frame, serve_http
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 
 @pytest.fixture
 async def served(monkeypatch):
-    monkeypatch.setattr("majula.api.http.transport.SWEEP_S", 10 * PATIENCE_S)  # The tests make the ticks.
+    monkeypatch.setattr("majula.api.http.transport.SWEEP_S", 10 * TIMEOUT_S)  # The tests make the ticks.
     async with serve_http() as served:
         yield served
 

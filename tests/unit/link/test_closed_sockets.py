@@ -11,7 +11,7 @@ from majula.actors.link.tls import Certificate, client_context
 from majula.identity.certificate import self_signed, to_pem
 from majula.identity.keys import NodeKeys
 from majula.system.process import new_loop
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 with_and_without_tls = pytest.mark.parametrize("is_encrypted", [True, False])
 
@@ -124,7 +124,7 @@ def test_dial_that_is_cancelled_in_its_tls_handshake_closes_the_connection():
     async def cancel():
         accepted = asyncio.Queue()
         server = await asyncio.start_server(lambda *ends: accepted.put_nowait(ends), "127.0.0.1", 0)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             dialing = asyncio.create_task(connect(Owner(), server, True))
             reader, writer = await accepted.get()
             await reader.readexactly(1)

@@ -271,7 +271,7 @@ def test_open_link_expires_by_the_time_that_the_trust_names(server: Server) -> N
 
 
 @pytest.mark.parametrize(("peers", "late_s", "silence_s"), [(11, 0.1, 10.0), (11, 0.01, 1.0), (10, 5.0, 1.0)])
-def test_hub_that_lags_asks_for_patience_for_a_minute(peers: int, late_s: float, silence_s: float) -> None:
+def test_hub_that_lags_asks_for_a_longer_timeout_for_a_minute(peers: int, late_s: float, silence_s: float) -> None:
     server = Server()
     heartbeats = [server.accept(f"d{number}")[0].protocol.heartbeat for number in range(peers)]
     for now, late, wanted_s in ((1.0, late_s, silence_s), (60.0, 0.0, silence_s), (61.0, 0.0, 1.0)):

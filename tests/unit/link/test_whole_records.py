@@ -12,7 +12,7 @@ from majula.actors.link.tls import Certificate, client_context
 from majula.identity.certificate import self_signed, to_pem
 from majula.identity.keys import NodeKeys
 from majula.link.admission import ConnectionAdmission
-from tests.patience import PATIENCE_S, POLL_S
+from tests.waiting import POLL_S, TIMEOUT_S
 
 BODY = bytes(16_000)
 
@@ -80,7 +80,7 @@ async def linked(*, is_client=True, buffer_bytes=1 << 17):
                 admission = ConnectionAdmission(per_s=100, networks=(), now=link.loop.time())
                 stack.callback(Listener(link, listener, admission, certificate).close)
                 opening = link.opened.wait()
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await asyncio.gather(opening, link.shake_hands())
                 yield link
                 far.close()

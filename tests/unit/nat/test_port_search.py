@@ -18,7 +18,7 @@ from majula.nat.ways import KEY_BYTES, Ways
 from majula.signaling.protocol import SIGHTINGS, Sighting
 from majula.system.sockets import with_ttl
 from majula.wire.mesh import PortSearch, decode_link_header
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 OWN, THEIRS = ("192.0.2.1", 1), ("192.0.2.2", 2)
 PLAN = Plan(OWN[0], THEIRS, is_prober=True)
@@ -260,7 +260,7 @@ async def test_binder_keeps_the_socket_that_the_peer_has_answered_until_the_link
     with socket.socket(type=socket.SOCK_DGRAM) as stranger:
         stranger.sendto(answer, second)
     home.sendto(answer, second)
-    await asyncio.wait_for(searching, PATIENCE_S)
+    await asyncio.wait_for(searching, TIMEOUT_S)
     assert (own.confirmed, udp_sockets()) == (home.getsockname(), before + 1)
     node.searches.link_ended(path)
     assert udp_sockets() == before

@@ -7,8 +7,8 @@ from majula.gateway.capacity import ROLE_AGENT
 from majula.telemetry.operations import COMMAND_AGENT
 from majula.wire.frames import encode_frame, encode_run
 from majula.wire.headers import Hello, Publish
-from tests.patience import until
 from tests.unit.native.port import serve
+from tests.waiting import until
 
 LARGE = encode_frame(Publish("t"), encode_run([bytes(900_000)]))
 SHORTAGE = Overloaded("the node is short of memory", reason="memory")

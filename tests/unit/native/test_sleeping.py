@@ -6,13 +6,13 @@ import pytest
 
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Ping
-from tests.patience import PATIENCE_S, until
 from tests.unit.native.port import serve
+from tests.waiting import TIMEOUT_S, until
 
 
 @pytest.fixture
 async def native(tmp_path, monkeypatch):
-    monkeypatch.setattr("majula.api.native.transport._SWEEP_S", 10 * PATIENCE_S)  # The tests make the ticks.
+    monkeypatch.setattr("majula.api.native.transport._SWEEP_S", 10 * TIMEOUT_S)  # The tests make the ticks.
     async with serve(tmp_path) as native:
         yield native
 

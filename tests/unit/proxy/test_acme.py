@@ -9,7 +9,7 @@ from majula.proxy.acme import (
     OrderResult,
     Unfinished,
     limits_of,
-    patience_s,
+    order_timeout_s,
     read_retry_after,
     renewal_at,
     usual_spelling,
@@ -148,8 +148,8 @@ def test_limit_of_lets_encrypt_holds_also_near_the_expiry():
 
 
 def test_stuck_order_leaves_time_for_the_shortest_certificate():
-    assert patience_s([None, lasting(DAY), lasting(-5)], START) == 90
-    assert patience_s([lasting(DAY), lasting(120)], START) == 40
+    assert order_timeout_s([None, lasting(DAY), lasting(-5)], START) == 90
+    assert order_timeout_s([lasting(DAY), lasting(120)], START) == 40
 
 
 @pytest.mark.parametrize(("demanded_s", "obeyed_s"), [(6 * DAY, 6 * DAY), (365 * DAY, DAY)])

@@ -11,7 +11,7 @@ import pytest
 
 from majula.runner.log_writer import LOG_BYTES, LineWriter, copy_lines
 from tests import small_disk
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 BEGIN = """
 import asyncio, logging, os, signal, sys
@@ -39,7 +39,7 @@ sys.exit(70 if has_dropped else 1)
 
 
 def run(program, output):
-    return subprocess.run([sys.executable, "-c", BEGIN + program], stderr=output, timeout=PATIENCE_S, check=False).returncode
+    return subprocess.run([sys.executable, "-c", BEGIN + program], stderr=output, timeout=TIMEOUT_S, check=False).returncode
 
 
 def reasons(path):

@@ -133,13 +133,13 @@ def linked() -> NodeConfig:
 
 
 def test_a_node_with_a_high_limit_for_messages_gives_its_roles_and_links_time_for_them() -> None:
-    def patience(message_bytes: int) -> tuple[int, float]:
+    def timeouts(message_bytes: int) -> tuple[int, float]:
         servers = (gateway(limits=Limits(message_bytes=message_bytes)),)
         plan = make_plan(msgspec.structs.replace(linked(), majula_servers=servers))
         return plan.root.pings.misses, msgspec.msgpack.decode(below(plan, "supervisor:data")[-1].config)["dead_after_s"]
 
-    (misses, dead_after_s), usual = patience(64 << 20), patience(1 << 20)
-    assert patience(4_096) == usual
+    (misses, dead_after_s), usual = timeouts(64 << 20), timeouts(1 << 20)
+    assert timeouts(4_096) == usual
     assert misses > usual[0] + 10
     assert dead_after_s > usual[1] + 1
 

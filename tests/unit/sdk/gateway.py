@@ -15,7 +15,7 @@ from majula.topics.names import matches
 from majula.wire import headers
 from majula.wire.frames import FrameReader, decode_header, encode_frame, split_run
 from majula.wire.headers import Error, Fault, Header, Hello
-from tests.patience import until_notified
+from tests.waiting import until_notified
 
 BACKLOG = 100
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 
 class Handler:
@@ -65,7 +65,7 @@ async def blocking(pool):
 
     def work():
         loop.call_soon_threadsafe(work.begun.set)
-        work.finish.wait(PATIENCE_S)
+        work.finish.wait(TIMEOUT_S)
 
     work.begun, work.finish = asyncio.Event(), threading.Event()
     yield work

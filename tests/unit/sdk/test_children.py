@@ -29,9 +29,9 @@ from majula.errors import InvalidRequest, PermissionDenied, Unavailable
 from majula.store.operations import FetchAnswer, FetchedMessage
 from majula.system.process.posix import INTERRUPT_SIGNAL
 from tests import child_jobs
-from tests.patience import PATIENCE_S, until
 from tests.unit.sdk.handlers import meeting
 from tests.unit.sdk.scripted import client, fetched, idle
+from tests.waiting import TIMEOUT_S, until
 
 __all__ = ["client"]  # a fixture
 
@@ -134,7 +134,7 @@ async def test_the_handlers_module_is_imported_after_the_initializer(client, tmp
 
 
 async def test_a_handler_can_terminate_its_own_children(client):
-    await start(client, handler_timeout_s=PATIENCE_S)
+    await start(client, handler_timeout_s=TIMEOUT_S)
     assert (await verdict_on(client, "terminate_own_children")).how == "done"
 
 
@@ -519,7 +519,7 @@ async def test_after_an_exchange_both_children_run_jobs_and_no_further_one_start
 
 
 async def test_a_job_that_ends_in_a_drain_starts_no_child_and_its_own_exits_in_good_order(client, monkeypatch, started, tmp_path):
-    monkeypatch.setattr(children, "_EXIT_S", PATIENCE_S)
+    monkeypatch.setattr(children, "_EXIT_S", TIMEOUT_S)
     exits = tmp_path / "exits"
     worker = await start(client, jobs_per_child=2)
     await verdict_on(client, "note_at_exit", str(exits))
@@ -539,7 +539,7 @@ async def test_a_job_that_ends_in_a_drain_starts_no_child_and_its_own_exits_in_g
 
 @pytest.mark.parametrize(("is_signalled", "how"), [(True, "postpone"), (False, "retry")])
 async def test_a_job_that_fails_in_a_drain_is_handed_back_if_its_child_got_a_signal(client, monkeypatch, is_signalled, how):
-    monkeypatch.setattr(children, "_SIGNAL_S", PATIENCE_S)
+    monkeypatch.setattr(children, "_SIGNAL_S", TIMEOUT_S)
     worker = await start(client)
     assert (await verdict_on(client, "give_up_after_signal")).how == "give_up"
     async with meeting() as (port, meet):
@@ -578,9 +578,9 @@ async def test_a_stop_kills_the_child_and_hands_its_job_back_at_once(client, mon
 
 
 async def test_a_stop_lets_a_short_job_finish_and_an_idle_child_end_in_good_order(client, monkeypatch, tmp_path):
-    monkeypatch.setattr(consumer, "_THREAD_S", PATIENCE_S)
+    monkeypatch.setattr(consumer, "_THREAD_S", TIMEOUT_S)
     monkeypatch.setattr(consumer, "_LAST_LINE_S", 0)
-    monkeypatch.setattr(children, "_EXIT_S", PATIENCE_S)
+    monkeypatch.setattr(children, "_EXIT_S", TIMEOUT_S)
     worker = await start(client)
     await verdict_on(client, "note_at_exit", str(tmp_path / "exits"))
     async with meeting() as (port, meet):
@@ -607,8 +607,8 @@ async def test_what_a_job_has_printed_survives_the_kill_of_its_child(client, cap
 
 async def learn_that_jobs_are_short(client, monkeypatch):
     """Work off a backlog until the worker asks for more than its two slots, and return the worker and that open fetch."""
-    monkeypatch.setattr(prefetch, "_AHEAD_S", PATIENCE_S)
-    monkeypatch.setattr(prefetch, "_LONG_S", 2 * PATIENCE_S)
+    monkeypatch.setattr(prefetch, "_AHEAD_S", TIMEOUT_S)
+    monkeypatch.setattr(prefetch, "_LONG_S", 2 * TIMEOUT_S)
     worker = await start(client, concurrency=2)
     numbers = itertools.count(100)
     while True:
@@ -630,9 +630,9 @@ async def test_jobs_that_were_fetched_behind_a_long_one_are_handed_back(client, 
 
 
 async def test_a_stop_hands_back_the_jobs_that_were_fetched_ahead_and_begins_none(client, monkeypatch, tmp_path):
-    monkeypatch.setattr(consumer, "_THREAD_S", PATIENCE_S)
-    monkeypatch.setattr(consumer, "_LAST_LINE_S", PATIENCE_S)
-    monkeypatch.setattr(prefetch, "_WAIT_S", PATIENCE_S)
+    monkeypatch.setattr(consumer, "_THREAD_S", TIMEOUT_S)
+    monkeypatch.setattr(consumer, "_LAST_LINE_S", TIMEOUT_S)
+    monkeypatch.setattr(prefetch, "_WAIT_S", TIMEOUT_S)
     worker, asked = await learn_that_jobs_are_short(client, monkeypatch)
     async with meeting() as (port, meet):
         asked.answer.set_result(jobs(("wait_for_test", port), ("wait_for_test", port), ("good", [str(tmp_path / "ledger")])))
@@ -660,7 +660,7 @@ async def test_a_worker_with_one_slot_fetches_nothing_ahead_and_so_keeps_the_ord
     for slots in (several, one):
         slots.has_backlog = True
         for _ in range(50):
-            slots.free_slot(await slots.take_slot() + PATIENCE_S)  # as if the job had taken no time
+            slots.free_slot(await slots.take_slot() + TIMEOUT_S)  # as if the job had taken no time
     assert (several.ahead, one.ahead) == (64, 0)
 
 

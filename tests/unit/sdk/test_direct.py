@@ -18,9 +18,9 @@ from majula.api.sdk.native import NativeConnection
 from majula.errors import InvalidRequest, TooLarge
 from majula.wire.frames import encode_frame, encode_run
 from majula.wire.headers import RETAIN, Bye, Call, Ping, Publish, Reconnect
-from tests.patience import PATIENCE_S, block_until, until
 from tests.unit.sdk.conftest import Clients
 from tests.unit.sdk.gateway import FakeGateway
+from tests.waiting import TIMEOUT_S, block_until, until
 
 pytestmark = pytest.mark.both_loops
 
@@ -242,7 +242,7 @@ def test_end_waits_for_a_send_that_is_under_way() -> None:
     line.before_send = linger
     with ThreadPoolExecutor(1) as pool:
         pool.submit(line.loan.write, b"abc")
-        assert is_sending.wait(PATIENCE_S)
+        assert is_sending.wait(TIMEOUT_S)
         line.loan.end()
     assert line.rests == [b"bc"]
 

@@ -19,8 +19,8 @@ from majula.gateway.settings import GatewayLimits
 from majula.raft.operations import CHANGES, ChangesRequest
 from majula.wire.frames import FrameReader
 from majula.wire.probes import Probe, encode_probe, encode_status
-from tests.patience import until
 from tests.security.guarded import serve_guarded
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

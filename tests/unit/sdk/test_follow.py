@@ -16,8 +16,8 @@ from majula.store.log_pages import FollowedBatch, FollowError, HistoryAnswer, Lo
 from majula.store.operations import MAX_FOLLOWS
 from majula.wire.frames import encode_frame
 from majula.wire.headers import MSGPACK, Ack, Error, Followed, Reply
-from tests.patience import until
 from tests.unit.sdk.gateway import revoke_old
+from tests.waiting import until
 
 WITHDRAWN = FollowError("permission_denied", "withdrawn")
 

@@ -21,9 +21,9 @@ from majula.api.sdk.state import State
 from majula.api.sdk.store import Store
 from majula.errors import ConnectionLost, DeadlineExceeded, DiskFull, InvalidRequest, NoProvider, PermissionDenied
 from majula.store.operations import FetchAnswer, FetchedMessage
-from tests.patience import PATIENCE_S
 from tests.unit.sdk.handlers import Handler, blocking, pool, raising
 from tests.unit.sdk.scripted import client, fetched, idle
+from tests.waiting import TIMEOUT_S
 
 __all__ = ["blocking", "client", "pool"]  # fixtures
 
@@ -34,7 +34,7 @@ ACK_S = fetched().ack_s
 def patient(monkeypatch):
     """No wait for the store ends by itself, and no pause lasts."""
     for name in ("_LAST_FETCH_S", "_VERDICTS_S"):
-        monkeypatch.setattr(workers, name, 10 * PATIENCE_S)
+        monkeypatch.setattr(workers, name, 10 * TIMEOUT_S)
     monkeypatch.setattr(verdicts, "AFTER_ERROR_S", 0)
 
 
@@ -58,7 +58,7 @@ IN_A_THREAD = {
     "returned by a coroutine": lambda pool, work: returning(pool.submit(work)),
     "task": lambda _, work: asyncio.create_task(asyncio.to_thread(work)),
     "gather": lambda pool, work: asyncio.gather(in_executor(pool, work)),
-    "wait_for": lambda _, work: asyncio.wait_for(asyncio.to_thread(work), PATIENCE_S),
+    "wait_for": lambda _, work: asyncio.wait_for(asyncio.to_thread(work), TIMEOUT_S),
 }
 
 
@@ -257,7 +257,7 @@ async def test_a_handler_that_hides_its_cancellation_has_neither_succeeded_nor_f
 
 
 async def test_a_stop_waits_for_the_done_of_a_handler_that_is_at_its_last_line(client, monkeypatch):
-    monkeypatch.setattr(workers, "_LAST_LINE_S", 10 * PATIENCE_S)
+    monkeypatch.setattr(workers, "_LAST_LINE_S", 10 * TIMEOUT_S)
     worker = await client.consume(lambda _: idle(), fetched(1))
     stopping = asyncio.create_task(worker.stop())
     verdict = await client.asked["settle"].get()
@@ -294,7 +294,7 @@ async def test_only_a_job_whose_thread_runs_is_handed_back_for_later(client, mon
 
 
 async def test_a_thread_may_finish_during_a_stop_and_a_job_that_waits_for_it_goes_back(client, monkeypatch, pool, blocking):
-    monkeypatch.setattr(workers, "_THREAD_S", 10 * PATIENCE_S)
+    monkeypatch.setattr(workers, "_THREAD_S", 10 * TIMEOUT_S)
     worker = await client.consume(lambda _: pool.submit(blocking), fetched(1, 2), concurrency=2)
     await blocking.begun.wait()
     stopping = asyncio.create_task(worker.stop())
@@ -363,7 +363,7 @@ async def test_a_second_stop_lets_a_cancelled_handler_clean_up(client, monkeypat
 
 
 async def test_a_job_that_the_program_cancels_during_a_stop_may_have_a_thread(client, monkeypatch, pool, blocking):
-    monkeypatch.setattr(workers, "_LAST_LINE_S", 10 * PATIENCE_S)
+    monkeypatch.setattr(workers, "_LAST_LINE_S", 10 * TIMEOUT_S)
     tasks = []
 
     def handler(_):

@@ -10,7 +10,7 @@ import majula.sync
 from majula.api.sdk import Client, connect, state, subscription
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Error, Hello, Reconnect, Slow
-from tests.patience import until
+from tests.waiting import until
 
 BETWEEN_NODES = "lost between nodes, on the subscribed topics or on others"
 MISSED = "messages may have been missed, because the connection to the node ended: "

@@ -11,15 +11,15 @@ from majula.errors import ConnectionLost, Draining, NoProvider
 from majula.wire.calls import AWAY, STREAM
 from majula.wire.headers import Call, Fault, Reconnect, Register, Result
 from tests.local_gateway import serve_http
-from tests.patience import PATIENCE_S
 from tests.unit.sdk.handlers import Slow
+from tests.waiting import TIMEOUT_S
 
-RETRIED = {"idempotent": True, "retry": majula.Retry(), "timeout_s": PATIENCE_S}
+RETRIED = {"idempotent": True, "retry": majula.Retry(), "timeout_s": TIMEOUT_S}
 
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
-    monkeypatch.setattr(calls, "SETTLING_S", PATIENCE_S)
+    monkeypatch.setattr(calls, "SETTLING_S", TIMEOUT_S)
 
 
 async def reconnect(clients):
@@ -45,7 +45,7 @@ async def answer(gateway, *faults):
 async def test_calls_wait_for_their_provider_after_a_reconnection_and_run_once(gateway, clients, size):
     caller, runs = await clients.connect(), []
     await reconnect(clients)
-    started = [caller.start_call("f", letter * size, timeout_s=PATIENCE_S) for letter in "abc"]
+    started = [caller.start_call("f", letter * size, timeout_s=TIMEOUT_S) for letter in "abc"]
     await tried(gateway, 6)
     await (await clients.connect()).register("f", lambda text: runs.append(text[0]))
     await asyncio.gather(*started)
@@ -63,7 +63,7 @@ async def test_unknown_function_fails_at_once_at_other_times(gateway, clients, m
         await reconnect(clients)
 
 
-@pytest.mark.parametrize(("function", "timeout_s"), [("@nats.door", PATIENCE_S), ("f", 0.4)])
+@pytest.mark.parametrize(("function", "timeout_s"), [("@nats.door", TIMEOUT_S), ("f", 0.4)])
 async def test_call_to_nats_and_one_near_its_deadline_do_not_wait(gateway, clients, function, timeout_s):
     caller = await clients.connect()
     await reconnect(clients)
@@ -73,7 +73,7 @@ async def test_call_to_nats_and_one_near_its_deadline_do_not_wait(gateway, clien
 
 
 async def test_only_as_many_calls_wait_for_their_provider_as_may_be_open(gateway, clients, monkeypatch):
-    monkeypatch.setattr(calls, "SWEEP_S", PATIENCE_S)
+    monkeypatch.setattr(calls, "SWEEP_S", TIMEOUT_S)
     gateway.limits["pending_calls"] = 2
     caller = await clients.connect()
     await reconnect(clients)
@@ -122,7 +122,7 @@ async def test_call_that_was_cancelled_without_a_connection_delays_no_later_one(
         elif state.name == "connected":
             is_back.set()
 
-    async with majula.connect(gateway.address, on_state=changed) as caller, asyncio.timeout(PATIENCE_S):
+    async with majula.connect(gateway.address, on_state=changed) as caller, asyncio.timeout(TIMEOUT_S):
         is_back.clear()
         gateway.cut()
         await is_back.wait()
@@ -132,7 +132,7 @@ async def test_call_that_was_cancelled_without_a_connection_delays_no_later_one(
 async def test_call_that_was_sent_again_is_cancelled_and_a_waiting_one_ends_with_its_client(gateway, clients):
     caller, slow = await clients.connect(), Slow()
     await reconnect(clients)
-    call, other = (caller.start_call(name, 1, timeout_s=PATIENCE_S) for name in "fg")
+    call, other = (caller.start_call(name, 1, timeout_s=TIMEOUT_S) for name in "fg")
     await tried(gateway, 2)
     worker = await clients.connect()
     await worker.register("f", slow)
@@ -223,7 +223,7 @@ class Stopping:
     def __init__(self, served, clients):
         self.served, self.clients = served, clients
 
-    async def drain(self, seconds=2 * PATIENCE_S):
+    async def drain(self, seconds=2 * TIMEOUT_S):
         """Return when all clients know of it."""
         gateway = self.served.gateway
         gateway.switch.drain(gateway.loop.time(), deadline=gateway.loop.time() + seconds)

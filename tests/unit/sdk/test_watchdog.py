@@ -17,7 +17,8 @@ import pytest
 
 import majula
 from majula.api.sdk import watchdog
-from tests.patience import PATIENCE_S, until
+from tests import waiting
+from tests.waiting import until
 
 VARIABLES = ("INVOCATION_ID", "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 FIRST = "READY=1\nWATCHDOG=1"
@@ -34,7 +35,7 @@ class FakeSystemd:
 
     async def receive(self) -> str:
         """Wait for the next notification."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(waiting.TIMEOUT_S):
             datagram = await asyncio.get_running_loop().sock_recv(self._socket, 100)
         return datagram.decode()
 

@@ -24,7 +24,7 @@ from majula.store.records import record_of
 from majula.store.settings import FORWARDER, StoreSettings
 from majula.wire import models, values
 from majula.wire.values import encode_value
-from tests.patience import PATIENCE_S, POLL_S, until
+from tests.waiting import POLL_S, TIMEOUT_S, until
 
 OUTBOX = StoreSettings(name="outbox", forward="readings", attempts=1)
 READINGS = StoreSettings(name="readings", kind="log")
@@ -67,7 +67,7 @@ class Device:
         await self.engine.append([record_of(NewMessage("t", payload), 1 << 21, self.node_id) for payload in payloads])
 
     async def drained(self):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while (await self.engine.contents()).messages:
                 await asyncio.sleep(POLL_S)
 
@@ -245,7 +245,7 @@ async def test_time_of_a_held_reading_follows_a_clock_that_is_set_when_the_line_
     monkeypatch.setattr(forward, "time", SimpleNamespace(time=lambda: real.time() + 1e6))
     pi.is_linked = True
     await pi.drained()
-    assert (await world.stored())[0].source_stored_at == pytest.approx(held.stored_at + 1e6, abs=PATIENCE_S)
+    assert (await world.stored())[0].source_stored_at == pytest.approx(held.stored_at + 1e6, abs=TIMEOUT_S)
 
 
 async def test_store_of_an_older_node_gets_messages_without_their_time(world):

@@ -14,8 +14,8 @@ from majula.actors.store.sqlite import SqliteEngine
 from majula.store.engine import Record
 from majula.store.settings import FORWARDER, Schedule, StoreSettings
 from majula.system import files
-from tests.patience import PATIENCE_S, POLL_S
 from tests.unit.store.rig import at
+from tests.waiting import POLL_S, TIMEOUT_S
 
 HOURLY = (Schedule(name="a", cron="@hourly", topic="t"),)
 
@@ -72,7 +72,7 @@ async def test_job_waits_until_a_full_disk_has_room(tmp_path, set_clock, monkeyp
             await scheduler.look()
             assert "is full" in engine.problem and await ids(engine) == []
             assert codes(scheduler) == []  # the store reports its disk
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while engine.problem:
                 await asyncio.sleep(POLL_S)
         await scheduler.look()

@@ -17,9 +17,9 @@ from majula.store.operations import FetchRequest, Scan
 from majula.store.schedules import ScheduleState
 from majula.store.settings import StoreSettings
 from majula.store.tables import Tables
-from tests.patience import PATIENCE_S, until
 from tests.unit.store.line import Line
 from tests.unit.store.rig import attempts, fail_next_write
+from tests.waiting import TIMEOUT_S, until
 
 JOB = Record("t", 0, b"job")
 HOUR_S = 3_600
@@ -46,7 +46,7 @@ class Commits:
         def counting_commit(file):
             if has_changes:
                 self.is_held = not self.may_sync.is_set()
-                self.may_sync.wait(PATIENCE_S)
+                self.may_sync.wait(TIMEOUT_S)
                 self.syncs += 1
             commit(file)
 
@@ -98,7 +98,7 @@ def idle(line, commits):
 
 
 async def got(fetch):
-    return attempts(await asyncio.wait_for(fetch, PATIENCE_S))
+    return attempts(await asyncio.wait_for(fetch, TIMEOUT_S))
 
 
 of_a_log = pytest.mark.parametrize("settings", [{"kind": "log"}], indirect=True)
@@ -292,7 +292,7 @@ async def test_job_of_a_fetch_that_is_cancelled_during_the_commit_comes_again_wh
     appending = await commits.hold(line.engine.append([JOB]))
     ann.cancel()
     commits.may_sync.set()
-    (job,) = await asyncio.wait_for(bob, PATIENCE_S)
+    (job,) = await asyncio.wait_for(bob, TIMEOUT_S)
     assert (await appending, job.attempt, job.failures) == ([1], 2, 0)
 
 
@@ -305,7 +305,7 @@ async def test_job_of_a_numbered_fetch_that_is_cancelled_during_the_commit_is_ha
     ann.cancel()
     await asyncio.wait([ann])
     commits.may_sync.set()
-    (job,) = await asyncio.wait_for(bob, PATIENCE_S)
+    (job,) = await asyncio.wait_for(bob, TIMEOUT_S)
     assert (job.attempt, job.failures, job.is_suspect) == (2, 0, False)
 
 
@@ -317,7 +317,7 @@ async def test_failed_commit_delivers_nothing_and_the_worker_waits_on(line, idle
         await line.engine.append([Record("t", 0, b"lost")])
     running = asyncio.create_task(line.engine.run())  # it notices that the disk has room
     await until(lambda: line.engine.append([JOB]), ignoring=DiskFull)
-    (job,) = await asyncio.wait_for(ann, PATIENCE_S)
+    (job,) = await asyncio.wait_for(ann, TIMEOUT_S)
     assert (job.record.data, job.sequence, job.attempt) == (b"job", 1, 1)
     running.cancel()
 

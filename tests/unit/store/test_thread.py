@@ -13,7 +13,7 @@ from majula.actors.store.sqlite import SqliteEngine
 from majula.store.engine import Record
 from majula.store.settings import StoreSettings
 from majula.store.tables import Tables
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 JOB = Record("t", 0, b"job")
 
@@ -53,7 +53,7 @@ async def test_request_that_comes_during_a_commit_gets_the_next_without_a_timer(
     async def one_turn_later():
         return await asyncio.create_task(engine.append([JOB]))
 
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         assert await asyncio.gather(engine.append([JOB]), one_turn_later()) == [[1], [2]]
 
 

@@ -14,10 +14,10 @@ from majula.store.records import fetched
 from majula.store.settings import StoreSettings
 from majula.store.worker_ids import identify
 from majula.store.workers import GRACE_S, REPORTED_S, RESTART_S
-from tests.patience import PATIENCE_S
 from tests.unit.store.crew import Worker, work
 from tests.unit.store.line import Line
 from tests.unit.store.rig import attempts
+from tests.waiting import TIMEOUT_S
 
 
 def fail(worker, count=3, how="retry"):
@@ -534,7 +534,7 @@ async def test_worker_that_is_held_back_at_the_head_of_the_line_keeps_no_retry_f
     healthy = line.fetch("healthy", wait_s=3_600)
     await line.until_idle()
     await line.settle(jobs, "retry")
-    assert attempts(await asyncio.wait_for(healthy, PATIENCE_S)) == [(1, 2)]
+    assert attempts(await asyncio.wait_for(healthy, TIMEOUT_S)) == [(1, 2)]
     await line.until_idle()
     allowances.clear()
     await line.until_idle()
@@ -556,7 +556,7 @@ async def test_commits_do_not_wake_each_worker_that_is_held_back(line, allowance
     await line.until_idle()
     assert allowances == []
     calls.set()
-    assert await asyncio.wait_for(asyncio.gather(*fetches), PATIENCE_S) == [[]] * 5
+    assert await asyncio.wait_for(asyncio.gather(*fetches), TIMEOUT_S) == [[]] * 5
 
 
 async def test_workers_that_are_held_back_get_the_jobs_that_came_during_their_rest(line):
@@ -567,14 +567,14 @@ async def test_workers_that_are_held_back_get_the_jobs_that_came_during_their_re
     fetches = [line.fetch(name, wait_s=3_600) for name in ("ann", "bob")]
     await line.until_idle()
     await line.engine.append([Record("t", 0, b"job")] * 2)
-    assert all(await asyncio.wait_for(asyncio.gather(*fetches), PATIENCE_S))
+    assert all(await asyncio.wait_for(asyncio.gather(*fetches), TIMEOUT_S))
 
 
 async def test_fetch_of_a_worker_that_is_held_back_ends_at_its_deadline(line, allowances):
     jobs = await line.fetch("sick", limit=4)
     line.fetch("healthy", wait_s=3_600)
     await line.settle(jobs, "retry", 3_600)
-    assert await asyncio.wait_for(line.fetch("sick", wait_s=0.2), PATIENCE_S) == []
+    assert await asyncio.wait_for(line.fetch("sick", wait_s=0.2), TIMEOUT_S) == []
     assert any(allowance.is_held_back for allowance in allowances)
 
 

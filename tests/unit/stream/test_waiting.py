@@ -23,7 +23,7 @@ class Line(Pair):
 
     def login(self) -> tuple[Stream, Stream]:
         mine, theirs = self.open()
-        mine.is_patient = theirs.is_patient = True
+        mine.waits_long = theirs.waits_long = True
         return mine, theirs
 
     def stall(self) -> None:
@@ -75,7 +75,7 @@ def test_stream_that_is_not_open_or_not_patient_waits_briefly_from_its_own_begin
     fail(line)
     line.run(wait_s + 2.0)
     new = line.a.streams.open("b", b"", line.now)
-    new.is_patient = True
+    new.waits_long = True
     line.run(wait_s - 1.0)
     assert list(line.a.closed) == [request]
     line.run(3.0)

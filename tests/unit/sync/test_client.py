@@ -19,8 +19,8 @@ from majula.api.sync.session import Wrapper
 from majula.api.sync.thread import LoopThread
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, NoProvider, RemoteError
 from majula.wire.headers import Bye, Cancel, Publish, Subscribe
-from tests.patience import PATIENCE_S
 from tests.unit.sdk.gateway import FakeGateway
+from tests.waiting import TIMEOUT_S
 
 REPOSITORY = Path(__file__).parents[3]
 
@@ -338,7 +338,7 @@ def test_cancellation_reaches_a_call_that_the_loop_has_not_begun_to_await():
     resume, ended = threading.Event(), threading.Event()
 
     def begin():
-        asyncio.current_task().add_done_callback(lambda _: resume.wait(PATIENCE_S))  # holds the loop once it has answered
+        asyncio.current_task().add_done_callback(lambda _: resume.wait(TIMEOUT_S))  # holds the loop once it has answered
         call = asyncio.get_running_loop().create_future()
         call.add_done_callback(lambda _: ended.set())
         return call
@@ -346,7 +346,7 @@ def test_cancellation_reaches_a_call_that_the_loop_has_not_begun_to_await():
     try:
         assert thread.future(begin).cancel()
         resume.set()
-        assert ended.wait(PATIENCE_S)
+        assert ended.wait(TIMEOUT_S)
     finally:
         thread.stop()
 

@@ -21,8 +21,8 @@ import majula
 from majula.api.sdk import direct
 from majula.errors import ConnectionLost, InvalidRequest, Overloaded
 from majula.wire.headers import Call, Publish, Subscribe
-from tests.patience import PATIENCE_S, block_until
 from tests.unit.sdk.gateway import FakeGateway
+from tests.waiting import TIMEOUT_S, block_until
 
 LONG = os.urandom(1_000_000)
 """More than a local socket takes at once."""
@@ -226,7 +226,7 @@ async def test_signal_handler_may_publish_or_raise_anywhere_in_a_publication(gat
                 if error is not None:
                     raise error
                 client.publish("of the handler")
-                client.flush(timeout_s=PATIENCE_S)
+                client.flush(timeout_s=TIMEOUT_S)
 
             for place in itertools.count():
                 has_returned = False

@@ -17,8 +17,8 @@ import majula
 from majula.wire.headers import Hello, Publish, Register, Unregister
 from tests.local_gateway import serve_http
 from tests.named import REPOSITORY
-from tests.patience import until
 from tests.unit.sdk.gateway import FakeGateway
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

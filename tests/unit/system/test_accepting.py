@@ -13,7 +13,7 @@ from majula.gateway import capacity
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from majula.system.process import new_loop
 from majula.system.sockets import LINGER_RESET
-from tests.patience import PATIENCE_S, until
+from tests.waiting import TIMEOUT_S, until
 
 
 class FailingListener(socket.socket):
@@ -56,7 +56,7 @@ class Port(ExitStack):
         return Recorder()
 
     def dial(self, count=1):
-        return [self.enter_context(socket.create_connection(self.listener.getsockname(), PATIENCE_S)) for _ in range(count)]
+        return [self.enter_context(socket.create_connection(self.listener.getsockname(), TIMEOUT_S)) for _ in range(count)]
 
     async def turn_until(self, condition):
         while not condition():
@@ -71,7 +71,7 @@ def run(request):
         asyncio.get_running_loop().set_exception_handler(lambda _, context: crashes.append(context))
         with Port() as port:
             await port.open(**options)
-            await asyncio.wait_for(scenario(port), PATIENCE_S)
+            await asyncio.wait_for(scenario(port), TIMEOUT_S)
         assert crashes == []
 
     with asyncio.Runner(loop_factory=request.param) as runner:
@@ -136,7 +136,7 @@ def test_connections_beyond_the_spare_ones_wait_until_silent_ones_have_given_way
         assert [one.is_closing() for one in port.connections] == [False, False, True, True, True, False]
 
     monkeypatch.setitem(capacity.MAX_SPARES, "http", 4)
-    monkeypatch.setattr(acceptor, "SPARE_S", 10 * PATIENCE_S)
+    monkeypatch.setattr(acceptor, "SPARE_S", 10 * TIMEOUT_S)
     run(scenario, limit=1)
 
 
@@ -185,7 +185,7 @@ def test_while_many_strangers_wait_to_be_read_only_the_newest_and_the_oldest_sta
         await port.turn_until(lambda: port.turn == last_turn)
         assert [one.get_extra_info("peername") for one in port.connections] == [newest.getsockname(), oldest.getsockname()]
 
-    monkeypatch.setattr(acceptor, "_WAITING_PAUSE_S", 10 * PATIENCE_S)
+    monkeypatch.setattr(acceptor, "_WAITING_PAUSE_S", 10 * TIMEOUT_S)
     run(scenario)
 
 

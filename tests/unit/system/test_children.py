@@ -16,7 +16,7 @@ from majula import GiveUp, StoredMessage
 from majula.api.sdk.children import Children
 from majula.api.sdk.jobs import ChildDied
 from tests import child_jobs
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.slow
 
@@ -46,22 +46,22 @@ async def test_a_child_that_hangs_or_dies_is_replaced():
             with pytest.raises(error):
                 await children.run(StoredMessage(topic, 3, {}, "", 1, 1, ""))
     finally:
-        await asyncio.wait_for(children.close(), PATIENCE_S)
+        await asyncio.wait_for(children.close(), TIMEOUT_S)
 
 
 def test_a_busy_child_ends_with_its_killed_worker():
     with socket.create_server(("127.0.0.1", 0)) as server:
-        server.settimeout(2 * PATIENCE_S)
+        server.settimeout(2 * TIMEOUT_S)
         command = [sys.executable, "-c", WORKER, str(server.getsockname()[1])]
         with subprocess.Popen(command, cwd=Path(child_jobs.__file__).parent.parent, stderr=subprocess.DEVNULL) as worker:
             try:
                 connection, _ = server.accept()
-                connection.settimeout(PATIENCE_S)
+                connection.settimeout(TIMEOUT_S)
                 child = psutil.Process(int(connection.recv(64)))
             finally:
                 worker.kill()
         with connection:
             if sys.platform == "win32":  # Wine never closes the socket of a process that is killed within `send`
-                assert not psutil.wait_procs([child], PATIENCE_S)[1]
+                assert not psutil.wait_procs([child], TIMEOUT_S)[1]
             else:  # an orphan may stay a zombie
                 assert connection.recv(1) == b""

@@ -26,7 +26,7 @@ from majula.gateway.settings import GatewaySettings
 from majula.link.admission import ConnectionAdmission
 from majula.system import sockets
 from majula.system.process import new_loop
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 HOSTS = ["127.0.0.1", "[::1]"] if has_ipv6() else ["127.0.0.1"]
 LOOPS = [new_loop] if sys.platform == "win32" else [new_loop, asyncio.SelectorEventLoop]
@@ -42,7 +42,7 @@ def run(request):
         crashed = loop.create_future()
         loop.set_exception_handler(lambda _, context: crashed.done() or crashed.set_result(context))
         task = loop.create_task(scenario)
-        await asyncio.wait([task, crashed], timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait([task, crashed], timeout=TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
         assert not crashed.done(), crashed.result()
         task.result()
 
@@ -58,7 +58,7 @@ def server():
 
 
 def dial(listener: socket.socket) -> socket.socket:
-    return socket.create_connection(listener.getsockname()[:2], PATIENCE_S)
+    return socket.create_connection(listener.getsockname()[:2], TIMEOUT_S)
 
 
 def reset(connection: socket.socket) -> None:
@@ -69,7 +69,7 @@ def reset(connection: socket.socket) -> None:
 def reset_by(server: socket.socket, dialled: socket.socket) -> None:
     """Return once the reset has reached the dialled socket."""
     reset(server.accept()[0])
-    assert select.select([dialled], [], [], PATIENCE_S)[0]
+    assert select.select([dialled], [], [], TIMEOUT_S)[0]
 
 
 class LinkOwner:
@@ -153,9 +153,9 @@ if sys.platform != "win32":  # there a client waits for the server's proof
     def test_a_local_socket_serves_http_after_a_client_that_has_left(run) -> None:
         async def scenario(path):
             bound = sockets.bind_local(path, 8)
-            sockets.connect_local(path, PATIENCE_S).close()
+            sockets.connect_local(path, TIMEOUT_S).close()
             with closing(await sockets.serve_local(asyncio.get_running_loop(), web.Server(answer), bound, 8)):
-                assert await status_over(sockets.connect_local(path, PATIENCE_S)) == b"204"
+                assert await status_over(sockets.connect_local(path, TIMEOUT_S)) == b"204"
 
         with TemporaryDirectory() as folder:  # short enough for a Unix socket
             run(scenario(Path(folder, "x.sock")))
@@ -213,7 +213,7 @@ def test_a_link_that_is_greeted_in_plain_text_before_its_hello_names_the_cause(r
     async def connect(sock, connection, context):
         with server.accept()[0] as accepted:
             accepted.sendall(b"SSH-2.0-OpenSSH\r\n")
-            assert select.select([connection], [], [], PATIENCE_S)[0]
+            assert select.select([connection], [], [], TIMEOUT_S)[0]
             await links.connect_tcp(sock, connection, context)
 
     async def scenario(address):

@@ -19,7 +19,7 @@ from majula.config.template import first_node_file
 from majula.system import linux, programs
 from majula.system.folders import linux as linux_folders
 from majula.testing import Node
-from tests.patience import PATIENCE_S
+from tests.waiting import TIMEOUT_S
 
 DEAF = "import signal, sys; signal.signal(signal.SIGTERM, signal.SIG_IGN); print(flush=True); sys.stdin.read()"
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -35,8 +35,8 @@ def old_kernel(monkeypatch, request):
     monkeypatch.setattr(os, "memfd_create", refuse, raising=False)
 
 
-def stop(pid, *, kill_after_s=None, patience_s=PATIENCE_S):
-    return programs.stop_program(pid, is_meant=lambda: True, ask=lambda: False, kill_after_s=kill_after_s, patience_s=patience_s)
+def stop(pid, *, kill_after_s=None, timeout_s=TIMEOUT_S):
+    return programs.stop_program(pid, is_meant=lambda: True, ask=lambda: False, kill_after_s=kill_after_s, timeout_s=timeout_s)
 
 
 def test_paused_program_is_stopped_and_counts_as_ended_before_it_is_reaped():
@@ -51,7 +51,7 @@ def test_paused_program_is_stopped_and_counts_as_ended_before_it_is_reaped():
 def test_deaf_program_is_killed_only_on_request():
     with subprocess.Popen([sys.executable, "-c", DEAF], **PIPES) as child:
         child.stdout.readline()
-        assert not stop(child.pid, patience_s=0)
+        assert not stop(child.pid, timeout_s=0)
         assert stop(child.pid, kill_after_s=0)
         assert child.wait() == -signal.SIGKILL
 
@@ -73,7 +73,7 @@ def test_end_of_a_child_is_reported_while_its_pid_is_still_its_own():
         child.stdout.readline()
         assert not select.select([watched], [], [], 0)[0]
         child.kill()
-        assert select.select([watched], [], [], PATIENCE_S)[0]
+        assert select.select([watched], [], [], TIMEOUT_S)[0]
         assert Path(f"/proc/{child.pid}").exists() and child.wait() == -signal.SIGKILL
 
 
@@ -85,7 +85,7 @@ async def test_worker_of_nginx_with_a_withdrawn_connection_is_ended(tmp_path):
         with process:
             process.stdout.readline()
             await Withdrawal(tmp_path / "permit", [service.getsockname()]).carry_out([process.pid])
-            assert process.wait(PATIENCE_S) == 0
+            assert process.wait(TIMEOUT_S) == 0
 
 
 def test_file_in_memory_needs_no_memfd():

@@ -88,8 +88,8 @@ def test_program_that_does_not_stop_is_killed(tmp_path: Path, answers: bool) -> 
         pid = int(deaf.stdout.readline())
         stop = partial(programs.stop_program, pid, is_meant=lambda: deaf.poll() is None, ask=lambda: answers)
         if answers:
-            assert not stop(kill_after_s=None, patience_s=0)
-        assert stop(kill_after_s=0, patience_s=60)
+            assert not stop(kill_after_s=None, timeout_s=0)
+        assert stop(kill_after_s=0, timeout_s=60)
 
 
 @pytest.mark.skipif(not programs.HAS_SIGNALS, reason="Windows has no SIGSTOP")
@@ -100,7 +100,7 @@ def test_program_that_was_suspended_tidies_up_and_ends(tmp_path: Path) -> None:
             os.kill(pid, signal.SIGSTOP)
             os.waitpid(pid, os.WUNTRACED)
             is_meant = lambda: job.poll() is None  # noqa: E731
-            assert programs.stop_program(pid, is_meant=is_meant, ask=lambda: False, kill_after_s=None, patience_s=20)
+            assert programs.stop_program(pid, is_meant=is_meant, ask=lambda: False, kill_after_s=None, timeout_s=20)
             assert job.stdout.read() == "tidy\n"
         finally:
             job.kill()
@@ -112,7 +112,7 @@ def test_program_that_is_killed_at_once_takes_its_hung_child_along(tmp_path: Pat
         pid, child = int(watchdog.stdout.readline()), psutil.Process(int(watchdog.stdout.readline()))
         try:
             is_meant = lambda: watchdog.poll() is None  # noqa: E731
-            assert programs.stop_program(pid, is_meant=is_meant, ask=lambda: False, kill_after_s=None, patience_s=60)
+            assert programs.stop_program(pid, is_meant=is_meant, ask=lambda: False, kill_after_s=None, timeout_s=60)
             assert programs.HAS_SIGNALS or not child.is_running()  # a signal leaves the child to the program
         finally:
             with suppress(psutil.NoSuchProcess):
@@ -152,7 +152,7 @@ if sys.platform == "win32":
             raise OSError(0, "Access is denied", None, 5)
 
         monkeypatch.setattr("_winapi.OpenProcess", refuse)
-        stop = partial(programs.stop_program, os.getpid(), kill_after_s=None, patience_s=0)
+        stop = partial(programs.stop_program, os.getpid(), kill_after_s=None, timeout_s=0)
         assert stop(is_meant=lambda: False, ask=lambda: True)
         assert not stop(is_meant=lambda: True, ask=lambda: True)
         with pytest.raises(PermissionError):

@@ -191,7 +191,7 @@ def test_reset_does_not_wait_for_a_client_that_is_gone(run, monkeypatch) -> None
     ("left", "is_excused", "has_arrived"),
     [([9, 8, 7, 6, 5, 0], False, True), ([9] * 5 + [0], True, True), ([9] * 5, False, False)],
 )
-async def test_patience_ends_only_for_a_reachable_reader_that_takes_nothing(monkeypatch, left, is_excused, has_arrived) -> None:
+async def test_timeout_ends_only_for_a_reachable_reader_that_takes_nothing(monkeypatch, left, is_excused, has_arrived) -> None:
     monkeypatch.setattr(linger, "LINGER_S", 0.005)
     done = asyncio.get_running_loop().create_future()
     linger.Linger(iter(left).__next__, done.set_result, lambda: is_excused)

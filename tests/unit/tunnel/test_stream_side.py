@@ -67,7 +67,7 @@ async def test_reset_waits_for_more_than_a_window_unless_nobody_reads(monkeypatc
 
 @pytest.mark.parametrize("is_for_visitors", [False, True])
 def test_request_of_a_visitor_does_not_wait_as_long_as_a_login(is_for_visitors: bool) -> None:
-    pair = Pair(StreamLimits(without_path_s=1.0, patient_s=900.0))
+    pair = Pair(StreamLimits(without_path_s=1.0, long_wait_s=900.0))
     mine, _ = pair.open()
     StreamSide(Streams(), mine, TunnelRequest("127.0.0.1:80", is_for_visitors=is_for_visitors), None)  # type: ignore[arg-type]
     pair.join(None)

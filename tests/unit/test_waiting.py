@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.patience import block_until, until, until_notified
+from tests.waiting import block_until, until, until_notified
 
 
 def is_open():
@@ -26,7 +26,7 @@ async def test_other_errors_end_the_wait():
 
 
 async def test_each_timeout_names_the_condition():
-    with pytest.raises(TimeoutError, match=r"is_open at .*test_patience.py:\d+; the last answer was False"):
+    with pytest.raises(TimeoutError, match=r"is_open at .*test_waiting.py:\d+; the last answer was False"):
         await until(is_open, timeout_s=0)
     with pytest.raises(TimeoutError, match="is_open at"):
         await until_notified(asyncio.Event(), is_open, timeout_s=0)

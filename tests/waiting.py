@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-PATIENCE_S = 120
+TIMEOUT_S = 120
 """The guard against a hang. It promises no speed.
 
 If a timer of the product would bring the awaited result too, make that timer longer than this, or give the wait a shorter limit.
@@ -23,7 +23,7 @@ async def until(
     is_wanted: Callable[[Any], object] = bool,
     *,
     ignoring: type[Exception] | tuple[type[Exception], ...] = (),
-    timeout_s: float = PATIENCE_S,
+    timeout_s: float = TIMEOUT_S,
     poll_s: float = POLL_S,
 ) -> Any:
     """Call `ask` until its answer is wanted, and return that answer. By default, any true answer is wanted.
@@ -65,7 +65,7 @@ async def until_notified(changed: asyncio.Event, condition: Callable[[], object]
         raise
 
 
-def block_until(ask: Callable[[], Any], *, what: str = "", timeout_s: float = PATIENCE_S, poll_s: float = 0.2) -> Any:
+def block_until(ask: Callable[[], Any], *, what: str = "", timeout_s: float = TIMEOUT_S, poll_s: float = 0.2) -> Any:
     """Call `ask` until its answer is true, and return that answer. This is `until` for tests without an event loop.
 
     The pause is longer than `POLL_S`, because most of these questions start a process.
