@@ -32,7 +32,8 @@ def run_roots(environment: Mapping[str, str], uid: int, *, temporary: Path = Pat
 
     Relative paths are ignored, as the XDG Base Directory Specification says: they would mean another place in each directory.
     """
-    root, runtime = environment.get("MAJULA_RUN_ROOT", ""), environment.get("XDG_RUNTIME_DIR", "")
+    root = environment.get("MAJULA_RUN_ROOT", "")
+    runtime = environment.get("XDG_RUNTIME_DIR", "")
     if os.path.isabs(root):
         return [Path(root)]
     usual = [Path(runtime) / "majula"] if os.path.isabs(runtime) else []

@@ -83,7 +83,10 @@ class Player(MajulaActor):
         if isinstance(message, Ball):
             self._ball(message, sender)
         elif isinstance(message, Order):
-            self._order, self._driver, self._thrown, self._latencies = message, sender, 0, []
+            self._order = message
+            self._driver = sender
+            self._thrown = 0
+            self._latencies = []
             self._began = time.perf_counter()
             if message.what == "round_trips":
                 self._throw()
@@ -92,7 +95,10 @@ class Player(MajulaActor):
             else:
                 self._large()
         elif isinstance(message, Expect):
-            self._expected, self._seen, self._next, self._reordered = message.count, 0, 0, 0
+            self._expected = message.count
+            self._seen = 0
+            self._next = 0
+            self._reordered = 0
             self._report_to = message.report_to
             self.send(sender, Result(0.0, [], 0, 0))
 
@@ -180,7 +186,9 @@ class StockPartner(Actor):
             else:
                 self.send(sender, message)
         elif isinstance(message, tuple) and message[0] == "expect":
-            self.expected, self.seen, self.report_to = message[1], 0, message[2]
+            self.expected = message[1]
+            self.seen = 0
+            self.report_to = message[2]
 
 
 class StockPlayer(Actor):
@@ -190,7 +198,9 @@ class StockPlayer(Actor):
         if not isinstance(message, tuple):
             return
         if message[0] == "round_trips":
-            self.driver, self.count, self.latencies = sender, message[1], []
+            self.driver = sender
+            self.count = message[1]
+            self.latencies = []
             self.partner = self.createActor(StockPartner)
             self.throw()
         elif message[0] == "ball":
@@ -333,7 +343,8 @@ def main() -> None:
         for key, value in figures.items():
             print(f"    {key:26} {value:12,.1f}")
     for place in ("one core", "free"):
-        ours, stock = table[f"ours, {place}"], table[f"stock, {place}"]
+        ours = table[f"ours, {place}"]
+        stock = table[f"stock, {place}"]
         print(f"round trip, {place}: 1/{stock['round_trip_p50_us'] / ours['round_trip_p50_us']:.1f} of stock")
         print(f"flood, {place}: {ours['flood_per_s'] / stock['flood_per_s']:.0f} times stock")
     if arguments.json:

@@ -112,7 +112,8 @@ def run(arguments: argparse.Namespace) -> None:
     if record.rows:
         contests = contests_of(record.rows)
     else:
-        record.earlier, record.now = arguments.earlier, arguments.now
+        record.earlier = arguments.earlier
+        record.now = arguments.now
         ways = {EARLIER: record.earlier, NOW: record.now}
         contests = [[Side(name, "peers.command", way, {case: case}) for name, way in ways.items()] for case in arguments.cases]
     with Scope(pinned_cores=arguments.pin) as scope:
@@ -189,7 +190,8 @@ def turns_of(side: Side, number: int, slices: list[Part], busy_cores: float) -> 
     turns = []
     for case, name in side.parts.items():
         if parts := [part for part in slices if part.name == name]:
-            figures, cpu_us = _means([part.figures for part in parts]), _means([part.cpu_us for part in parts])
+            figures = _means([part.figures for part in parts])
+            cpu_us = _means([part.cpu_us for part in parts])
             others_cores = statistics.mean(part.others_cores for part in parts) if cpu_us else busy_cores
             turns.append(Turn(side.name, case, number, figures, cpu_us, others_cores))
     return turns
@@ -247,7 +249,8 @@ def _pairs(record: BeforeRun, case: str, figure: str) -> tuple[list[tuple[float,
     for number in sorted({turn.round for turn in record.turns}):
         sides = {turn.side: turn for turn in record.turns if turn.case == case and turn.round == number}
         if len(sides) == _SIDES:
-            earlier, now = sides[EARLIER], sides[NOW]
+            earlier = sides[EARLIER]
+            now = sides[NOW]
             found.append((max(earlier.others_cores, now.others_cores), earlier.figures[figure], now.figures[figure]))
     quiet = [pair for pair in found if pair[0] < QUIET_CORES]
     is_quiet = len(quiet) >= FEWEST_QUIET

@@ -18,9 +18,11 @@ from majula.raft.log import KEEP_BYTES
 
 _ENDLESS_BYTES = 1 << 40
 _LARGEST_BYTES = 1_000_000
-_SHORT_BYTES, _SHORT_AT_ONCE = 30_000, 20
+_SHORT_BYTES = 30_000
+_SHORT_AT_ONCE = 20
 _ROW_BYTES = 20_000
-_TIMEOUT_S, _DRAIN_S = 120.0, 20.0
+_TIMEOUT_S = 120.0
+_DRAIN_S = 20.0
 
 
 class Bulk(NamedTuple):
@@ -39,7 +41,8 @@ class Bulk(NamedTuple):
 
 
 async def _copy(bulk: Bulk) -> None:
-    source, name = bulk.source, secrets.token_hex(4)
+    source = bulk.source
+    name = secrets.token_hex(4)
     with (source.share / name).open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, round(2 * (_TIMEOUT_S + bulk.seconds) * bulk.bytes_per_s))  # holes are not sent
     line = await source.client.upload(bulk.target.node.node_id, name, name).start()
@@ -60,13 +63,16 @@ async def _short_downloads(bulk: Bulk) -> None:
 
 
 async def _calls(bulk: Bulk) -> None:
-    name, message = f"take{secrets.token_hex(4)}", bulk.message
+    name = f"take{secrets.token_hex(4)}"
+    message = bulk.message
     await bulk.target.client.register(name, lambda _: None, sync=True)
     await _repeat(bulk, lambda: bulk.source.client.call(name, message, timeout_s=_TIMEOUT_S), 2)
 
 
 async def _publications(bulk: Bulk) -> None:
-    topic, message, arrived = f"bulk.{secrets.token_hex(4)}", bulk.message, asyncio.Semaphore(0)
+    topic = f"bulk.{secrets.token_hex(4)}"
+    message = bulk.message
+    arrived = asyncio.Semaphore(0)
     await bulk.target.client.subscribe(topic, lambda _: arrived.release(), sync=True)
 
     async def publish() -> None:
@@ -100,7 +106,9 @@ async def _repeat(bulk: Bulk, step: Callable[[], Coroutine[Any, Any, object]], a
 
 async def _snapshot(bulk: Bulk) -> None:
     """The target becomes a learner of a new group whose log no longer reaches its start."""
-    source, target, name = bulk.source, bulk.target, f"g{secrets.token_hex(4)}"
+    source = bulk.source
+    target = bulk.target
+    name = f"g{secrets.token_hex(4)}"
     group = source.client.raft(name)
     await group.create([source.node.node_id])
     await until_writable(source.client, name)

@@ -80,7 +80,8 @@ async def _measure(address: str, way: Way, arguments: argparse.Namespace) -> Way
             await asyncio.sleep(0.1)
         way.growth_mb = await _growth_mb(callers[0], arguments.megabytes)
         for _ in range(arguments.rounds):
-            topic, stream = await _topic_rate(callers[0]), await _stream_rate(callers[0])
+            topic = await _topic_rate(callers[0])
+            stream = await _stream_rate(callers[0])
             way.items_per_s.append(stream)
             way.ratios.append(stream / topic)
         for calls, size, clients in _BURSTS:

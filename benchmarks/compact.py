@@ -27,7 +27,9 @@ from benchmarks.scope import ROOT, Scope, StartFailed, python, tail
 from majula.errors import Unavailable
 from tests.releases import unpack
 
-DEFAULT, COMPACT, SINGLE = "default", "compact", "single"
+DEFAULT = "default"
+COMPACT = "compact"
+SINGLE = "single"
 _NODES = 3
 _TIMEOUT_S = 30.0
 
@@ -89,7 +91,8 @@ def _watch(checkout: Path, more: str, arguments: argparse.Namespace) -> Figures:
         asyncio.run(_write(started[0].tcp))
         time.sleep(arguments.settle)
         pids = [pid for one in started for pid in (one.process.pid, *machine.descendants(one.process.pid))]
-        before_s, at = machine.cpu_s(pids), time.monotonic()
+        before_s = machine.cpu_s(pids)
+        at = time.monotonic()
         time.sleep(arguments.secs)
         cpu_percent = (machine.cpu_s(pids) - before_s) / (time.monotonic() - at) * 100
         return Figures(cpu_percent=cpu_percent / _NODES, pss_mb=machine.pss_mb(pids) / _NODES, processes=len(pids) / _NODES)
@@ -129,7 +132,8 @@ def _tunnel(layout: str, arguments: argparse.Namespace) -> dict[str, float]:
 
 def render(record: CompactRun) -> str:
     rows = [[name, f"{one.cpu_percent:.2f}", f"{one.pss_mb:.1f}", f"{one.processes:g}"] for name, one in record.variants.items()]
-    earlier, compact = record.variants[record.revision], record.variants[COMPACT]
+    earlier = record.variants[record.revision]
+    compact = record.variants[COMPACT]
     ratios = [
         targets.COMPACT_PSS.row(compact.pss_mb / earlier.pss_mb),
         targets.COMPACT_CPU.row(compact.cpu_percent / earlier.cpu_percent),

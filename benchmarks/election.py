@@ -34,11 +34,17 @@ from majula.testing.processes import send
 _NODES = 3
 _TIMEOUT_S = 60.0
 _WAITERS = 10
-_HELD, _HELD_S = 100, 6.0
-_FEW, _MANY = 90, 900
+_HELD = 100
+_HELD_S = 6.0
+_FEW = 90
+_MANY = 900
 _AFTERMATH_S = 0.3  # a node may announce a release after it has answered
 _SLICES = 5  # puts and hand-overs alternate, so that a change of the machine's speed affects both
-PROGRAM, GATEWAY, NODE, SILENT, ETCD = "program killed", "gateway killed", "node killed", "node silent", "etcd: program killed"
+PROGRAM = "program killed"
+GATEWAY = "gateway killed"
+NODE = "node killed"
+SILENT = "node silent"
+ETCD = "etcd: program killed"
 _ROUNDS_PER_FAULT = {PROGRAM: 1, GATEWAY: 5, NODE: 20, SILENT: 20, ETCD: 5}
 
 _Take = Callable[[majula.Client, str], contextlib.AbstractAsyncContextManager[Duty]]
@@ -104,7 +110,8 @@ def take_turn(order: TurnOrder) -> Slices:
 def _cost_of_holding() -> dict[str, float]:
     """The CPU of three nodes and a program with 100 locks, less that of three idle nodes at the same time."""
     with Scope(grace_s=0.3) as scope, Scope(grace_s=0.3) as idle_scope:
-        nodes, idle_nodes = raft.start_nodes(scope), raft.start_nodes(idle_scope)
+        nodes = raft.start_nodes(scope)
+        idle_nodes = raft.start_nodes(idle_scope)
         groups = [[os.getpid(), *_pids(nodes)], _pids(idle_nodes)]
         held, idle = majula.run(asyncio.wait_for(_hold(nodes, groups), _TIMEOUT_S))
     if held <= idle:
@@ -132,7 +139,8 @@ def render(record: ElectionRun) -> str:
 
 
 def _render_hand_overs(found: HandOvers) -> str:
-    fewest, most = min(found.turns), max(found.turns)
+    fewest = min(found.turns)
+    most = max(found.turns)
     row = [f"{found.per_s:.0f}", f"{found.puts_per_s:.0f}", f"{fewest} to {most}", f"{found.longest_wait_s:.3f}"]
     head = ["hand-overs/s", "single puts/s", "turns of each", "longest wait s"]
     assert targets.HAND_OVERS.must is not None
@@ -204,7 +212,8 @@ async def _hand_overs(nodes: list[node.Node], seconds: float) -> HandOvers:
         clients = [await stack.enter_async_context(majula.connect(nodes[number % _NODES].tcp)) for number in range(_WAITERS)]
         *_, leader = [await _leader(client) for client in clients]
         at_leader = next(client for client in clients if client.node_id == leader).raft(GROUP)
-        puts, lock_s = 0, 0.0
+        puts = 0
+        lock_s = 0.0
         waits: list[list[float]] = [[] for _ in clients]
         for _ in range(_SLICES):
             ends_at = time.perf_counter() + seconds / _SLICES / 2
@@ -228,7 +237,9 @@ async def _take_turns(client: majula.Client, ends_at: float, waits: list[float])
 
 
 async def _majula(scope: Scope, nodes: list[node.Node], fault: str, number: int) -> float:
-    group, name, harmed = f"duty{number}", f"n{number % _NODES}", nodes[number % _NODES]
+    group = f"duty{number}"
+    name = f"n{number % _NODES}"
+    harmed = nodes[number % _NODES]
     holder = scope.worker(python("benchmarks.election_holder", "majula", harmed.tcp, group), name="holder")
     holder.line(_TIMEOUT_S)
     if fault == GATEWAY:

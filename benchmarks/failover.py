@@ -82,7 +82,8 @@ def render(record: FailoverRun) -> str:
 
 
 def _try(scope: Scope, heartbeats: str) -> Trial:
-    ports, relay_port = linked_nodes.ports(3), node.free_port()
+    ports = linked_nodes.ports(3)
+    relay_port = node.free_port()
     dials = [linked_nodes.Dial(1, 0, f"127.0.0.1:{relay_port}"), linked_nodes.Dial(2, 0), linked_nodes.Dial(2, 1)]
     nodes = linked_nodes.start(scope, 3, dials, channel_ports=ports, more=_HEARTBEATS[heartbeats])
     return asyncio.run(asyncio.wait_for(_cut(nodes, heartbeats, relay_port, ports[0]), 3 * _TIMEOUT_S))

@@ -22,8 +22,11 @@ from tests.netns.space import Space
 
 WAYS = ("tcp", "kcp", "relay", "hop")
 """How the nodes are linked. The signaling server of `relay` and the third node of `hop` stand on the side of `a`."""
-GROUP, OTHER_GROUP = "first", "second"
-SERVICE_PORT, TUNNEL_PORT, _LINK_PORT = 7001, 7002, 7003
+GROUP = "first"
+OTHER_GROUP = "second"
+SERVICE_PORT = 7001
+TUNNEL_PORT = 7002
+_LINK_PORT = 7003
 _QUESTION_BYTES = 8
 _BLOCK = bytes(256 << 10)
 _TIMEOUT_S = 60.0
@@ -60,7 +63,8 @@ def slow_path(mbit_per_s: float, queue_ms: float, congestion: str, *, passes_udp
     with Space() as router, Space() as first, Space() as second:
         router.run("sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
         for number, space in enumerate((first, second), 1):
-            port, net = f"to{number}", f"10.79.{number}"
+            port = f"to{number}"
+            net = f"10.79.{number}"
             router.run("ip", "link", "add", port, "type", "veth", "peer", "name", "wan", "netns", str(space.pid))
             router.run("ip", "-batch", "-", stdin=f"addr add {net}.1/24 dev {port}\nlink set {port} up\n")
             own = f"addr add {net}.2/24 dev wan\nlink set wan up\nroute add default via {net}.1 congctl {congestion}\n"
@@ -183,7 +187,8 @@ async def asking(place: Place, address: tuple[str, int], size: int) -> AsyncIter
 
 async def download(place: Place, size: int, address: tuple[str, int] = ("127.0.0.1", TUNNEL_PORT)) -> None:
     """Read so many bytes at this place, by default through its tunnel."""
-    loop, block = asyncio.get_running_loop(), bytearray(_BLOCK)
+    loop = asyncio.get_running_loop()
+    block = bytearray(_BLOCK)
     async with asking(place, address, size) as connection:
         while size:
             count = await loop.sock_recv_into(connection, block)

@@ -23,8 +23,10 @@ from benchmarks.scope import Scope, python
 from majula.testing import free_ports
 
 _SERVER = "vps"
-_SETTLE_S, _IDLE_S = 30.0, 20.0
-_ROUND_S, _TIMEOUT_S = 5.0, 120.0
+_SETTLE_S = 30.0
+_IDLE_S = 20.0
+_ROUND_S = 5.0
+_TIMEOUT_S = 120.0
 _FORK_S = 2.0
 # They begin together and end by themselves: among them, this process would need minutes to start or end them. Each has a session
 # of its own, because Linux may share the processors among sessions.
@@ -139,12 +141,16 @@ class _Fleet:
 
     def _watch(self) -> Idle:
         pid = json.loads(self.mesh.run(_SERVER, "status --json"))["pid"]
-        server, everything = [pid, *machine.descendants(pid)], machine.descendants(os.getpid())
+        server = [pid, *machine.descendants(pid)]
+        everything = machine.descendants(os.getpid())
         time.sleep(_SETTLE_S)
-        bytes_before, counted_at = self._link_bytes(), time.monotonic()
-        server_before_s, all_before_s = machine.cpu_s(server), machine.cpu_s(everything)
+        bytes_before = self._link_bytes()
+        counted_at = time.monotonic()
+        server_before_s = machine.cpu_s(server)
+        all_before_s = machine.cpu_s(everything)
         time.sleep(_IDLE_S)
-        server_s, all_s = machine.cpu_s(server) - server_before_s, machine.cpu_s(everything) - all_before_s
+        server_s = machine.cpu_s(server) - server_before_s
+        all_s = machine.cpu_s(everything) - all_before_s
         return Idle(
             server_cpu_percent=100 * server_s / _IDLE_S,
             member_cpu_percent=100 * (all_s - server_s) / _IDLE_S / len(self._members),

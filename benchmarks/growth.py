@@ -60,12 +60,15 @@ def _watch(record: GrowthRun, scope: Scope, every_s: float) -> None:
     started = node.start(scope)
     load = Load(native=started.unix, websocket=started.websocket, port=started.port, seconds=record.late_s)
     worker = scope.worker(python("benchmarks.load", msgspec.json.encode(load).decode()), name="load")
-    began, cpu_s, next_at = time.monotonic(), 0.0, 0.0
+    began = time.monotonic()
+    cpu_s = 0.0
+    next_at = 0.0
     while next_at <= record.late_s:
         time.sleep(max(0.0, began + next_at - time.monotonic()))
         if worker.process.poll() is not None:
             break
-        tree, at_s = scope.tree(started.process.pid), time.monotonic() - began
+        tree = scope.tree(started.process.pid)
+        at_s = time.monotonic() - began
         used_s = machine.cpu_s(tree)
         record.samples.append(Sample(at_s=at_s, pss_mb=machine.pss_mb(tree), cores=max(0.0, used_s - cpu_s) / every_s))
         cpu_s = used_s
@@ -89,7 +92,8 @@ def pss_at(samples: list[Sample], at_s: float) -> float | None:
 
 def growth_percent(record: GrowthRun) -> float | None:
     """How much more PSS there is late than early; None when the load did not last."""
-    early, late = pss_at(record.samples, record.early_s), pss_at(record.samples, record.late_s)
+    early = pss_at(record.samples, record.early_s)
+    late = pss_at(record.samples, record.late_s)
     if early is None or late is None or record.moved is None:
         return None
     return (late / early - 1) * 100

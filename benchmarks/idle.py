@@ -34,7 +34,8 @@ def run(arguments: argparse.Namespace) -> None:
         started = node.start(scope)
         time.sleep(arguments.settle)
         tree = scope.tree(started.process.pid)
-        before_s, at = machine.cpu_s(tree), time.monotonic()
+        before_s = machine.cpu_s(tree)
+        at = time.monotonic()
         time.sleep(arguments.secs)
         cpu_percent = (machine.cpu_s(tree) - before_s) / (time.monotonic() - at) * 100
         record = IdleRun(

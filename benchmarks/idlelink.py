@@ -28,7 +28,8 @@ from tests.netns.space import Space, enter
 
 _LINKS = "links"
 _SERVERS = "servers"
-_LINKS_S, _LINKS_SETTLE_S = 60.0, 10.0
+_LINKS_S = 60.0
+_LINKS_SETTLE_S = 10.0
 _READINGS_S, _READINGS_SETTLE_S = 300.0, 60.0  # a member's periodic traffic has periods of minutes
 _SERVERS_S = 1_200.0  # the pauses of a metered member grow for the first half
 _TIMEOUT_S = 30.0
@@ -135,7 +136,8 @@ def _measure_links(settle_s: float, count_s: float, pin: frozenset[int] | None) 
 
 def _start(stack: ExitStack, scope: Scope, protocol: str, use: str) -> tuple[int, node.Node]:
     """Returns the port of the link, and the node that listens there."""
-    ports, entry = linked_nodes.ports(2), node.free_port()
+    ports = linked_nodes.ports(2)
+    entry = node.free_port()
     own = {}
     if use == "tunnel connection":
         own = tunnel.settings(entry, tunnel.start_service(scope))
@@ -176,7 +178,8 @@ def render(record: IdleLinkRun) -> str:
 def _render_links(record: IdleLinkRun) -> str:
     rows = []
     for sample in record.samples:
-        title, gb = f"{sample.protocol}, {sample.use}: {sample.bytes_per_s:.0f} B/s", sample.bytes_per_s * table.MONTH_S / 1e9
+        title = f"{sample.protocol}, {sample.use}: {sample.bytes_per_s:.0f} B/s"
+        gb = sample.bytes_per_s * table.MONTH_S / 1e9
         if sample.use == "Raft group":  # its heartbeats are traffic, so it has no target
             rows.append([title, f"{gb:.2f} GB", "-", "-", ""])
         else:

@@ -53,7 +53,9 @@ class _Phase(msgspec.Struct, frozen=True):
 
 
 def _start_nats(scope: Scope) -> Server:
-    port, config, log = node.free_port(), scope.directory / "nats.conf", scope.log("nats-server")
+    port = node.free_port()
+    config = scope.directory / "nats.conf"
+    log = scope.log("nats-server")
     config.write_text(_NATS_CONFIG.format(port=port))
     process = scope.spawn([nats_server(), "-c", str(config)], name="nats-server")
     wait_until(lambda: "Server is ready" in text_of(log), process, log, timeout_s=10)
@@ -149,9 +151,11 @@ def _run_case(scope: Scope, program: str, system: str, server: Server, case: Cas
 
 def _measure(case: Case, server_pids: list[int], receiver: Worker, sender: Worker, *, timeout_s: float) -> Outcome:
     """The sender has just begun. The CPU time is that of its first phase."""
-    meter, sender_before_s = Meter(server_pids, [receiver.pid, sender.pid]), machine.cpu_s([sender.pid])
+    meter = Meter(server_pids, [receiver.pid, sender.pid])
+    sender_before_s = machine.cpu_s([sender.pid])
     phase = msgspec.json.decode(sender.line(timeout_s), type=_Phase)
-    reading, sender_s = meter.read(), machine.cpu_s([sender.pid]) - sender_before_s
+    reading = meter.read()
+    sender_s = machine.cpu_s([sender.pid]) - sender_before_s
     cpu_us = [cpu_s / phase.count * 1e6 for cpu_s in (sender_s, reading.server_s, reading.partner_s - sender_s)]
     per_s = phase.count / phase.wall_s
     if case.is_stream:

@@ -23,8 +23,10 @@ _PAYLOAD = bytes(128)
 _IN_FLIGHT = 64
 _BATCH = 100
 _TIMEOUT_S = 60.0
-APPEND, CONSUME = "append", "fetch and settle"
-PLAIN, MAJULA = "nats-py", "Majula"
+APPEND = "append"
+CONSUME = "fetch and settle"
+PLAIN = "nats-py"
+MAJULA = "Majula"
 
 
 class JetStreamRun(msgspec.Struct, kw_only=True):
@@ -78,7 +80,8 @@ async def _compare(record: JetStreamRun, address: str, urls: list[str], pids: li
 
     count = arguments.messages
     async with majula.connect(address) as client, await nats.connect(urls) as plain:
-        store, stream = client.store("bench"), plain.jetstream(timeout=_TIMEOUT_S)
+        store = client.store("bench")
+        stream = plain.jetstream(timeout=_TIMEOUT_S)
         await store.fetch("reader", timeout_s=_TIMEOUT_S)
         await stream.add_stream(name="plain", subjects=["plain.>"], num_replicas=3)
         reader = await stream.pull_subscribe("plain.>", "reader")

@@ -38,12 +38,16 @@ from majula.api.sdk.subscription import DRAIN_S
 ENGINES = ("sqlite", "nats")
 PLACES = {"same": [], "dialing": [Dial(1, 0)], "dialed": [Dial(0, 1)]}
 """The node of the workers: the store's, one that dials it, or one that it dials."""
-DEPLOY, RESTART, KILL = "deploy", "restart", "kill"
+DEPLOY = "deploy"
+RESTART = "restart"
+KILL = "kill"
 LONG_JOBS = 4
 
-_MAIL_S, _FEED_S = 0.01, 0.5
+_MAIL_S = 0.01
+_FEED_S = 0.5
 _STAGGER_S = 8.0  # or all variants would start their processes at the same moment
-_TIMEOUT_S, _VARIANT_S = 120.0, 1_200.0
+_TIMEOUT_S = 120.0
+_VARIANT_S = 1_200.0
 
 
 class Scale(NamedTuple):
@@ -86,7 +90,8 @@ def measure(scope: Scope, engine: str, place: str, scale: Scale) -> dict[str, Fi
 def render(variants: dict[str, dict[str, Figures]]) -> str:
     """A line for each variant and event, and the targets."""
     head = ["", "jobs", "lost", "repeated", "alone", "cut off", "resumed s", "mail s", "before /s", "rate back s", "node start s"]
-    rows, verdicts = [], []
+    rows = []
+    verdicts = []
     for variant, events in variants.items():
         for event, figures in events.items():
             rows.append([f"{variant}: {event}", *map(_cell, msgspec.structs.astuple(figures))])

@@ -10,7 +10,8 @@ import msgspec
 
 Kind = Literal["short", "long", "mail"]
 
-_WINDOW_S, _STEP_S = 2.0, 0.1
+_WINDOW_S = 2.0
+_STEP_S = 0.1
 _SHARE = 0.8
 
 

@@ -16,8 +16,10 @@ import msgspec
 import majula
 from benchmarks.jobs_ledger import Run
 
-BUSY, MAILS = "busy", "mails"
-LEDGER, HOLD = "ledger", "hold"
+BUSY = "busy"
+MAILS = "mails"
+LEDGER = "ledger"
+HOLD = "hold"
 SLOTS = 8
 
 

@@ -132,7 +132,8 @@ def render(record: KcpRun) -> str:
 
 
 def _compare(case: str, samples: dict[str, Sample]) -> Iterator[tuple[targets.Target, float | None]]:
-    kcp, tcp = samples["kcp"], [sample for link, sample in samples.items() if link != "kcp"]
+    kcp = samples["kcp"]
+    tcp = [sample for link, sample in samples.items() if link != "kcp"]
     match case:
         case "small":
             yield targets.KCP_SMALL, _ratio(kcp.p99_ms, min(sample.p99_ms or inf for sample in tcp))
@@ -160,7 +161,8 @@ async def _measure(network: Network, name: str, links: tuple[str, ...], seconds:
     near = far = network.host("a")
     addresses = ("127.0.0.1", "127.0.0.1")
     if case.wire is not None:
-        far, addresses = network.host("b"), network.wire("a", "b", case.wire).addresses
+        far = network.host("b")
+        addresses = network.wire("a", "b", case.wire).addresses
     for link in set(links) - {"kcp"}:
         _set_congestion_control(near, addresses[1], link)
         _set_congestion_control(far, addresses[0], link)
@@ -206,7 +208,8 @@ class _Reading(NamedTuple):
 
 
 async def _read(sender: BareNode, receiver: BareNode, near: Space) -> _Reading:
-    control, arrived = await sender.ask("router", Tally()), await receiver.ask(GATEWAY, Tally())
+    control = await sender.ask("router", Tally())
+    arrived = await receiver.ask(GATEWAY, Tally())
     assert isinstance(control, Result)
     assert isinstance(arrived, Result)
     return _Reading(arrived, control, _sent_bytes(near), machine.cpu_s([sender.link_pid, receiver.link_pid]), machine.busy_s())
@@ -218,7 +221,8 @@ def _sent_bytes(space: Space) -> int:
 
 
 def _sample(name: str, link: str, first: _Reading, last: _Reading) -> Sample:
-    case, seconds = CASES[name], last.arrived.seconds - first.arrived.seconds
+    case = CASES[name]
+    seconds = last.arrived.seconds - first.arrived.seconds
     size = (last.arrived.frames - first.arrived.frames) * case.frame_bytes
     small_us = sorted(last.arrived.latencies_us[len(first.arrived.latencies_us) :])
     control_us = last.control.latencies_us[len(first.control.latencies_us) :]

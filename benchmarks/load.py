@@ -44,7 +44,8 @@ class Moved(msgspec.Struct, kw_only=True):
 
 async def _every(period_s: float, end_at: float, act: Callable[[int], Awaitable[None]]) -> None:
     """`act(0), act(1), ...` once each `period_s`; when it falls behind, it goes on from now instead of catching up."""
-    number, next_at = 0, time.monotonic()
+    number = 0
+    next_at = time.monotonic()
     while (now := time.monotonic()) < end_at:
         if now < next_at:
             await asyncio.sleep(next_at - now)

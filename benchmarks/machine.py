@@ -79,7 +79,8 @@ def wait_until_quiet(*, limit_cores: float = 0.3, timeout_s: float = 8.0) -> flo
     """Wait until the machine uses less than `limit_cores`, at most `timeout_s`; returns how many cores were in use at last."""
     give_up_at = time.monotonic() + timeout_s
     while True:
-        before, at = busy_s(), time.monotonic()
+        before = busy_s()
+        at = time.monotonic()
         time.sleep(0.15)
         cores = (busy_s() - before) / (time.monotonic() - at)
         if cores < limit_cores or time.monotonic() > give_up_at:

@@ -28,13 +28,21 @@ from majula.api.cli.control import ask
 from majula.errors import MajulaError
 
 _PAYLOAD = bytes(128)
-_MESSAGES, _BURST, _CALLS, _IN_FLIGHT, _SITES = 40_000, 2_000, 12_800, 64, 2_000
-ONE, MANY, CALLS = "1 topic", "16 topics", "64 calls in flight"
+_MESSAGES = 40_000
+_BURST = 2_000
+_CALLS = 12_800
+_IN_FLIGHT = 64
+_SITES = 2_000
+ONE = "1 topic"
+MANY = "16 topics"
+CALLS = "64 calls in flight"
 _TARGETS = {
     case: targets.Target(title=f"{case}: CPU time beside nats-py", must=must, is_ceiling=True, unit=" x")
     for case, must in ((ONE, 4), (MANY, 5), (CALLS, 5))
 }
-FROZEN, KILLED, BRIDGE = "server frozen", "server killed", "bridge killed"
+FROZEN = "server frozen"
+KILLED = "server killed"
+BRIDGE = "bridge killed"
 _RECOVERY = {
     fault: targets.Target(title=f"{fault}: until topics flow", must=must, is_ceiling=True, unit=" s")
     for fault, must in ((FROZEN, 4), (KILLED, 1), (BRIDGE, 1))

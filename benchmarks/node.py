@@ -32,7 +32,8 @@ majula_servers:
 # What the clients of the benchmark need, and no more. The rates are far above what is sent, but counted: those of each client,
 # of the node, and of the token.
 _SCOPES = ("publish:bench.>", "subscribe:bench.>", "call:bench.>", "register:bench.>", "send:>", "-publish:bench.secret")
-_MESSAGES_PER_S, _BYTES_PER_S = 1e7, 6e10
+_MESSAGES_PER_S = 1e7
+_BYTES_PER_S = 6e10
 _RATES = """\
 limits:
   messages_per_s: 10000000
@@ -43,7 +44,8 @@ limits:
 
 _SHED_SAMPLE = re.compile(r"^(\w*_shed_\w*)(?:\{.*\})? (\S+)", re.MULTILINE)
 
-COMPACT, SINGLE = "processes: compact\n", "processes: single\n"
+COMPACT = "processes: compact\n"
+SINGLE = "processes: single\n"
 
 
 class Node:
@@ -96,7 +98,8 @@ def start(
     Raises:
         StartFailed: it ended or was not ready within `timeout_s`.
     """
-    port, native_port = free_port(), free_port()
+    port = free_port()
+    native_port = free_port()
     directory = scope.directory / name
     directory.mkdir()
     config = directory / "node.yaml"

@@ -143,7 +143,8 @@ def _native(payload: bytes, topics: list[str]) -> dict[tuple[str, str], float]:
     outbox = Outbox(limit_bytes=BUFFER_BYTES)
     chunk, spans = _reader().feed(_publish(outbox, topics, payload))
     node = Node()
-    publisher, subscriber = node.client("publisher"), node.client("subscriber", reads=False)
+    publisher = node.client("publisher")
+    subscriber = node.client("subscriber", reads=False)
     subscriber.send(Subscribe(1, _PATTERN, pattern=True))
     subscriber.frames()
 
@@ -168,7 +169,8 @@ def _native(payload: bytes, topics: list[str]) -> dict[tuple[str, str], float]:
 
 def _json(payload: bytes, topics: list[str], codec: Codec) -> dict[tuple[str, str], float]:
     """The further steps by a WebSocket with JSON. The payload is a text of the same length."""
-    client, gateway = JsonPackages(gateway=""), JsonDialect(batches=True, nesting=NESTING)
+    client = JsonPackages(gateway="")
+    gateway = JsonDialect(batches=True, nesting=NESTING)
     gateway.bind(client_id="bench", secret="", node_id="")
     (hello,) = client.render(*_reader().feed(encode_frame(Hello(1))))
     client.receive(_text_in(gateway.receive(Text(hello))[2]))
@@ -202,7 +204,8 @@ def _text_in(message: bytes) -> bytes:
 
 def _call(payload: bytes) -> dict[tuple[str, str], float]:
     node = Node()
-    caller, provider = node.client("caller", reads=False), node.client("provider", reads=False)
+    caller = node.client("caller", reads=False)
+    provider = node.client("provider", reads=False)
     provider.send(Register(1, _FUNCTION))
     provider.frames()
     switch = node.switches[0]
@@ -226,7 +229,8 @@ def _call(payload: bytes) -> dict[tuple[str, str], float]:
         decode_header(frame[PREFIX_BYTES : PREFIX_BYTES + int.from_bytes(frame[4:6], "little")])
         _reader().feed(encode_frame(Result(number), payload))
 
-    whole, around = _us(there_and_back, 1, repeats=200), _us(edges, 1, repeats=200)
+    whole = _us(there_and_back, 1, repeats=200)
+    around = _us(edges, 1, repeats=200)
     return {
         ("call, gateway", "choose, number, keep, hand on; match the answer, hand back"): whole - around,
         ("call, both clients", "encode and find the frames"): around,

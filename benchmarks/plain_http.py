@@ -21,8 +21,11 @@ import majula
 from benchmarks import machine, node, report, targets, wrk
 from benchmarks.scope import Scope, python
 
-BARE, PUBLICATION, CALL = "bare aiohttp", "publication", "call"
-_NAME, _TEXT = "bench.http", "x" * 128
+BARE = "bare aiohttp"
+PUBLICATION = "publication"
+CALL = "call"
+_NAME = "bench.http"
+_TEXT = "x" * 128
 _TIMEOUT_S = 30.0
 
 
@@ -43,16 +46,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> None:
     record = HttpRun(machine=machine.describe(), began=report.now(), samples={BARE: [], PUBLICATION: [], CALL: []})
     with Scope(pinned_cores=arguments.pin) as scope:
-        started, port = node.start(scope, has_accounts=True), node.free_port()
+        started = node.start(scope, has_accounts=True)
+        port = node.free_port()
         partner = scope.worker(python("benchmarks.plain_http", str(port), started.unix), name="partner")
         partner.line(_TIMEOUT_S)
-        api, pids = f"{started.http}/majula/v1", scope.tree(started.process.pid)
+        api = f"{started.http}/majula/v1"
+        pids = scope.tree(started.process.pid)
         works = {
             BARE: (f"http://127.0.0.1:{port}/topics/{_NAME}/messages", {"message": _TEXT}, [partner.pid]),
             PUBLICATION: (f"{api}/topics/{_NAME}/messages", {"message": _TEXT}, pids),
             CALL: (f"{api}/calls", {"function": _NAME, "arguments": _TEXT}, pids),
         }
-        script, token = scope.directory / "post.lua", Path(started.token_file).read_text()
+        script = scope.directory / "post.lua"
+        token = Path(started.token_file).read_text()
         for _ in range(arguments.rounds):
             for work, (url, body, servers) in random.sample(list(works.items()), len(works)):
                 script.write_text(wrk.post_script(body, token))

@@ -18,7 +18,9 @@ from benchmarks import node, report, targets
 from benchmarks.prefork_worker import LEDGER, LINE_BYTES, STORE, TASK, celery_app
 from benchmarks.scope import Scope, python, wait_until
 
-MAJULA, CELERY, CELERY_SYNCED = "Majula", "Celery", "Celery, Redis syncs"
+MAJULA = "Majula"
+CELERY = "Celery"
+CELERY_SYNCED = "Celery, Redis syncs"
 CELERY_ON_MAJULA = "Celery on Majula"
 CHILDREN = 4
 JOBS = 4_000

@@ -13,7 +13,8 @@ from typing import Any
 import majula
 
 LEDGER = "MAJULA_BENCH_LEDGER"
-STORE, TASK = "short", "short"
+STORE = "short"
+TASK = "short"
 LINE_BYTES = 20
 
 

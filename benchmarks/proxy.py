@@ -89,7 +89,8 @@ def take_turn(order: TurnOrder) -> Slices:
         else:
             rig = Rig(scope)
             asyncio.run(_publish_at_linked_node(rig, service))
-            port, processes = rig.port, [one.process.pid for one in rig.nodes]
+            port = rig.port
+            processes = [one.process.pid for one in rig.nodes]
         pids = {pid for process in processes for pid in scope.tree(process)}
         for _ in range(math.ceil(3 * order.slices * SLICE_S)):  # wrk counts whole seconds
             yield [Part("requests", wrk.measure(f"http://127.0.0.1:{port}/", 1, pids))]
@@ -152,7 +153,8 @@ def _start_nginx(scope: Scope, before: str = "") -> tuple[int, int]:
     port = node.free_port()
     (folder := scope.directory / str(port)).mkdir()
     upstream = before and f"upstream service {{ server {before}; keepalive 64; }}"
-    location, user = _PASS if before else f"return 200 {'x' * 128};", "" if os.geteuid() else "user root;"
+    location = _PASS if before else f"return 200 {'x' * 128};"
+    user = "" if os.geteuid() else "user root;"
     (folder / "conf").write_text(_NGINX.format(user=user, upstream=upstream, port=port, location=location))
     process = scope.spawn(["nginx", "-e", "stderr", "-p", str(folder), "-c", "conf"], name="nginx")
     wait_until((folder / "nginx.pid").exists, process, scope.log("nginx"), timeout_s=_TIMEOUT_S)
@@ -222,7 +224,8 @@ class Load(msgspec.Struct):
 @contextlib.asynccontextmanager
 async def loaded(port: int, clients: int, *, keeps: bool = False, method: str = "GET") -> AsyncIterator[Load]:
     """Each client has its own address. No HTTP library: it would repeat a failed request by itself."""
-    load, is_over = Load(times=[time.monotonic()]), False
+    load = Load(times=[time.monotonic()])
+    is_over = False
     request = f"{method} / HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: {'keep-alive' if keeps else 'close'}\r\n\r\n".encode()
 
     async def use_connection(source: str) -> None:
@@ -259,7 +262,8 @@ async def _changes(rig: Rig, changes: int) -> Figures:
     await rig.publish({services[1]: 1})
     plain_port, plain_pid = _start_nginx(rig.scope, f"127.0.0.1:{services[0]}")
     figures: Figures = {}
-    took_s, stale = [], 0
+    took_s = []
+    stale = 0
     for way, port in (("ours", rig.port), ("plain nginx", plain_port)):
         url = f"http://127.0.0.1:{port}/"
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, force_close=True)) as session:

@@ -131,7 +131,8 @@ def _majula(scope: Scope) -> list[str]:
 def _etcd(scope: Scope) -> list[str]:
     if shutil.which("etcd") is None:
         raise StartFailed("there is no etcd: install the package etcd-server")
-    clients, peers = linked_nodes.ports(_MEMBERS), linked_nodes.ports(_MEMBERS)
+    clients = linked_nodes.ports(_MEMBERS)
+    peers = linked_nodes.ports(_MEMBERS)
     cluster = ",".join(f"m{number}=http://127.0.0.1:{port}" for number, port in enumerate(peers))
     for number, (client, peer) in enumerate(zip(clients, peers, strict=True)):
         name = f"m{number}"

@@ -143,7 +143,8 @@ async def _etcd(addresses: list[str]) -> AsyncIterator[Store]:
 
 class _Pysyncobj:
     def __init__(self, member: object, values: object) -> None:
-        self._member, self._values = member, values
+        self._member = member
+        self._values = values
         self._loop = asyncio.get_running_loop()
 
     async def put(self, key: str, value: bytes) -> object:

@@ -107,7 +107,8 @@ async def _kill(scope: Scope, nodes: list[node.Node], fault: str) -> tuple[float
         hangs.unlink(missing_ok=True)
     if fault == "node":
         process.wait()
-        name, port = f"n{leader}", nodes[leader].port
+        name = f"n{leader}"
+        port = nodes[leader].port
         nodes[leader].process = scope.spawn(process.args, name=name)  # type: ignore[arg-type]
         wait_until(lambda: node.is_ready(port), nodes[leader].process, scope.log(name), timeout_s=_TIMEOUT_S)
     return took_s, errors

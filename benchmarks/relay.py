@@ -16,7 +16,8 @@ class Relay:
     """
 
     def __init__(self, port: int, target: int) -> None:
-        self.port, self._target = port, target
+        self.port = port
+        self._target = target
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_cut = False
         self.forwarded_bytes = 0

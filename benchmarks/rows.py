@@ -9,7 +9,9 @@ from typing import NamedTuple
 from benchmarks import report, targets
 from benchmarks.targets import Target
 
-EARLIER, NOW, PEER = "earlier", "now", "peer"
+EARLIER = "earlier"
+NOW = "now"
+PEER = "peer"
 
 
 class Source(NamedTuple):
@@ -42,8 +44,11 @@ _HTTP = Source("peers.command", "majula-http-plain")
 _NATIVE = Source("peers.command", "majula-tcp")
 _TRANSFER = Source("transfer", peer="rsync")
 _PATHS = Source("tunnelpath", peer="ssh -L")
-_ELECTION, _KCP, _STORE = Source("election"), Source("kcp", "kcp"), Source("store")
-_RATE, _TIME = targets.RATE_KEPT, targets.TIME_KEPT
+_ELECTION = Source("election")
+_KCP = Source("kcp", "kcp")
+_STORE = Source("store")
+_RATE = targets.RATE_KEPT
+_TIME = targets.TIME_KEPT
 
 GAINS = {
     "objects": Row("1,900 objects by WebSocket", _JSON, "list1900", "server CPU us", targets.MANY_OBJECTS),
@@ -119,7 +124,8 @@ def _gains(target: Target, found: Samples) -> dict[int, float]:
 
 
 def _beside_earlier(target: Target, found: Samples) -> list[str]:
-    earlier, now = _median(found[EARLIER]), _median(found[NOW])
+    earlier = _median(found[EARLIER])
+    now = _median(found[NOW])
     gains = _gains(target, found)
     gain = _median(gains)
     spread = f"{min(gains.values()):.2f}-{max(gains.values()):.2f} ({len(gains)})" if gains else "-"
@@ -139,7 +145,8 @@ def _beside_goal(row: Row, found: Samples) -> list[str]:
     if not row.source.peer:
         return ["", "", "", f"{row.target.goal:g}{row.target.unit}", row.target.verdict(_median(found[NOW]))]
     ratios = [found[NOW][number] / found[PEER][number] for number in found[NOW].keys() & found[PEER].keys()]
-    peer, ratio = _median(found[PEER]), statistics.median(ratios) if ratios else None
+    peer = _median(found[PEER])
+    ratio = statistics.median(ratios) if ratios else None
     return [row.source.peer, report.number(peer), _ratio(ratio), f"{row.target.goal:g}", row.target.verdict(ratio)]
 
 

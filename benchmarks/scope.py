@@ -31,7 +31,8 @@ from benchmarks import machine
 ROOT = Path(__file__).resolve().parent.parent
 """The checkout: working directory of all that is started, so that `majula` and `benchmarks` import from it."""
 
-_PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
+_PR_SET_PDEATHSIG = 1
+_PR_SET_CHILD_SUBREAPER = 36
 _libc = ctypes.CDLL(None, use_errno=True)
 
 

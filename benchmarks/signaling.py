@@ -92,14 +92,16 @@ async def _all_registered(nodes: list[_Node]) -> None:
 
 
 async def _measure(count: int, seconds: int) -> SignalingRun:
-    began, nodes = report.now(), [_Node(number) for number in range(count)]
+    began = report.now()
+    nodes = [_Node(number) for number in range(count)]
     async with SignalingRig(None, more=f"node_management: {{max_nodes: {count}}}") as server, asyncio.TaskGroup() as group:
         pids = [server.process.pid, *machine.descendants(server.process.pid)]
         empty_mb = machine.pss_mb(pids)
         tasks = [group.create_task(node.run(server)) for node in nodes]
         await _all_registered(nodes)
         await asyncio.gather(*(node.send(nodes[at - 1].name, at / count, seconds) for at, node in enumerate(nodes)))
-        full_mb, killed_at = machine.pss_mb(pids), time.monotonic()
+        full_mb = machine.pss_mb(pids)
+        killed_at = time.monotonic()
         await server.stop()
         await server.start()
         await _all_registered(nodes)

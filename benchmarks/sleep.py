@@ -47,7 +47,8 @@ async def _measure(folder: Path, layout: str, stopped_s: float, offline: list[fl
             extra = "\n".join((f"token: '{server.token}'", *lines))
             return NodeRig(folder / name, module="majula.runner", node_id=name, extra=extra, **options)
 
-        clocks, small = Clocks(folder / "clocks"), "processes: single"
+        clocks = Clocks(folder / "clocks")
+        small = "processes: single"
         channels = (_client("tcp", outer[0]), _client("kcp", outer[1]), _server("tcp", own))
         laptop = node(
             "laptop",

@@ -156,7 +156,8 @@ class _Laggard:
         self.close()
         loop = asyncio.get_running_loop()
         reader = FrameReader(limit_bytes=1 << 24)
-        data, told = self._read, 0
+        data = self._read
+        told = 0
         while not told:
             chunk, spans = reader.feed(data)
             for start, body, _ in spans:
@@ -199,7 +200,8 @@ def render(record: SlowRun) -> str:
         found = [phase.p99_us for phase in record.phases if phase.is_slow is is_slow]
         return statistics.median(found) if found else None
 
-    without, beside = median(False), median(True)
+    without = median(False)
+    beside = median(True)
     ratio = beside / without if without and beside else None
     rows = [
         ["p99 of 99, all read", f"{without:.0f} us" if without else "-"],

@@ -59,7 +59,8 @@ def run(arguments: argparse.Namespace) -> None:
         for is_silent in random.sample([False, True], 2):
             machine.wait_until_quiet(timeout_s=arguments.patience)
             with Scope(pinned_cores=arguments.pin) as scope:
-                ports, relay_port = linked_nodes.ports(3), node.free_port()
+                ports = linked_nodes.ports(3)
+                relay_port = node.free_port()
                 dials = [linked_nodes.Dial(1, 0), linked_nodes.Dial(2, 0, f"127.0.0.1:{relay_port}")]
                 nodes = linked_nodes.start(scope, 3, dials, channel_ports=ports, more=_PATIENT)
                 load = asyncio.run(

@@ -36,7 +36,8 @@ _FETCHES = 200
 _BATCH = 100
 _FILL = 250
 _TIMEOUT_S = 60.0
-_TURN_APPENDS, _TURN_BACKLOG = 2_048, 25_000
+_TURN_APPENDS = 2_048
+_TURN_BACKLOG = 25_000
 
 
 class Backlog(msgspec.Struct):
@@ -179,7 +180,8 @@ async def _compare(record: StoreRun, address: str, urls: list[str], pids: list[i
 
     count = arguments.messages
     async with majula.connect(address) as client, await nats.connect(urls) as plain:
-        store, stream = client.store("bench"), plain.jetstream(timeout=_TIMEOUT_S)
+        store = client.store("bench")
+        stream = plain.jetstream(timeout=_TIMEOUT_S)
         await stream.add_stream(name="plain", subjects=["plain.>"])
         systems = {
             PLAIN: partial(append_all, lambda id: stream.publish("plain.t", _PAYLOAD, headers={"Nats-Msg-Id": id})),
@@ -231,7 +233,8 @@ async def _fetch_and_settle_ms(address: str, fetches: int) -> tuple[float, float
     """The median times to fetch a batch, and to settle it."""
     async with majula.connect(address) as client:
         store = client.store("backlog")
-        fetch_s, settle_s = [], []
+        fetch_s = []
+        settle_s = []
         for _ in range(fetches):
             began = time.perf_counter()
             messages = await store.fetch("reader", limit=_BATCH)

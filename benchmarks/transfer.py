@@ -27,8 +27,11 @@ from benchmarks.scope import Scope, StartFailed
 from benchmarks.turn import Part, Slices, TurnOrder
 from majula.transfer.operations import LIST, START, TransfersRequest, TransferStartRequest
 
-MAJULA, SCP, RSYNC = "majula", "scp", "rsync"
-_FILES, _SMALL_BYTES = 10_000, 10_000
+MAJULA = "majula"
+SCP = "scp"
+RSYNC = "rsync"
+_FILES = 10_000
+_SMALL_BYTES = 10_000
 _TURN_MB = 300
 
 Copy = Callable[[Path, Path], None]
@@ -62,7 +65,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> None:
     record = TransferRun(machine=machine.describe(), began=report.now())
     with Scope(pinned_cores=arguments.pin) as scope:
-        large, folder = _make_large(scope.directory, arguments.mb), _make_folder(scope.directory, arguments.files)
+        large = _make_large(scope.directory, arguments.mb)
+        folder = _make_folder(scope.directory, arguments.files)
         (shared := scope.directory / "shared").mkdir()
         ways = {MAJULA: _start_nodes(scope, shared), **_start_ssh(scope)}
         for number in range(arguments.rounds):
@@ -118,7 +122,8 @@ def render(record: TransferRun) -> str:
 
 
 def _make_large(directory: Path, mb: int) -> Path:
-    large, block = directory / "large", os.urandom(1_000_000)
+    large = directory / "large"
+    block = os.urandom(1_000_000)
     with large.open("wb") as file:
         file.writelines(block for _ in range(mb))
     return large
@@ -167,7 +172,8 @@ async def _copy(address: str, request: TransferStartRequest) -> None:
 def _measure(copy: Copy, source: Path, into: Path) -> tuple[float, float]:
     """Seconds, and CPU seconds."""
     os.sync()  # no way pays for what another has left unwritten
-    began, busy_s = time.perf_counter(), machine.busy_s()
+    began = time.perf_counter()
+    busy_s = machine.busy_s()
     copy(source, into)
     found = time.perf_counter() - began, machine.busy_s() - busy_s
     subprocess.run(["diff", "-rq", source, into / source.name], check=True)

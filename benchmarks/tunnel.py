@@ -27,12 +27,18 @@ from benchmarks.scope import Scope, StartFailed, python, wait_until
 from benchmarks.turn import SLICE_S, Part, Slices, TurnOrder
 from tests import openssh
 
-SSH, TUNNEL, SHARED, COMPACT, SINGLE = "ssh -L", "tunnel", "tunnel with the links", "tunnel, compact", "tunnel, single"
+SSH = "ssh -L"
+TUNNEL = "tunnel"
+SHARED = "tunnel with the links"
+COMPACT = "tunnel, compact"
+SINGLE = "tunnel, single"
 _BLOCK_BYTES = 256 * 1024
 QUESTION_BYTES = 8
 _WARM_UP_BYTES = 32 << 20
-_DOWNLOAD_MB, _ECHOES = 400, 2_000
-_SLICE_MB, _SLICE_ECHOES = 100, 200
+_DOWNLOAD_MB = 400
+_ECHOES = 2_000
+_SLICE_MB = 100
+_SLICE_ECHOES = 200
 _TIMEOUT_S = 30.0
 
 
@@ -130,7 +136,8 @@ def settings(port: int, service: int) -> dict[int, str]:
 
 def start_nodes(scope: Scope, service: int, mesh: str = "") -> tuple[int, list[node.Node]]:
     """Two linked nodes, and the port of the first that leads to the service behind the second."""
-    port, ports = node.free_port(), linked_nodes.ports(2)
+    port = node.free_port()
+    ports = linked_nodes.ports(2)
     own = settings(port, service)
     dials = [linked_nodes.Dial(1, 0)]
     nodes = linked_nodes.start(scope, 2, dials, channel_ports=ports, more=mesh, own=own)

@@ -33,10 +33,14 @@ from tests.netns.space import CommandFailed
 _WARM_UP_S = 1.5
 _PAUSE_S = 0.05
 _ROUND_TRIP_MS = 100.0
-_SSHD_PORT, _FORWARDED_PORT = 7022, 7023
+_SSHD_PORT = 7022
+_FORWARDED_PORT = 7023
 _TIMEOUT_S = 30.0
-_TURN_QUEUE_MS, _TURN_S, _TURN_MB = 100.0, 4.0, 60
-_LINE_MBIT, _LINE_MB = 20.0, 15
+_TURN_QUEUE_MS = 100.0
+_TURN_S = 4.0
+_TURN_MB = 60
+_LINE_MBIT = 20.0
+_LINE_MB = 15
 _LINE_CONGESTION = {"line": "cubic", "linebbr": "bbr"}
 _BESIDE_COPY_MBIT = {"slow": 2.0, "beside20": _LINE_MBIT}
 
@@ -176,14 +180,17 @@ async def _on_slow_path(
         for load, name in loads:
             source, target = (a, b) if name == "a" else (b, a)
             bulk = Bulk(source, target, mbit_per_s * 1e6 / 8, load_s, asyncio.Event())
-            probes, term = _Probes(a, b), await _terms(a)
+            probes = _Probes(a, b)
+            term = await _terms(a)
             async with asyncio.TaskGroup() as tasks:
                 loading = tasks.create_task(LOADS[load](bulk))
                 await bulk.has_begun.wait()
-                began, sent_bytes = time.monotonic(), source.place.sent_bytes()
+                began = time.monotonic()
+                sent_bytes = source.place.sent_bytes()
                 probing = tasks.create_task(probes.run())
                 await asyncio.wait([loading], timeout=None if load == "snapshot" else _WARM_UP_S + load_s)
-                seconds, sent_bytes = time.monotonic() - began, source.place.sent_bytes() - sent_bytes
+                seconds = time.monotonic() - began
+                sent_bytes = source.place.sent_bytes() - sent_bytes
                 probes.is_over = True
                 await probing
                 loading.cancel()
@@ -215,13 +222,15 @@ class _Probes:
     """Echoes, calls and writes from `a`, each kind one after the other. Refusals count from the start, times after a warm-up."""
 
     def __init__(self, a: End, b: End) -> None:
-        self._a, self._b = a, b
+        self._a = a
+        self._b = b
         self._times_s: list[list[float]] = []
         self.refused = 0
         self.is_over = False
 
     async def run(self) -> None:
-        loop, client = asyncio.get_running_loop(), self._a.client
+        loop = asyncio.get_running_loop()
+        client = self._a.client
         async with far_nodes.asking(self._a.place, (self._b.place.address, SERVICE_PORT), 0) as connection:
 
             async def echo() -> None:
@@ -270,10 +279,12 @@ async def _download_at_both_ends(places: tuple[Place, Place], port: int) -> dict
     for place in places:
         await far_nodes.until_served(place, address)
     pids = machine.descendants(os.getpid())
-    began, before_s = time.monotonic(), machine.cpu_s(pids)
+    began = time.monotonic()
+    before_s = machine.cpu_s(pids)
     for place in places:
         await far_nodes.download(place, _LINE_MB * 1_000_000, address)
-    seconds, cpu_s = time.monotonic() - began, machine.cpu_s(pids) - before_s
+    seconds = time.monotonic() - began
+    cpu_s = machine.cpu_s(pids) - before_s
     mb = _LINE_MB * len(places)
     return {"CPU ms/MB": 1e3 * cpu_s / mb, "MB/s": mb / seconds}
 

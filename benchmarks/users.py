@@ -76,8 +76,10 @@ def _measure(scope: Scope, users: int) -> Round:
     secret.touch(mode=0o600)
     secret.write_text(secrets.token_hex(32))
     started = node.start(scope, more=_ISSUER % secret, auth="token")
-    pids, data_dir = scope.tree(started.process.pid), scope.directory / "bench/data"
-    empty_mb, empty_bytes = machine.pss_mb(pids), _size(data_dir)
+    pids = scope.tree(started.process.pid)
+    data_dir = scope.directory / "bench/data"
+    empty_mb = machine.pss_mb(pids)
+    empty_bytes = _size(data_dir)
 
     began = time.perf_counter()
     command = [program, str(ROOT / "benchmarks/users_player.mjs"), started.websocket, str(secret), str(users)]

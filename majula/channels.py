@@ -60,7 +60,8 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ships no
     """
 
     extensions = ["groups", "flush"]  # noqa: RUF012  # the specification asks for a list
-    ChannelFull, MessageTooLarge = ChannelFull, MessageTooLarge
+    ChannelFull = ChannelFull
+    MessageTooLarge = MessageTooLarge
 
     def __init__(
         self,
@@ -79,7 +80,8 @@ class ChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # Channels ships no
         if not all(isinstance(limit, int | float) and limit > 0 for limit in (expiry, group_expiry, capacity)):
             raise InvalidChannelLayerError("`expiry`, `group_expiry` and `capacity` in CONFIG must be numbers above 0")
         super().__init__(expiry, capacity, self.compile_capacities(channel_capacity or {}))
-        self.prefix, self.group_expiry = prefix, group_expiry
+        self.prefix = prefix
+        self.group_expiry = group_expiry
         self._connect = lambda **more: majula.connect(**connection, **more)  # the repr of a `partial` would show the token
         self._sessions: dict[int, _Session] = {}  # by pid
 
@@ -155,7 +157,8 @@ class _Buffer:
 
     async def read(self) -> bytes | None:
         """The next message, or None if the channel is not open."""
-        self._was_read_by_consumer, self._has_expired = self._has_consumer(), False
+        self._was_read_by_consumer = self._has_consumer()
+        self._has_expired = False
         changed = asyncio.Event()
         self.readers[changed] = asyncio.get_running_loop()
         try:
@@ -185,7 +188,8 @@ class _Buffer:
         """Drop all messages, also one that is being forwarded."""
         if self.forwarding:
             self.forwarding.cancel()
-            self.forwarding, self.is_offering = None, False
+            self.forwarding = None
+            self.is_offering = False
         with self._lock:
             self.messages.clear()
 
@@ -204,12 +208,14 @@ class _Session:
     def __init__(self, layer: ChannelLayer, connect: Callable[..., majula.Client]) -> None:
         self.buffers: dict[str, _Buffer] = {}
         self.is_closed = False
-        self._layer, self._id = layer, secrets.token_hex(12)
+        self._layer = layer
+        self._id = secrets.token_hex(12)
         self._members: dict[str, dict[str, float]] = {}  # by group and channel: when the membership expires
         self._topics: dict[str, str] = {}  # by group: the topic or pattern that brings its messages
         self._entries: dict[str, asyncio.Task[Any]] = {}  # by function or topic: the task that makes it known
         self._warned_at: dict[str, float] = {}
-        self._publishing, self._announcing = asyncio.Semaphore(_AT_ONCE), asyncio.Semaphore(_AT_ONCE)
+        self._publishing = asyncio.Semaphore(_AT_ONCE)
+        self._announcing = asyncio.Semaphore(_AT_ONCE)
         self.client = connect(on_state=self._note_state, concurrency=_MAX_CHANNELS)
         self.connecting = asyncio.ensure_future(self.client)
         self._sweeping = asyncio.create_task(self._sweep())
@@ -364,7 +370,8 @@ class _Session:
     async def _sweep(self) -> None:
         while True:
             await asyncio.sleep(min(_SWEEP_S, self._layer.expiry, self._layer.group_expiry))
-            joined, now = set[str]().union(*self._members.values()), monotonic()
+            joined = set[str]().union(*self._members.values())
+            now = monotonic()
             for channel, buffer in list(self.buffers.items()):
                 buffer.drop_expired()
                 if buffer.is_abandoned(self._layer.expiry, is_member="!" in channel and channel in joined):

@@ -281,7 +281,8 @@ def open_log(path: Path) -> None:
     Raises:
         OSError: it cannot be read.
     """
-    copied, data = _read_copy(path), read_file(path)
+    copied = _read_copy(path)
+    data = read_file(path)
     if not path.exists():
         return
     good = _good(path, copied) or b""

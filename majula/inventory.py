@@ -37,7 +37,8 @@ KEPT: Final = (
 )
 """The stored files on which keys, rights or confirmed changes depend. The node never deletes one."""
 
-_STORE, _GROUP = "store-", "raft-"
+_STORE = "store-"
+_GROUP = "raft-"
 _LOST: Final = b"lost"
 _MAX_MARKS: Final = 100
 

@@ -114,7 +114,8 @@ def _describe(step: Step, kind: trace.SpanKind) -> tuple[str, dict[str, str], di
     """The name of a span, the attributes that it shares with its histogram, and those with too many values for that."""
     details = {"majula.peer": step.peer, "majula.peer_node": step.peer_node}
     if kind in (trace.SpanKind.CLIENT, trace.SpanKind.SERVER):
-        name, common = step.name, {"rpc.system.name": _SYSTEM}
+        name = step.name
+        common = {"rpc.system.name": _SYSTEM}
         details["rpc.method"] = step.name
     else:
         operation, operation_type = (step.kind, "send") if kind is trace.SpanKind.PRODUCER else ("process", "process")

@@ -113,7 +113,8 @@ class FadingSum:
 
     def __init__(self, period_s: float) -> None:
         self.period_s = period_s
-        self._sum, self._at = 0.0, -inf
+        self._sum = 0.0
+        self._at = -inf
 
     def add(self, amount: float, now: float) -> float:
         """Add an amount, which may be 0. Returns the sum."""

@@ -115,7 +115,8 @@ class ConfigHandlers:
     async def destroy_raft_group(self, request: DestroyRequest, caller: Caller) -> DestroyAnswer:
         from majula.actors.config.raft_groups import GroupDestroyer  # noqa: PLC0415 - few operations need SQLite
 
-        actor, audit = self._transactions.actor, self._transactions.tokens.write_audit
+        actor = self._transactions.actor
+        audit = self._transactions.tokens.write_audit
         groups = GroupDestroyer(actor, self._live, changing=self._changing, change=self._transactions.change, audit=audit)
         return await groups.destroy(request, caller.who)
 

@@ -48,7 +48,11 @@ class GroupDestroyer:
         change: Callable[..., Awaitable[object]],
         audit: Callable[[AuditNote], Awaitable[object]],
     ) -> None:
-        self._actor, self._live, self._changing, self._change, self._audit = actor, live, changing, change, audit
+        self._actor = actor
+        self._live = live
+        self._changing = changing
+        self._change = change
+        self._audit = audit
 
     async def destroy(self, request: DestroyRequest, who: str) -> DestroyAnswer:
         """Carry out `raft.destroy`. After any error it can be repeated: the former revisions still name the directory."""

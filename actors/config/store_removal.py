@@ -26,7 +26,9 @@ class StoreRemoval:
     """One request `stores.remove`. After any error it can be repeated."""
 
     def __init__(self, transactions: Transactions, request: RemoveRequest, who: str) -> None:
-        self._transactions, self._request, self._who = transactions, request, who
+        self._transactions = transactions
+        self._request = request
+        self._who = who
         self._live = transactions.live
         self._names = (request.name, request.name + DEAD)
 
@@ -47,7 +49,8 @@ class StoreRemoval:
 
     async def _remove_entries(self) -> list[RemovedStore]:
         """Stop the stores, and return them as they were just before."""
-        name, config = self._request.name, self._live.config
+        name = self._request.name
+        config = self._live.config
         entries = {entry.name: entry for entry in config.stores}
         owner = entries.get(name.removesuffix(DEAD)) if name.endswith(DEAD) else None
         if owner is not None and owner.attempts:

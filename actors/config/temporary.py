@@ -115,7 +115,9 @@ class TemporaryPorts:
     async def _open(self, request: TunnelOpenRequest, caller: Caller) -> TunnelOpenAnswer:
         async with self.changing:
             self._check_right(caller, request.to)
-            present, section, now = self.live.temporary, self.live.tunnel, clock.now()
+            present = self.live.temporary
+            section = self.live.tunnel
+            now = clock.now()
             addresses = present.addresses(request, section, random.sample)
             for listen in addresses:
                 wanted = present.changed(request, listen, section, caller=caller, now=now)

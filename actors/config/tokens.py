@@ -106,7 +106,9 @@ class TokenWriter:
         on_unstored: Callable[[], None],
     ) -> None:
         now = actor.loop.time()
-        self._actor, self._files, self._on_unstored = actor, token_store, on_unstored
+        self._actor = actor
+        self._files = token_store
+        self._on_unstored = on_unstored
         self._tables = TableExchange(role=actor.role, incarnation=actor.incarnation, random32=secrets.randbits(32), now=now)
         self._table = self._tables.publish(TOKENS, to=roles.GATEWAYS)
         self._declared = {token.digest: token for token in declared}
@@ -120,7 +122,8 @@ class TokenWriter:
         self._unacknowledged: dict[int, _Answers] = {}
         self._recent: dict[str, asyncio.Future[None]] = {}
         self._batches = self._refused = self._audit_lost = 0
-        self._sweep_at, self._is_sweep_due = now + SWEEP_S, False
+        self._sweep_at = now + SWEEP_S
+        self._is_sweep_due = False
         self._clock_offset_s = self._least_offset_s = _clock_offset_s()
         self._publish(_entries(token_store, time.time()))
         if self._revocations:
@@ -227,7 +230,8 @@ class TokenWriter:
 
     def declare(self, tokens: Iterable[Declared]) -> bool:
         """Take the tokens of the configuration. Returns whether they differ; then call `publish_declared`."""
-        before, self._declared = self._declared, {token.digest: token for token in tokens}
+        before = self._declared
+        self._declared = {token.digest: token for token in tokens}
         self._declared_uses = {token.id: self._declared_uses.get(token.id, 0.0) for token in self._declared.values()}
         self._undeclared |= before.keys() - self._declared.keys()
         return before != self._declared
@@ -324,7 +328,8 @@ class TokenWriter:
         offset_s = _clock_offset_s()
         if abs(offset_s - self._clock_offset_s) <= _STEP_S:
             return False
-        self._clock_offset_s, self._least_offset_s = offset_s, min(offset_s, self._least_offset_s)
+        self._clock_offset_s = offset_s
+        self._least_offset_s = min(offset_s, self._least_offset_s)
         self._is_sweep_due = True
         return True
 
@@ -413,7 +418,8 @@ class TokenWriter:
             MajulaError: entries or revocations still wait.
         """
         self._note_step()
-        batch, wall = list(self._waiting), time.time()
+        batch = list(self._waiting)
+        wall = time.time()
         self._waiting.clear()
         async with self._reading:
             if self._disk.has_failed:  # the first room is for revocations
@@ -466,7 +472,8 @@ class TokenWriter:
         """
         revocations = self.unstored()
         requests = [(request.wanted, request.answer) for request in batch if isinstance(request.wanted, Change)]
-        is_sweep, self._is_sweep_due = self._is_sweep_due, False
+        is_sweep = self._is_sweep_due
+        self._is_sweep_due = False
         if not (revocations or requests or is_sweep):
             return None
         changes = [*revocations, *(change for change, _ in requests)]

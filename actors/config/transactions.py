@@ -69,7 +69,8 @@ class Transactions:
         stall = None if is_dry else await self.disk.stall()
         async with self.changing:
             self.live.writer.stall = stall
-            before, temporary = self.rollout.varying_children(), self.live.temporary
+            before = self.rollout.varying_children()
+            temporary = self.live.temporary
             entries = self._named_entries()
             policy = self.live.config.mesh.remote_policy
             outcome = await asyncio.to_thread(self._run, change, who)

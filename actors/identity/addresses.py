@@ -80,7 +80,8 @@ class Addresses:
 
     def problem(self) -> str:
         """Why this node does not use the announced address; empty: it does, or its owner has decided."""
-        notice, progress = self._book.notice, self._exchange.progress
+        notice = self._book.notice
+        progress = self._exchange.progress
         if notice is None:
             return ""
         if self._authority is not None and self._address not in ("", notice.address):

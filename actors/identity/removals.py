@@ -125,14 +125,16 @@ class Removals:
 
     async def _store(self) -> None:
         """Write the list if it has changed. Raises DiskFull or Unavailable."""
-        content, count = self._list.encode(), len(self._list.entries)
+        content = self._list.encode()
+        count = len(self._list.entries)
         if content == self._on_disk:
             return
         try:
             await asyncio.to_thread(store_file, self._path, content)
         except OSError as error:
             raise not_stored(error) from error
-        self._on_disk, self._stored_count = content, count
+        self._on_disk = content
+        self._stored_count = count
         self._hand_over_unstored()
 
     def _hand_over_unstored(self) -> None:
@@ -157,7 +159,8 @@ class Removals:
                 while self._awaited():
                     self._has_news.clear()
                     await self._has_news.wait()
-        confirmed, awaited = self._exchange.confirmed(), self._awaited()
+        confirmed = self._exchange.confirmed()
+        awaited = self._awaited()
         too_old = sorted(self._exchange.without_list(awaited - {self._actor.node_id}))
         answer = replace(
             signed,

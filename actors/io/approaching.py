@@ -120,11 +120,13 @@ async def reach[T](
     Raises:
         NotReached: all have failed.
     """
-    unusable, password = "", password or RefusedPassword()
+    unusable = ""
+    password = password or RefusedPassword()
     try:
         planned = approaches(url, variables, tries_443=tries_443)
     except ValueError as error:
-        planned, unusable = approaches(url, ProxyVariables(), tries_443=tries_443), str(error)
+        planned = approaches(url, ProxyVariables(), tries_443=tries_443)
+        unusable = str(error)
 
     async def limited(approach: Approach) -> T:
         if reason := password.why_withheld(approach.proxy, time.monotonic()):
@@ -184,7 +186,8 @@ async def request[T](
     """
 
     async def attempt(session: aiohttp.ClientSession, approach: Approach) -> tuple[T | None, bytes]:
-        method, received = "GET" if body is None else "POST", b""
+        method = "GET" if body is None else "POST"
+        received = b""
         headers = {"Content-Type": "application/json", "Accept-Encoding": "identity"}
         async with session.request(method, approach.url, data=body, headers=headers, allow_redirects=False, ssl=False) as answer:
             while len(received) < _ANSWER_BYTES and (piece := await answer.content.read(_ANSWER_BYTES)):
@@ -296,7 +299,8 @@ class _Resolved(AbstractResolver):
     """Gives aiohttp the addresses of the server. Only a redirect leads to another host."""
 
     def __init__(self, host: str, addresses: Addresses) -> None:
-        self._host, self._addresses = host.encode("idna").decode(), addresses
+        self._host = host.encode("idna").decode()
+        self._addresses = addresses
 
     async def resolve(self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET) -> list[ResolveResult]:
         addresses = self._addresses if host == self._host else await look_up(host)
@@ -331,7 +335,8 @@ class _Tunnel(aiohttp.BaseConnector):
 
     def __init__(self, proxy: ForwardProxy, addresses: Addresses) -> None:
         super().__init__()
-        self._proxy, self._addresses = proxy, addresses
+        self._proxy = proxy
+        self._addresses = addresses
 
     async def _create_connection(
         self,
@@ -348,7 +353,8 @@ class _Tunnel(aiohttp.BaseConnector):
         return await _begin_http(transport, req)
 
     async def _dial(self) -> tuple[asyncio.Transport, _Head]:
-        proxy, loop = self._proxy, asyncio.get_running_loop()
+        proxy = self._proxy
+        loop = asyncio.get_running_loop()
         try:
             context = await asyncio.to_thread(verifying_context) if proxy.has_tls else None
             connect = partial(loop.create_connection, _Head, ssl=context, server_hostname=proxy.host if context else None)
@@ -363,7 +369,8 @@ class _Tunnel(aiohttp.BaseConnector):
         raise _ProxyFailed(f"the proxy {proxy.address} {cause}")
 
     async def _ask(self, transport: asyncio.Transport, head: _Head, target: str) -> None:
-        proxy, name = self._proxy, f"the proxy {self._proxy.address}"
+        proxy = self._proxy
+        name = f"the proxy {self._proxy.address}"
         lines = [f"CONNECT {target} HTTP/1.1", f"Host: {target}"]
         if proxy.credentials:
             lines.append(f"Proxy-Authorization: Basic {b64encode(proxy.credentials).decode()}")

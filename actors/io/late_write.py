@@ -20,7 +20,8 @@ class LateWrite:
     """Runs `write`, one call at a time. write: stores the state as it is at that moment, or raises a MajulaError."""
 
     def __init__(self, actor: MajulaActor, write: Callable[[], Awaitable[None]], *, name: str) -> None:
-        self._loop, self._write = actor.loop, write
+        self._loop = actor.loop
+        self._write = write
         self._is_due = asyncio.Event()
         self._next: asyncio.Future[MajulaError | None] = self._loop.create_future()
         self._began_at = inf
@@ -59,7 +60,8 @@ class LateWrite:
     async def wait(self, timeout_s: float = 0.0) -> MajulaError | None:
         """Write the present state, and return why it is not on disk. Of all who meet a stall, only the first ones wait."""
         self.begin()
-        written, now = self._next, self._loop.time()
+        written = self._next
+        now = self._loop.time()
         await asyncio.wait([written], timeout=max(0.0, min(now, self._began_at) + (timeout_s or WRITE_TIMEOUT_S) - now))
         return written.result() if written.done() else _stalled()
 
@@ -67,7 +69,8 @@ class LateWrite:
         while True:
             await until_set(self._is_due, None if self._failure is None else RETRY_S)
             self._is_due.clear()
-            written, self._next = self._next, self._loop.create_future()
+            written = self._next
+            self._next = self._loop.create_future()
             self._began_at = self._loop.time()
             try:
                 await self._write()

@@ -42,7 +42,8 @@ REFUSAL_SHOWN_S = 60.0
 
 _CONNECT_S = 2  # for each step of the handshake
 _SETUP_S = 10.0
-_FIRST_PAUSE_S, _MAX_PAUSE_S = 0.05, 2.0
+_FIRST_PAUSE_S = 0.05
+_MAX_PAUSE_S = 2.0
 _STABLE_S = 5.0  # a connection that lasts so long resets the pause
 
 
@@ -77,8 +78,11 @@ class NatsConnection:
         self.domain = settings.domain
         self.server = ""
         self.problem = "not connected to NATS yet"
-        self._settings, self._name = settings, name
-        self._on_connect, self._on_change, self._on_error = on_connect, on_change, on_error
+        self._settings = settings
+        self._name = name
+        self._on_connect = on_connect
+        self._on_change = on_change
+        self._on_error = on_error
         self._client: SingleUseClient | None = None
         self._pause_s = _FIRST_PAUSE_S
         self._is_ready = asyncio.Event()
@@ -137,14 +141,17 @@ class NatsConnection:
         """Make this the present connection, and return when it has ended."""
         if self._client is not None:
             self._client.retired.set()
-        self._client, self.server, self.problem = client, server, ""
+        self._client = client
+        self.server = server
+        self.problem = ""
         self._is_ready.set()
         try:
             self._on_change()
             await self._until(client.ended)
         finally:
             if self._client is client:
-                self._client, self.server = None, ""
+                self._client = None
+                self.server = ""
             await _close(client)
         if self._client is None and not self.problem:
             self._report(f"the connection to NATS at {server} has ended: {_reason(client.last_error)}")

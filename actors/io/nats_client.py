@@ -115,7 +115,8 @@ class SingleUseClient(Client):
         self.ended.set()
         self.is_ending.set()
         self.retired.set()
-        self._pending, self._pending_data_size = [], 0
+        self._pending = []
+        self._pending_data_size = 0
         if (writer := getattr(self._transport, "_io_writer", None)) is not None:
             writer.transport.abort()
         await super()._close(status, do_cbs)
@@ -146,7 +147,8 @@ class SingleUseClient(Client):
         valid subject has.
         """
         if not (subject.isascii() and reply.isascii()):
-            subject, reply = _readable(subject), _readable(reply)
+            subject = _readable(subject)
+            reply = _readable(reply)
         return super()._build_message(sid, subject, reply, data, headers)
 
 
@@ -173,10 +175,12 @@ class MessageParser(Parser):
                 await self.other_lines.parse(line)
                 continue
             subject, sid, reply, header_bytes, all_bytes = found.groups(b"")
-            middle, end = start + int(header_bytes or 0), start + int(all_bytes)
+            middle = start + int(header_bytes or 0)
+            end = start + int(all_bytes)
             if len(buffer) < end + 2:
                 return
-            headers, payload = bytes(buffer[start:middle]), bytes(buffer[middle:end])
+            headers = bytes(buffer[start:middle])
+            payload = bytes(buffer[middle:end])
             del buffer[: end + 2]
             await self.nc._process_msg(int(sid), subject, reply, payload, headers)
 

@@ -45,7 +45,8 @@ def environment_for(url: str, data_dir: Path) -> dict[str, str]:
     That library would send loopback to a proxy too.
     """
     parts = urlsplit(url)
-    host, port = parts.hostname or "", parts.port or 443
+    host = parts.hostname or ""
+    port = parts.port or 443
     # Small letters count first there, also with an empty value.
     environment = os.environ | ({"no_proxy": "*"} if is_this_machine(host) else {})
     with suppress(ValueError):  # the library may know that kind of proxy

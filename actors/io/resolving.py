@@ -146,7 +146,8 @@ class ServerName:
         self._answer: Addresses = ()  # of the last lookup that has ended
         self._failure: NotResolved | None = None
         self._failures = 0  # in a row
-        self._is_wanted, self._has_ended = asyncio.Event(), asyncio.Event()
+        self._is_wanted = asyncio.Event()
+        self._has_ended = asyncio.Event()
         self._disk = LateWrite(actor, self._store, name="link.server_address")
         self._looking_up = actor.spawn(self._keep_looking_up(), name="link.resolve")
         self._watch: NameWatch | None = None
@@ -238,10 +239,12 @@ class ServerName:
             try:
                 self._answer = await look_up(self.host)
             except NotResolved as error:
-                self._answer, self._failure = (), error
+                self._answer = ()
+                self._failure = error
                 self._failures += 1
             else:
-                self._failure, self._failures = None, 0
+                self._failure = None
+                self._failures = 0
             self._is_wanted.clear()
             self._has_ended.set()
             self._has_ended.clear()

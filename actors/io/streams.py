@@ -86,7 +86,8 @@ class LinkedStreams:
         self._numbers = count(1)
         self._unrepeated = Packing()
         self._is_awake = False
-        self._tables_due, self._armed_at = self.tables.next_deadline(), inf
+        self._tables_due = self.tables.next_deadline()
+        self._armed_at = inf
         self._counts = {"bad_batches_total": 0, "foreign_frames_total": 0, "refused_batches_total": 0}
         self._arm()
 

@@ -23,7 +23,8 @@ _KERNEL_BYTES = 1 << 20
 
 _UDP_SEGMENT = 103  # of Linux, which alone has offload; Python's `socket` does not name it
 # For one call with segmentation: the kernel takes 64 datagrams and 64 KiB at most.
-_BATCH, _BATCH_BYTES = 64, 65_000
+_BATCH = 64
+_BATCH_BYTES = 65_000
 _BATCH_KERNEL_BYTES = 4 << 20
 
 
@@ -42,7 +43,10 @@ class UdpSocket:
         on_received: Callable[[bytes, Any, Ancillary], None],
         on_refused: Callable[[OSError], None] = lambda error: None,
     ) -> None:
-        self._loop, self._sock, self._on_received, self._on_refused = loop, sock, on_received, on_refused
+        self._loop = loop
+        self._sock = sock
+        self._on_received = on_received
+        self._on_refused = on_refused
         self._is_closed = False
         sock.setblocking(False)
         set_buffer(sock, socket.SO_RCVBUF, _KERNEL_BYTES)

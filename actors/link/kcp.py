@@ -58,12 +58,17 @@ class KcpTransport(asyncio.Transport):
         send: Send,
         on_end: Callable[[], None],
     ) -> None:
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=sock.dialer is None)
         # Not the loop's clock, which has whole milliseconds, nor `time.monotonic`, which is coarser still on Windows.
         self.conversation = Conversation(number, time.perf_counter())
         super().__init__({"ssl_object": self._tls, "conversation": self.conversation})
-        self._owner, self._loop, self._sock, self._send, self._on_end = owner, owner.loop, sock, send, on_end
+        self._owner = owner
+        self._loop = owner.loop
+        self._sock = sock
+        self._send = send
+        self._on_end = on_end
         self.established: asyncio.Future[OSError | None] = self._loop.create_future()
         self._cookie = None if sock.dialer is None else bytes(COOKIE_BYTES)  # None: the server has accepted
         self._unanswered_at = time.perf_counter() + DIAL_S
@@ -246,7 +251,8 @@ class KcpEndpoint:
     """
 
     def __init__(self, owner: SocketOwner, counts: Counter[str]) -> None:
-        self._owner, self._counts = owner, counts
+        self._owner = owner
+        self._counts = counts
         self.transports: dict[tuple[str, bytes], KcpTransport] = {}
         self._cookies = Cookies(secrets.token_bytes(32), time.perf_counter())
         self._accepting: tuple[ConnectionAdmission, Certificate] | None = None
@@ -300,7 +306,9 @@ class KcpEndpoint:
 
         No answer is longer than its request, and answers are never answered.
         """
-        number, command, cookie = int.from_bytes(datagram[:4], "little"), datagram[4], datagram[HEADER.size :]
+        number = int.from_bytes(datagram[:4], "little")
+        command = datagram[4]
+        cookie = datagram[HEADER.size :]
         now = time.perf_counter()
         if PUSH <= command <= TELL_WINDOW:
             reply([control(number, UNKNOWN)])

@@ -62,7 +62,9 @@ class Portions:
         on_writable: Callable[[], None],
         on_congestion_control: Callable[[str], None],
     ) -> None:
-        self._loop, self._connection, self._on_writable = loop, connection, on_writable
+        self._loop = loop
+        self._connection = connection
+        self._on_writable = on_writable
         self._on_congestion_control = on_congestion_control
         self.unsent_bytes = self._portion_bytes = 0
         self.is_doubled = False
@@ -119,9 +121,11 @@ class Portions:
         self.unsent_bytes = progress.unsent_bytes
         is_slow = now < self._slow_until
         if is_slow:
-            least_bytes, portion_s = min(first_bytes, PACKET_BYTES), min(max(_SHORTEST_S, rtt_us / 8e6), _MAX_PORTION_S)
+            least_bytes = min(first_bytes, PACKET_BYTES)
+            portion_s = min(max(_SHORTEST_S, rtt_us / 8e6), _MAX_PORTION_S)
         else:
-            least_bytes, portion_s = first_bytes, _MAX_PORTION_S
+            least_bytes = first_bytes
+            portion_s = _MAX_PORTION_S
         if self._overruns.is_lasting(progress, now):
             self._leave_bbr()
         portion_bytes = max(least_bytes, min(int(rate * portion_s), TAKE_BYTES))

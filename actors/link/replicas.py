@@ -23,7 +23,10 @@ class ReplicaWatch:
     def __init__(
         self, actor: MajulaActor, name: ServerName, own_hosts: Callable[[], Collection[str]], dial: Callable[[list[str]], None]
     ) -> None:
-        self._actor, self._name, self._own_hosts, self._dial = actor, name, own_hosts, dial
+        self._actor = actor
+        self._name = name
+        self._own_hosts = own_hosts
+        self._dial = dial
         self._replicas = Replicas(is_own_address)
         if own_hosts():
             actor.spawn(self._await_own_address(), name="link.await_own_address")

@@ -40,7 +40,8 @@ class LinkTls(TlsLayer):
             wake_for(self._below.get_extra_info("socket"), wake_bytes)
 
     def _follow_records(self, data: bytes) -> None:
-        at, size = self._missing_bytes, len(data)
+        at = self._missing_bytes
+        size = len(data)
         while at + _HEADER_BYTES <= size:
             at += _HEADER_BYTES + (data[at + 3] << 8 | data[at + 4])
         self._missing_bytes = at - size if at > size else 0
@@ -89,7 +90,8 @@ class Certificate(ListenerCertificate):
 
 def _first(pem: str) -> bytes:
     """DER of the first certificate in a PEM text."""
-    begin, end = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
+    begin = "-----BEGIN CERTIFICATE-----"
+    end = "-----END CERTIFICATE-----"
     at = pem.find(begin)
     upto = pem.find(end, at)
     if at < 0 or upto < 0:

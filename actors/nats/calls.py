@@ -53,7 +53,10 @@ class OutgoingCalls:
     """
 
     def __init__(self, settings: BridgeSettings, client: Client, connection: NatsConnection, counts: Counts) -> None:
-        self._settings, self._client, self._connection, self._counts = settings, client, connection, counts
+        self._settings = settings
+        self._client = client
+        self._connection = connection
+        self._counts = counts
         self._own_prefix = subjects.calls_prefix(settings.connection.site)
         self._inbox = ""
         self._numbers = count()
@@ -145,7 +148,10 @@ class IncomingCalls:
         *,
         is_ending: asyncio.Event,
     ) -> None:
-        self._actor, self._settings, self._client, self._counts = actor, settings, client, counts
+        self._actor = actor
+        self._settings = settings
+        self._client = client
+        self._counts = counts
         self._connection = connection
         self._is_ending = is_ending
         self._prefix = subjects.calls_prefix(settings.connection.site)

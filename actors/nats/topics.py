@@ -50,11 +50,15 @@ class Exporter:
     def __init__(self, settings: BridgeSettings, client: Client, connection: NatsConnection, counts: Counts) -> None:
         self.waiting_bytes = 0
         self.is_subscribed = False
-        self._settings, self._client, self._connection, self._counts = settings, client, connection, counts
+        self._settings = settings
+        self._client = client
+        self._connection = connection
+        self._counts = counts
         self._numbering = Numbering(secrets.token_hex(6))
         self._waiting: deque[tuple[Message, str, int]] = deque()
         self._last_used: SingleUseClient | None = None
-        self._has_work, self._is_idle = asyncio.Event(), asyncio.Event()
+        self._has_work = asyncio.Event()
+        self._is_idle = asyncio.Event()
 
     async def run(self) -> None:
         """Export until cancelled."""
@@ -85,7 +89,8 @@ class Exporter:
         # The mark names its topic, because programs pass headers on to messages of their own.
         if message.headers and message.headers.get(envelopes.IMPORTED) == topic:
             return
-        number, size = self._numbering.next(topic), _size(message)
+        number = self._numbering.next(topic)
+        size = _size(message)
         if self._waiting and self.waiting_bytes + size > (_BURST_BYTES if self._connection.is_connected else AWAY_BYTES):
             self._counts.lose("buffer", topic, 1)
             return
@@ -108,7 +113,8 @@ class Exporter:
             try:
                 _check_subject(message.topic)
                 data, headers = envelopes.pack(message.encoding, message.data, message.headers)
-                headers[envelopes.SITE], headers[envelopes.SEQUENCE] = site, number
+                headers[envelopes.SITE] = site
+                headers[envelopes.SEQUENCE] = number
                 check_size(nats, data, headers)
             except CallerError as error:
                 self._counts.refuse(message.topic, error)
@@ -123,7 +129,10 @@ class Importer:
 
     def __init__(self, settings: BridgeSettings, client: Client, connection: NatsConnection, counts: Counts) -> None:
         self.is_subscribed = False
-        self._settings, self._client, self._connection, self._counts = settings, client, connection, counts
+        self._settings = settings
+        self._client = client
+        self._connection = connection
+        self._counts = counts
         self._site = settings.connection.site
         self._order = Order()
 
@@ -154,7 +163,8 @@ class Importer:
         self.is_subscribed = await nats.is_confirmed()
 
     async def _take(self, message: Msg) -> None:
-        topic, headers = message.subject, envelopes.spelled(message.headers)
+        topic = message.subject
+        headers = envelopes.spelled(message.headers)
         if headers.get(envelopes.SITE) == self._site:
             return
         try:

@@ -135,7 +135,8 @@ class AcmeAccount:
         return bool(self._ordering)
 
     async def _order(self, host: str, held: Held, timeout_s: float) -> None:
-        settings, account_file = self.settings, f"{self._folder}/account.key"
+        settings = self.settings
+        account_file = f"{self._folder}/account.key"
         order = Order(host, settings.email, settings.directory, settings.ca_file, account_file, self._challenges, self.file(host))
         order = replace(
             order, unfinished=self._history.of(host).unfinished, order_timeout_s=timeout_s, other_servers=self.other_servers

@@ -59,11 +59,14 @@ class Authorities:
             self.problem = f"the authorities of https targets in {source} cannot be used: {reason}"
             if source != self._source:
                 self._copy([_nobody()])
-                self._source, self._content = source, None
+                self._source = source
+                self._content = None
             return
         if blocks:
             self._copy(blocks)
-        self._source, self._content, self.problem = source, content, ""
+        self._source = source
+        self._content = content
+        self.problem = ""
 
     def remove_old_copies(self, served_file: str) -> None:
         """Delete the copies that are not in use. served_file: the `file` with which nginx runs."""
@@ -125,6 +128,8 @@ def _split(blocks: list[bytes], folder: Path) -> bool:
 
 def _nobody() -> bytes:
     """An authority whose key is thrown away. nginx does not verify without at least one."""
-    key, name, now = Ed25519PrivateKey.generate(), x509.Name.from_rfc4514_string("CN=nobody"), datetime.now(UTC)
+    key = Ed25519PrivateKey.generate()
+    name = x509.Name.from_rfc4514_string("CN=nobody")
+    now = datetime.now(UTC)
     made = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now).sign(key, None)
     return made.public_bytes(Encoding.PEM)

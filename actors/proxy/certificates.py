@@ -87,8 +87,10 @@ class Certificates:
         for file, refusal in refused.items() - self._refused.items():
             self._actor.event("proxy.certificate_refused", file=file, reason=refusal.reason)
         self._hosts = await asyncio.to_thread(_hosts_by_file, hosts if settings.https else [], usable)
-        self._settings, self._automatic = settings, automatic
-        self.usable, self._refused = usable, refused
+        self._settings = settings
+        self._automatic = automatic
+        self.usable = usable
+        self._refused = refused
         self._warn_of_expiry()
         if self._actor.loop.time() >= self._tidy_at:
             self._tidy_at = self._actor.loop.time() + _TIDY_S
@@ -199,7 +201,8 @@ class Certificates:
         return {host: held for host, file in self._automatic.items() if (held := self._held(file)) is not None}
 
     async def _use_account(self, settings: ProxySettings, hosts: list[str]) -> None:
-        account, wanted = self._account, settings.acme
+        account = self._account
+        wanted = settings.acme
         if account is not None and wanted is not None and account.settings.directory == wanted.directory:
             if account.settings != wanted:
                 account.settings = wanted
@@ -216,7 +219,9 @@ class Certificates:
         self, files: dict[str, str], *, is_automatic: bool = False
     ) -> tuple[dict[str, Certificate], dict[str, _Refusal]]:
         """The usable certificates, and the reasons of refusals. files: the key of each certificate. It blocks."""
-        usable, refused, now = {}, {}, time.time()
+        usable = {}
+        refused = {}
+        now = time.time()
         for file, key_file in files.items():
             one = self.usable.get(file)
             try:

@@ -27,7 +27,8 @@ from majula.storage import read_file, write_file
 from majula.system import linux
 from majula.system.linux import signal_at_end_of_parent
 
-_FILE, _TRIED = "nginx.conf", "tried.conf"
+_FILE = "nginx.conf"
+_TRIED = "tried.conf"
 _APPLY_S = 5.0  # beside the time for reading the configuration
 _TEST_S = 60.0
 _OLDEST = (1, 19, 5)  # the first with the option -e
@@ -49,8 +50,10 @@ class Nginx:
     """
 
     def __init__(self, run_dir: Path, sockets: list[socket.socket], has_ended: asyncio.Event) -> None:
-        self.folder, self._revision_socket = run_dir / "nginx", run_dir / REVISION_SOCKET
-        self._sockets, self._has_ended = sockets, has_ended
+        self.folder = run_dir / "nginx"
+        self._revision_socket = run_dir / REVISION_SOCKET
+        self._sockets = sockets
+        self._has_ended = has_ended
         self._loop = asyncio.get_running_loop()
         self._master: subprocess.Popen[bytes] | None = None
         self._former: list[subprocess.Popen[bytes]] = []  # each ends within an hour
@@ -250,7 +253,9 @@ class Nginx:
         if (master := self._master) is None:
             return
         self._former.append(master)
-        self._master, self.text, self.served = None, "", []
+        self._master = None
+        self.text = ""
+        self.served = []
         os.kill(master.pid, signal.SIGQUIT)
         async with asyncio.timeout(_APPLY_S):  # it removes this file, which must not be that of its successor yet
             while master in self._former and await asyncio.to_thread(self._revision_socket.exists):  # noqa: ASYNC110
@@ -289,7 +294,9 @@ class Nginx:
         if master in self._former:
             self._former.remove(master)
         else:
-            self._master, self.text, self.served = None, "", []
+            self._master = None
+            self.text = ""
+            self.served = []
             self.update_problem = ""
         if not self.master_pids:
             self._is_gone.set()

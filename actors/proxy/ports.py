@@ -17,7 +17,8 @@ class Ports:
     """
 
     def __init__(self, run_dir: str, settings: ProxySettings) -> None:
-        self._run_dir, self._settings = run_dir, settings
+        self._run_dir = run_dir
+        self._settings = settings
         self._open: dict[str, socket.socket] = {}
         self.sockets: list[socket.socket] = []
         """The sockets of the open ports, in a list that changes."""

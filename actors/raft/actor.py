@@ -442,7 +442,8 @@ class RaftGroupActor(MajulaActor):
             yield findings.RAFT_BOTTLENECK(describe_bottlenecks(self.settings.group, self._bottlenecks))
         # A learner never leads, so its `limit_bytes` refuses nothing.
         if member is not None and not self.settings.is_learner:
-            group, limit_bytes = self.settings.group, self.settings.limit_bytes
+            group = self.settings.group
+            limit_bytes = self.settings.limit_bytes
             yield from member.fullness.findings(member.state, self.loop.time(), group=group, limit_bytes=limit_bytes)
         if self._disk.is_unlinked:
             yield lost_file_finding(self.role, self.settings)

@@ -73,8 +73,11 @@ class RaftMember:
         transport: RaftTransport,
         on_applied: Callable[[int], None],
     ) -> None:
-        self._actor, self.settings = actor, settings
-        self._disk, self._transport, self._on_applied = disk, transport, on_applied
+        self._actor = actor
+        self.settings = settings
+        self._disk = disk
+        self._transport = transport
+        self._on_applied = on_applied
         self.state = state
         self.fullness = Fullness()
         self.core = RaftCore(
@@ -507,7 +510,8 @@ class RaftMember:
             changed = self.state.take_changed(_SWEEP_BYTES if self._store.has_old_rows else 0)
             self._unsaved = self._unsaved_bytes = 0
             self._save_at = inf
-        write, self._write = self._write, None
+        write = self._write
+        self._write = None
         if write is not None or changed is not None:
             self._commit(write, changed)
         elif self._last_part is not None:

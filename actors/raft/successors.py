@@ -48,8 +48,10 @@ class SuccessorSearch:
         is_reachable: Callable[[str], bool],
         on_change: Callable[[], None],
     ) -> None:
-        self._actor, self._requests = actor, requests
-        self._announced, self._is_reachable = announced, is_reachable
+        self._actor = actor
+        self._requests = requests
+        self._announced = announced
+        self._is_reachable = is_reachable
         self._survey = Survey(actor.node_id, actor.role.removeprefix(roles.RAFT_GROUPS), actor.loop.time())
         self._witnesses: set[str] = set()
         self._turns = asyncio.Semaphore(_AT_ONCE)

@@ -96,7 +96,8 @@ class RaftTransport(LinkedStreams):
             self.core.malformed += 1
 
     def _stream_event(self, event: Event) -> None:
-        stream, now = event.stream, self.now
+        stream = event.stream
+        now = self.now
         match event:
             case Requested(request=head):
                 kind = head[_TYPE_AT] if len(head) > _TYPE_AT else 0

@@ -96,7 +96,9 @@ class SignalingClient:
         self._trust = trust
         self._dialer = ServerDialer(actor, settings, tries_443=trust.mode == "authority")
         self._choice = self._dialer.choice
-        self._on_message, self._on_datagrams, self._on_change = on_message, on_datagrams, on_change
+        self._on_message = on_message
+        self._on_datagrams = on_datagrams
+        self._on_change = on_change
         self.problem_code = CONNECTING
         """The code with which `problem` begins, if it has one."""
         self.problem = CONNECTING
@@ -121,12 +123,15 @@ class SignalingClient:
         self._server = ServerAddresses()
         self._servers: set[Endpoint] = set()  # its endpoints
         self._report: Report | None = None  # as the server knows it
-        self._check, self._checking, self._is_answered = Netcheck(()), asyncio.Lock(), asyncio.Event()
+        self._check = Netcheck(())
+        self._checking = asyncio.Lock()
+        self._is_answered = asyncio.Event()
         self._is_check_due = asyncio.Event()
         self._sighting: Sighting | None = None  # the server's last one
         self._has_sighting = asyncio.Event()
         bound = self._bind()
-        self._port, self._has_ipv6 = bound.getsockname()[1], bound.family == socket.AF_INET6
+        self._port = bound.getsockname()[1]
+        self._has_ipv6 = bound.family == socket.AF_INET6
         self.udp = BatchSocket(actor.loop, bound, self._receive)
         actor.spawn(self._stay_at_own_server() if settings.is_own else self._stay_registered(), name="link.signaling")
 
@@ -466,7 +471,8 @@ class SignalingClient:
         return welcome
 
     def _ask_at(self, server: ServerAddresses) -> None:
-        self._server, self._servers = server, set(server.endpoints)
+        self._server = server
+        self._servers = set(server.endpoints)
 
     async def _find_proxied_server(self, welcome: Welcome) -> None:
         """Find the UDP addresses of a server that was reached by a proxy.

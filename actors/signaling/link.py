@@ -197,7 +197,8 @@ class SignalingLinkActor(LinkActor):
         assert connection is not None and sock.conversation is not None
         had_ended = connection.protocol.ended is not None
         super().data_received(sock, data)
-        ended, now = connection.protocol.ended, self._precise_time()
+        ended = connection.protocol.ended
+        now = self._precise_time()
         if ended is not None:
             is_wrong = not had_ended and ended.code in ("wrong_peer", "other_key") and not _began_at(sock)
             if is_wrong and self._connections.throttle.occurred((SIGNALING, ended.code), now):
@@ -376,7 +377,8 @@ class SignalingLinkActor(LinkActor):
 
     def _step(self, path: PeerPath, now: float) -> None:
         """Send what the ways of a connection have to send, and follow their changes."""
-        ways, protocol = path.ways, path.connection.protocol
+        ways = path.ways
+        protocol = path.connection.protocol
         if protocol.ended is not None:
             return
         self._follow_heartbeat(path)

@@ -26,8 +26,12 @@ class PeerPath:
 
     def __init__(self, address: str, conversation: Conversation, connection: Connection, ways: Ways) -> None:
         assert connection.peer is not None
-        self.peer, self.key = connection.peer.node_id, connection.peer.key
-        self.address, self.conversation, self.connection, self.ways = address, conversation, connection, ways
+        self.peer = connection.peer.node_id
+        self.key = connection.peer.key
+        self.address = address
+        self.conversation = conversation
+        self.connection = connection
+        self.ways = ways
         self.number = conversation.number.to_bytes(4, "little")
         self.used = self._last_direct = ways.confirmed
         """The way for which KCP has measured."""

@@ -40,7 +40,8 @@ class _Search:
     """The search that is under way."""
 
     def __init__(self, path: PeerPath, plan: Plan) -> None:
-        self.path, self.plan = path, plan
+        self.path = path
+        self.plan = plan
         self.is_peer_ready = asyncio.Event()
         self.has_peer_probed = asyncio.Event()
         self.is_needless = asyncio.Event()
@@ -73,8 +74,12 @@ class PortSearches:
         on_datagrams: Callable[[PeerPath, list[bytes], FoundPort], None],
         on_end: Callable[[PeerPath], None],
     ) -> None:
-        self._actor, self._client, self._clock = actor, client, clock
-        self._send_frame, self._on_datagrams, self._on_end = send_frame, on_datagrams, on_end
+        self._actor = actor
+        self._client = client
+        self._clock = clock
+        self._send_frame = send_frame
+        self._on_datagrams = on_datagrams
+        self._on_end = on_end
         self._pauses = Pauses()
         self._search: _Search | None = None
 
@@ -193,7 +198,8 @@ class PortSearches:
         await asyncio.sleep(_BINDING_S)
 
     async def _bind_sockets(self, search: _Search) -> None:
-        path, target = search.path, search.plan.target
+        path = search.path
+        target = search.plan.target
         await until_set(search.has_peer_probed, _PROBING_S + _ANSWER_S)
         while search.has_peer_probed.is_set() and search.datagrams < SOCKETS and path.found is None:
             try:

@@ -103,7 +103,8 @@ class AddressFile:
                 _log.warning("signaling.addresses_not_kept", extra={"reason": str(error)})
             self._is_failing = True
         else:
-            self._stored, self._is_failing = peers, False
+            self._stored = peers
+            self._is_failing = False
 
 
 class RememberedPeers:
@@ -125,10 +126,16 @@ class RememberedPeers:
         links: Callable[[], Mapping[str, tuple[bytes, Endpoint | None]]],
         on_change: Callable[[set[str]], None],
     ) -> None:
-        self._actor, self._file, self._client, self._trust = actor, file, client, trust
-        self._allows_loopback, self._links, self._on_change = allows_loopback, links, on_change
+        self._actor = actor
+        self._file = file
+        self._client = client
+        self._trust = trust
+        self._allows_loopback = allows_loopback
+        self._links = links
+        self._on_change = on_change
         self._locator = Locator(secrets.token_bytes)
-        self._is_due, self._has_stepped = asyncio.Event(), asyncio.Event()
+        self._is_due = asyncio.Event()
+        self._has_stepped = asyncio.Event()
         self._registering_until = time.monotonic() + _REGISTERING_S
         self._was_registered = False
         self._found: set[str] = set()

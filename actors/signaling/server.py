@@ -87,7 +87,8 @@ class _Connection(web.RequestHandler):
     def admit(self, peer: netcheck.Endpoint) -> bool:
         """Count it as a connection of this address, once. False: that makes too many."""
         if not self._is_admitted:
-            self.peer, self.meter.network = peer, counted_as(peer[0])
+            self.peer = peer
+            self.meter.network = counted_as(peer[0])
             self._is_admitted = not self._admission.admit(peer[0], asyncio.get_running_loop().time())
         return self._is_admitted
 
@@ -196,7 +197,8 @@ class SignalingActor(MajulaActor):
             connection.abort()
 
     def statistics(self) -> dict[str, int | float | str]:
-        registry, turned_away = self._registry, sum(self._admission.refused.values())
+        registry = self._registry
+        turned_away = sum(self._admission.refused.values())
         return {
             "online": len(registry.online),
             "offline": len(registry.offline),
@@ -243,7 +245,8 @@ class SignalingActor(MajulaActor):
         return response
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        registry, connection = self._registry, cast(_Connection, request.protocol)
+        registry = self._registry
+        connection = cast(_Connection, request.protocol)
         visitor = request.headers.get(VISITOR_HEADER, "") if connection.is_local else ""
         if visitor and not connection.admit((visitor, 0)):
             return web.Response(status=429, text="too many connections\n")
@@ -251,7 +254,8 @@ class SignalingActor(MajulaActor):
             return await self._serve_own(request, connection)
         path = request.path.removeprefix(PREFIX)
         if path == "/api/health":
-            online, total = len(registry.online), len(registry.online) + len(registry.offline)
+            online = len(registry.online)
+            total = len(registry.online) + len(registry.offline)
             return web.json_response(
                 {"status": "ok", "total_nodes": total, "online_nodes": online, "timestamp": int(time.time())}
             )
@@ -324,7 +328,8 @@ class SignalingActor(MajulaActor):
         node.may_reach_own = FALLBACK in hello.capabilities
         if replaced := registry.register(node):
             self._connections[replaced].abort()
-        self._connections[node], self._sockets[node] = connection, sock
+        self._connections[node] = connection
+        self._sockets[node] = sock
         connection.handshake_ended()
         sock.send(encode(welcome))
         self.event("signaling.online", id=node.node, address=node.address)
@@ -344,7 +349,8 @@ class SignalingActor(MajulaActor):
         while (holder := self._registry.holder_of(hello.node_id, hello.key)) is not None and holder is not silent:
             sock = self._sockets[holder]
             if await sock.answers():
-                kept, refused = host_of(holder.address), connection.peer[0]
+                kept = host_of(holder.address)
+                refused = connection.peer[0]
                 if sock.peer is not None and COPIES in sock.peer.capabilities:
                     sock.send(encode(CopyRefused(kept, refused)))
                 self.send_role(roles.ROUTER, Duplicated(hello.node_id, self.node_id, kept, refused))
@@ -362,7 +368,8 @@ class SignalingActor(MajulaActor):
         return Welcome(self._registry.message_bytes, settings.http_port, self._ipv4_hosts, netcheck.is_ipv6(settings.host))
 
     async def _relay(self, sock: SignalingSocket, node: Registration) -> None:
-        settings, reading = self._settings, self._read(sock, node)
+        settings = self._settings
+        reading = self._read(sock, node)
         is_metered = sock.peer is not None and METERED in sock.peer.capabilities
         ping_s = settings.metered_ping_s if is_metered else settings.ping_interval_s
         await sock.run(reading, ping_s=ping_s, pong_s=settings.pong_wait_s, write_s=settings.write_timeout_s)

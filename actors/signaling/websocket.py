@@ -99,7 +99,8 @@ class SignalingSocket:
                     if (probe := self._probes.pop(bytes(message.data), None)) is not None:
                         probe.set_result(True)
                     elif self._pinged_at < inf and not message.data:
-                        self.rtt_s, self._pinged_at = time.monotonic() - self._pinged_at, inf
+                        self.rtt_s = time.monotonic() - self._pinged_at
+                        self._pinged_at = inf
                         self._has_pong.set()
                 case WSMsgType.TEXT:
                     raise ProtocolError("a text message: the signaling of Majula for Go is another protocol")
@@ -140,7 +141,8 @@ class SignalingSocket:
         """Ping the other end while `run` runs. False: it is silent, or the connection has ended."""
         if self._has_ended:
             return False
-        timeout, payload = ProbeTimeout(time.monotonic(), rtt_s=self.rtt_s), secrets.token_bytes(8)
+        timeout = ProbeTimeout(time.monotonic(), rtt_s=self.rtt_s)
+        payload = secrets.token_bytes(8)
         answer = self._probes[payload] = asyncio.get_running_loop().create_future()
         self._owed_probes.append(payload)
         self._has_waiting.set()

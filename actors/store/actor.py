@@ -72,7 +72,8 @@ class StoreActor(MajulaActor):
     ends_its_host = True
 
     async def on_start(self, config: StoreRoleSettings) -> None:
-        self._config, self._store = config, config.store
+        self._config = config
+        self._store = config.store
         self._client: Client | None = None
         self._contents = Contents()
         self._conflict = self._unmeasured = self._reported = ""
@@ -187,7 +188,8 @@ class StoreActor(MajulaActor):
             self._is_connected = state.name == "connected"
 
     def _handler(self, kind: type[Any], function: Callable[[Any], Awaitable[object]]) -> Callable[[Encoded], Awaitable[object]]:
-        from_json, from_msgpack = msgspec.json.Decoder(kind).decode, msgspec.msgpack.Decoder(kind).decode
+        from_json = msgspec.json.Decoder(kind).decode
+        from_msgpack = msgspec.msgpack.Decoder(kind).decode
 
         def decode(arguments: Encoded) -> object:
             if arguments.encoding == RAW:
@@ -246,7 +248,8 @@ class StoreActor(MajulaActor):
         engine = self._engine
         measure = engine.recent_contents if is_routine and isinstance(engine, JetStreamEngine) else engine.contents
         try:
-            self._contents, self._unmeasured = await measure(), ""
+            self._contents = await measure()
+            self._unmeasured = ""
         except MajulaError as error:
             self._unmeasured = error.message
             self._functions.health.not_measured()

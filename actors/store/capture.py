@@ -36,7 +36,9 @@ class Capture:
     """
 
     def __init__(self, settings: StoreSettings, store: Callable[[list[Record]], Awaitable[object]], *, record_bytes: int) -> None:
-        self._settings, self._store, self._record_bytes = settings, store, record_bytes
+        self._settings = settings
+        self._store = store
+        self._record_bytes = record_bytes
         self._loop = asyncio.get_running_loop()
         self._ids = map(f"{secrets.token_urlsafe(9)}.{{:012}}".format, count())  # an append may have to be repeated
         self._waiting: deque[Record] = deque()

@@ -88,7 +88,8 @@ class Fetches:
         fetch.is_abandoned = True
         if fetch in self._open:
             self._functions.end_fetch(fetch.request.worker)
-        receipts, fetch.receipts = fetch.receipts, []
+        receipts = fetch.receipts
+        fetch.receipts = []
         if receipts:
             with suppress(MajulaError):  # then their lease ends by itself
                 await self._functions.settle(SettleRequest(fetch.request.consumer, receipts, "postpone"))

@@ -27,7 +27,8 @@ OUTAGE_S: Final = 300.0
 
 _BATCH: Final = 100
 # The line of such a site is often slow, and answers and pings wait behind a batch. So batches grow only while they are quick.
-_FIRST_BYTES, _MAX_BYTES = 8 << 10, 256 << 10
+_FIRST_BYTES = 8 << 10
+_MAX_BYTES = 256 << 10
 _QUICK_S: Final = 0.5
 
 
@@ -73,7 +74,10 @@ class Forwarder:
     def __init__(
         self, settings: StoreSettings, source: SqliteEngine, target: Target, bury: Callable[[str, Delivery], Awaitable[None]]
     ) -> None:
-        self._settings, self._source, self._target, self._bury = settings, source, target, bury
+        self._settings = settings
+        self._source = source
+        self._target = target
+        self._bury = bury
         self._now = asyncio.get_running_loop().time
         self._batch_bytes = _FIRST_BYTES
         self._failure: MajulaError | None = None

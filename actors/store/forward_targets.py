@@ -94,7 +94,9 @@ class MeshTarget:
     problem = ""
 
     def __init__(self, store: str, handover: Handover, *, has_links: bool) -> None:
-        self._store, self._handover, self._has_links = store, handover, has_links
+        self._store = store
+        self._handover = handover
+        self._has_links = has_links
         self.idle_s = _IDLE_LOOK_S
         self._node = ""  # that has offered the store last
         self._limit_bytes = inf  # of a batch of several messages, after the target has refused a larger one

@@ -46,7 +46,9 @@ class StoreFunctions:
     def __init__(
         self, settings: StoreSettings, engine: Engine, *, message_bytes: int, bury: Callable[[NewMessage], Awaitable[object]]
     ) -> None:
-        self._settings, self._engine, self._bury = settings, engine, bury
+        self._settings = settings
+        self._engine = engine
+        self._bury = bury
         self._message_bytes = message_bytes
         self.record_bytes = records.record_bytes(settings.name, message_bytes)
         self.health = StoreHealth(settings)

@@ -32,7 +32,8 @@ class Handover:
     """
 
     def __init__(self, node_id: str, own_stores: Collection[str]) -> None:
-        self._node_id, self._own_stores = node_id, own_stores
+        self._node_id = node_id
+        self._own_stores = own_stores
         self._client: Client | None = None
         self._is_old_until = -inf
 

@@ -33,7 +33,9 @@ class OtherEngine:
     """The messages of a store in the engine that it does not use. folder: where its files are. engine: the one in use."""
 
     def __init__(self, folder: Path, store: StoreSettings, engine: Engine) -> None:
-        self._folder, self._store, self._engine = folder, store, engine
+        self._folder = folder
+        self._store = store
+        self._engine = engine
         self._other = "nats" if store.engine == "sqlite" else "sqlite"
         self._hidden = ""
 
@@ -66,7 +68,8 @@ class OtherEngine:
                 await asyncio.to_thread(write_file, self._note(self._other), b"0")
             except OSError as error:
                 raise not_stored(error) from None
-        hidden, self._hidden = self._hidden, ""
+        hidden = self._hidden
+        self._hidden = ""
         return hidden
 
     async def count(self, number: int) -> WaitingCounted:

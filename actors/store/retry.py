@@ -31,7 +31,9 @@ class Retry:
     def __init__(
         self, letters: Engine, append: Callable[[list[NewMessage]], Awaitable[object]], *, is_log: bool, message_bytes: int
     ) -> None:
-        self._letters, self._append, self._is_log = letters, append, is_log
+        self._letters = letters
+        self._append = append
+        self._is_log = is_log
         self._limit, self._limit_bytes = records.fetch_limits(MAX_MESSAGES, message_bytes)
         self.moved = 0
         """How many letters are back, also after an error."""

@@ -40,7 +40,10 @@ class Scheduler:
     """
 
     def __init__(self, engine: SqliteEngine, *, node: str, record_bytes: int, queue: str = "") -> None:
-        self._engine, self._node, self._record_bytes, self._queue = engine, node, record_bytes, queue
+        self._engine = engine
+        self._node = node
+        self._record_bytes = record_bytes
+        self._queue = queue
         self._schedules: list[tuple[Schedule, Cron]] = []
         self._next_due: dict[str, int] = {}
         self._refusals: dict[str, MajulaError] = {}  # by schedule, while its job waits

@@ -66,7 +66,8 @@ class StreamMemory:
 
     async def compare(self, stream: Mapping[str, Any], reached: int) -> None:
         """Note an answer to `STREAM.INFO`. reached: `last_sequence` before the request."""
-        identity, last = streams.identity_of(stream), stream["state"]["last_seq"]
+        identity = streams.identity_of(stream)
+        last = stream["state"]["last_seq"]
         loss = ""
         if self._known.identity not in ("", identity):
             loss = "its stream was deleted or wiped, with all messages"
@@ -107,4 +108,5 @@ class StreamMemory:
     async def _write(self, known: _Known) -> None:
         if known != self._stored:
             await asyncio.to_thread(store_file, self._path, msgspec.json.encode(known))
-            self._stored, self._stored_at = known, time.monotonic()
+            self._stored = known
+            self._stored_at = time.monotonic()

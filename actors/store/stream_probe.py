@@ -48,14 +48,17 @@ class StreamProbe:
     def __init__(self, connection: NatsConnection, stream: str, clock: Callable[[], float]) -> None:
         self.sent_at = -inf
         """When the last probe was sent."""
-        self._connection, self._stream, self._clock = connection, stream, clock
+        self._connection = connection
+        self._stream = stream
+        self._clock = clock
         self._subject = streams.subject_of(stream, _TOPIC)
         self._client: Client | None = None
         self._inbox = ""
         self._count = 0
         self._probes: dict[str, _Probe] = {}  # by the subject of their answers
         self._was_refused = False
-        self._twin, self._twin_at = "", -inf
+        self._twin = ""
+        self._twin_at = -inf
         self._twin_delay_s = 0.0
         self._held_until = -inf
 
@@ -110,7 +113,10 @@ class StreamProbe:
             self._held_until = now + min((now - self.sent_at) * _HOLD_SHARE, _MAX_HOLD_S)
         self.sent_at = now
         if client is not self._client:
-            self._client, self._inbox, self._probes, self._was_refused = client, client.new_inbox(), {}, False
+            self._client = client
+            self._inbox = client.new_inbox()
+            self._probes = {}
+            self._was_refused = False
             await client.subscribe(f"{self._inbox}.*", cb=self._receive)
         self._count += 1
         self._probes.pop(f"{self._inbox}.{self._count - _REMEMBERED:x}", None)

@@ -186,7 +186,8 @@ class TelemetryActor(MajulaActor):
         if self._levels.next_deadline() <= now and self._levels.expire(now):
             self._send_levels([*self.roles(), roles.RUNNER])
         if now >= self._dump_at:
-            self._dump_at, self._dumped_at = inf, now
+            self._dump_at = inf
+            self._dumped_at = now
             self.spawn(self._dump(self._dump_reason), name="telemetry.dump")
         self._arm()
 
@@ -238,7 +239,8 @@ class TelemetryActor(MajulaActor):
 
     async def _collect_reports(self) -> None:
         await asyncio.sleep(max(self._round_at + ROUND_PAUSE_S - self.loop.time(), 0.0))
-        self._next_round, self._round_at = None, self.loop.time()
+        self._next_round = None
+        self._round_at = self.loop.time()
         number = self._ask_supervisors()
         with suppress(TimeoutError):
             async with asyncio.timeout(ROUND_S):

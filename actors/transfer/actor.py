@@ -73,15 +73,23 @@ from majula.transfer.settings import Place, TransferSettings, names_of, shown
 from majula.transfer.targets import Targets, owner_name
 
 RUNNING = 8
-_UNFINISHED, _FINISHED = 900, 100  # transfers that are kept
-_SERVED, _SERVED_OF_NODE = 64, 2 * RUNNING  # threads for other nodes
+# How many transfers are kept.
+_UNFINISHED = 900
+_FINISHED = 100
+# The threads that serve other nodes.
+_SERVED = 64
+_SERVED_OF_NODE = 2 * RUNNING
 # All windows shrink when half of the total is unread: one disk that hangs must stay below that.
 _LIMITS = StreamLimits(window_bytes=budget(16 << 20), total_bytes=budget(48 << 20), first_bytes=budget(1 << 20), is_bulk=True)
 _PROGRESS_S = 0.2
 _RETRY_S = 5.0
 _SWEEP_S = 600.0
-_DISCARDS, _DISCARD_PAUSE_S = 5, 1.0  # a node breaks off all streams when its shares change
-_LISTINGS, _LISTING_S = 4, 9.0  # threads that wait for a page, and how long: a gateway waits 10 s
+# A node breaks off all streams when its shares change, so a discard is tried several times.
+_DISCARDS = 5
+_DISCARD_PAUSE_S = 1.0
+# How many threads wait for a page, and how long. A gateway waits 10 s.
+_LISTINGS = 4
+_LISTING_S = 9.0
 _INCOMPLETE = "transfers.incomplete"  # in the audit of both nodes
 
 
@@ -119,7 +127,8 @@ class TransferActor(MajulaActor):
 
     def on_settings(self, config: TransferSettings) -> None:
         """Apply new settings. If other paths or nodes are allowed now, all attempts begin again and are checked anew."""
-        before, self._settings = self._settings, config
+        before = self._settings
+        self._settings = config
         if not config.allows_the_same(before):
             self._reset_all(f"node {self.node_id} has changed what it shares")
 
@@ -267,7 +276,8 @@ class TransferActor(MajulaActor):
     # --- transfers that this node was asked for
 
     async def _run(self, job: Job) -> None:
-        peer, backoff = job.request.peer, Backoff(Random(), max_s=_RETRY_S)  # noqa: S311 - jitter, no secret
+        peer = job.request.peer
+        backoff = Backoff(Random(), max_s=_RETRY_S)  # noqa: S311 - jitter, no secret
         if can_be_withdrawn(job.who):
             await self._rights_known.wait()  # its right may have been withdrawn while this actor was away
         await self._paths_known.wait()
@@ -331,7 +341,9 @@ class TransferActor(MajulaActor):
 
     def _copy(self, job: Job, progress: Progress, pipe: StreamPipe) -> None:
         """Carry out this node's end of its own transfer. It runs in a thread."""
-        given, options, uid = job.request, job.options, user_id()
+        given = job.request
+        options = job.options
+        uid = user_id()
         place = own_place(given.local_path) if job.may_name_any_path(uid) else self._shared(job.shared_place(self._settings, uid))
         place = replace(place, outward_links=options.outward_links)
         is_upload = given.direction == "upload"
@@ -405,7 +417,8 @@ class TransferActor(MajulaActor):
     # --- transfers of other nodes
 
     def _accept(self, stream: Stream) -> None:
-        pipe, node = StreamPipe(self._streams, stream), stream.node
+        pipe = StreamPipe(self._streams, stream)
+        node = stream.node
         if self._served.total() >= _SERVED or self._served[node] >= _SERVED_OF_NODE:
             pipe.reset(Overloaded(f"node {self.node_id} serves too many transfers"))
             return

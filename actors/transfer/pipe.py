@@ -49,10 +49,13 @@ class StreamPipe:
     """A `majula.transfer.protocol.Pipe`. The stream's window bounds what waits in either direction."""
 
     def __init__(self, streams: LinkedStreams, stream: Stream) -> None:
-        self._streams, self.stream, self._loop = streams, stream, asyncio.get_running_loop()
+        self._streams = streams
+        self.stream = stream
+        self._loop = asyncio.get_running_loop()
         self._changed = threading.Condition()
         self._received: deque[memoryview] = deque()
-        self._has_room, self._has_peer_ended = True, False
+        self._has_room = True
+        self._has_peer_ended = False
         self._reason = self._code = ""
         self._unsent: list[bytes] = []
         self._unsent_bytes = self._read_bytes = self._reads = 0
@@ -92,7 +95,8 @@ class StreamPipe:
                 case PeerEnded():
                     self._has_peer_ended = True
                 case Closed(reason=reason, code=code):
-                    self._reason, self._code = reason, code
+                    self._reason = reason
+                    self._code = code
             self._changed.notify()
 
     def _pass_on(self, pieces: list[bytes], read_bytes: int) -> None:
@@ -130,7 +134,8 @@ class StreamPipe:
         return b"".join(pieces)
 
     def _take(self, max_bytes: int) -> memoryview:
-        taken, self._unread = self._unread[:max_bytes], self._unread[max_bytes:]
+        taken = self._unread[:max_bytes]
+        self._unread = self._unread[max_bytes:]
         self._read_bytes += len(taken)
         return taken
 

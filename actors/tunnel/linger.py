@@ -9,7 +9,8 @@ LINGER_S = 30.0
 """How long a reset waits for a reader that takes nothing; as `lingering_time` of nginx."""
 
 # The kernel has no event for "everything is acknowledged". Most waits last one round trip, so the first looks come soon.
-_FIRST_LOOK_S, _MAX_LOOK_S = 0.001, 0.25
+_FIRST_LOOK_S = 0.001
+_MAX_LOOK_S = 0.25
 
 
 class Linger:
@@ -24,7 +25,9 @@ class Linger:
     def __init__(
         self, left_bytes: Callable[[], int], done: Callable[[bool], None], is_excused: Callable[[], bool] = lambda: False
     ) -> None:
-        self._left_bytes, self._done, self._is_excused = left_bytes, done, is_excused
+        self._left_bytes = left_bytes
+        self._done = done
+        self._is_excused = is_excused
         self._timer: asyncio.TimerHandle | None = None
         self._last_bytes = 0
         self._stalled_s = 0.0

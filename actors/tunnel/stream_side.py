@@ -26,7 +26,10 @@ class StreamSide:
     __slots__ = ("_linger", "_streams", "_unread", "request", "socket", "stream", "task", "tunnel")
 
     def __init__(self, streams: LinkedStreams, stream: Stream, request: TunnelRequest, tunnel: ActiveTunnel | None) -> None:
-        self._streams, self.stream, self.request, self.tunnel = streams, stream, request, tunnel
+        self._streams = streams
+        self.stream = stream
+        self.request = request
+        self.tunnel = tunnel
         stream.waits_long = not request.is_for_visitors  # a visitor would rather get an error, and ask again
         self.socket: TunnelSocket | None = None
         self.task: asyncio.Task[None] | None = None
@@ -84,7 +87,8 @@ class StreamSide:
         return outbound.written + outbound.is_ended - outbound.acked
 
     def resume(self) -> None:
-        unread, self._unread = self._unread, 0
+        unread = self._unread
+        self._unread = 0
         self.stream.consume(unread, self._streams.wake())
 
     def received(self, data: bytes | memoryview, now: float) -> None:

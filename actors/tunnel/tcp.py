@@ -152,7 +152,8 @@ class TunnelSocket(asyncio.Protocol):
     """
 
     def __init__(self, opened: Callable[[TunnelSocket], None], closed: Callable[[TunnelSocket], None]) -> None:
-        self._opened, self._closed = opened, closed
+        self._opened = opened
+        self._closed = closed
         self._other: OtherSide | None = None
         self._early: list[bytes] = []
         self._transport: asyncio.Transport | None = None
@@ -229,7 +230,8 @@ class TunnelSocket(asyncio.Protocol):
     def join(self, other: OtherSide) -> None:
         """Exchange bytes with this side from now on."""
         self._other = other
-        early, self._early = self._early, []
+        early = self._early
+        self._early = []
         # All of them: `write` accepts what it is given also when it is full.
         has_room = [other.write(data) for data in early]
         if self._broken_by is not None:
@@ -264,7 +266,8 @@ class TunnelSocket(asyncio.Protocol):
 
     def reset(self, failure: Failure) -> None:
         """Close at once. The other end gets a reset, so that it cannot take what it has for the whole."""
-        self._is_over, self._ends_in_order = True, False
+        self._is_over = True
+        self._ends_in_order = False
         self._early.clear()
         if self._transport is not None:
             self._transport.abort()
@@ -358,7 +361,8 @@ class TunnelSocket(asyncio.Protocol):
             if waiting is not None:
                 waiting.cancel()
         self._transport = None
-        was_over, self._is_over = self._is_over, True
+        was_over = self._is_over
+        self._is_over = True
         if not was_over and self._other is not None:
             self._other.reset(BROKEN_OFF if exc is None else Failure(describe(exc)))
         self._closed(self)

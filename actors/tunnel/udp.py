@@ -62,7 +62,9 @@ class UdpTunnels:
     def __init__(
         self, actor: MajulaActor, settings: TunnelSettings, streams: LinkedStreams, on_failed: OnFailed, on_client: OnClient
     ) -> None:
-        self._actor, self._streams, self._on_failed = actor, streams, on_failed
+        self._actor = actor
+        self._streams = streams
+        self._on_failed = on_failed
         self._on_client = on_client
         self._clients: Flows[ClientFlow] = Flows()
         self.services = UdpServices(actor, settings, self._answered, self._refused)
@@ -89,7 +91,8 @@ class UdpTunnels:
     # --- the node that listens
 
     def _from_client(self, tunnel: ActiveTunnel, port: UdpSocket, data: bytes, client: Any, came_to: Ancillary) -> None:
-        rule, now = tunnel.rule, self._streams.now
+        rule = tunnel.rule
+        now = self._streams.now
         flow = self._clients.find(rule.socket, client)
         if flow is None or flow.tunnel is not tunnel or flow.rule != rule:
             if flow is not None:

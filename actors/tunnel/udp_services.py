@@ -69,7 +69,10 @@ class UdpServices:
         on_answer: Callable[[ServiceFlow, bytes], None],
         on_refused: Callable[[ServiceFlow, str], None],
     ) -> None:
-        self._actor, self._settings, self._on_answer, self._on_refused = actor, settings, on_answer, on_refused
+        self._actor = actor
+        self._settings = settings
+        self._on_answer = on_answer
+        self._on_refused = on_refused
         self._flows: Flows[ServiceFlow] = Flows()
         self._waiting_bytes = 0
         self.lost = 0
@@ -100,7 +103,8 @@ class UdpServices:
 
     def send(self, node: str, number: int, request: TunnelRequest, data: bytes) -> None:
         """Send a datagram of a client to its service."""
-        now, group = self._actor.loop.time(), (node, request.rule)
+        now = self._actor.loop.time()
+        group = (node, request.rule)
         flow = self._flows.find(group, number)
         if flow is None or flow.request.target != request.target:
             if flow is not None:
@@ -172,7 +176,8 @@ class UdpServices:
         """Use the next address of the service. reason: why the last one cannot be reached."""
         while flow.others:
             flow.address = flow.others.pop(0)
-            received, refused = partial(self._received, flow), partial(self._not_delivered, flow)
+            received = partial(self._received, flow)
+            refused = partial(self._not_delivered, flow)
             try:
                 sock = flow.socket = self._open(flow.address, flow.request.target, received, refused)
             except OSError as error:
@@ -205,7 +210,8 @@ class UdpServices:
             self.lost += 1
 
     def _received(self, flow: ServiceFlow, data: bytes, _sender: Any, _came_to: Ancillary) -> None:
-        flow.others, flow.unanswered = [], None
+        flow.others = []
+        flow.unanswered = None
         self._flows.used(flow, self._actor.loop.time())
         self._on_answer(flow, data)
 
@@ -213,7 +219,8 @@ class UdpServices:
         """No program listens there, or no route leads there: the network has said so."""
         self._disconnect(flow)
         if flow.unanswered is not None:
-            flow.waiting, flow.unanswered = [flow.unanswered], None
+            flow.waiting = [flow.unanswered]
+            flow.unanswered = None
             self._waiting_bytes += _cost(flow.waiting[0])
         self._connect(flow, self._reason(flow.request.target, error))
 
@@ -227,7 +234,8 @@ class UdpServices:
         self._on_refused(flow, reason)
 
     def _take_waiting(self, flow: ServiceFlow) -> list[bytes]:
-        waiting, flow.waiting = flow.waiting, []
+        waiting = flow.waiting
+        flow.waiting = []
         self._waiting_bytes -= sum(map(_cost, waiting))
         return waiting
 

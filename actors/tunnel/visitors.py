@@ -204,7 +204,8 @@ class Visitors:
 
     def why_away(self, rule: Rule) -> str:
         """Why the tunnel actor that dials for a rule takes no connection now; empty: it does."""
-        node, own_node = rule.node, self._actor.node_id
+        node = rule.node
+        own_node = self._actor.node_id
         if node == own_node:
             return ""
         if node not in self._epochs:

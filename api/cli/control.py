@@ -228,7 +228,8 @@ def _is_same(given: str, listened: str) -> bool:
     if given.startswith(_UNIX) or listened.startswith(_UNIX):
         return given.startswith(_UNIX) and listened.startswith(_UNIX) and _path_of(given) == _path_of(listened)
     try:
-        wanted, bound = urlsplit(given), urlsplit(listened)
+        wanted = urlsplit(given)
+        bound = urlsplit(listened)
         if wanted.port != bound.port:
             return False
     except ValueError:

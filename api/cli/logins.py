@@ -119,7 +119,9 @@ def _losses(options: NodeOptions, changes: Sequence[config.ConfigItem], carried:
     from majula.config.changes.logins import Login, losses  # noqa: PLC0415  # slow to import
 
     before = ask(options, config.SHOW, config.ConfigShowRequest()).document
-    changed, node, origin = before["node_id"], carried.path[0], carried.origin
+    changed = before["node_id"]
+    node = carried.path[0]
+    origin = carried.origin
     links = _links(options, {node, origin.node} - {changed}) if changed in carried.path else []
     # A public node also relays between two members, and is not on their path then.
     relayed = [link.peer for link in links if link.way == "relayed"]

@@ -303,7 +303,8 @@ class HttpConnection(asyncio.Protocol):
             identity = accounts.identify(token, self.address, self._now())
         if identity.token is not None:
             self.meter.trust()
-            self._authorization, self._identity = shown, identity
+            self._authorization = shown
+            self._identity = identity
         return identity
 
     def count_response(self) -> bool:
@@ -330,7 +331,8 @@ class HttpConnection(asyncio.Protocol):
 
     def _begin(self, head: Head) -> bool:
         """A request begins. Returns whether it is for the framework."""
-        self._checked_path, self._begun_path = "", head.path
+        self._checked_path = ""
+        self._begun_path = head.path
         self._body_bytes = 0
         target = mapped_target(self._owner.context, head)
         error = self._admit_visitor(head)
@@ -389,7 +391,8 @@ class HttpConnection(asyncio.Protocol):
         self._owner.tally.requests += 1
 
     def _join(self, head: Head, target: MappedTarget) -> None:
-        owner, transport = self._owner, self._transport
+        owner = self._owner
+        transport = self._transport
         if transport is None or self.started > self.finished or transport.get_write_buffer_size():
             self._refuse(InvalidRequest("another request is not answered yet"))
             return
@@ -418,7 +421,8 @@ class HttpConnection(asyncio.Protocol):
             self._refuse(error)
             return
         self.meter.trust()
-        transport, self._transport = self._transport, None
+        transport = self._transport
+        self._transport = None
         owner.connections.discard(self)
         owner.sweeps.remove(self.sweep)
         owner.tally.connections = len(owner.connections)

@@ -153,7 +153,8 @@ class EventStream:
             self._acknowledged.exception()  # marks it as retrieved, if `open` has been cancelled
 
     def take(self) -> bytes:
-        backlog, self._backlog = self._backlog, b""
+        backlog = self._backlog
+        self._backlog = b""
         return backlog or self._read_outbox()
 
     def _read_outbox(self) -> bytes:

@@ -61,9 +61,14 @@ class MappedRequest:
         refuse: Callable[[MajulaError], None],
         linger: Callable[[], None],
     ) -> None:
-        self._context, self._client, self._requests = context, client, requests
-        self._refuse, self._linger = refuse, linger
-        self._has_data, self._is_answered, self.is_writable = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._context = context
+        self._client = client
+        self._requests = requests
+        self._refuse = refuse
+        self._linger = linger
+        self._has_data = asyncio.Event()
+        self._is_answered = asyncio.Event()
+        self.is_writable = asyncio.Event()
         self.is_writable.set()
         self._has_data.set()  # what came with the head
         self._has_switched = False

@@ -55,7 +55,8 @@ async def send_inner(context: GatewayContext, http: web.Request, parameters: dic
     node = check_name(as_text(parameters, "target_node"), what="node", may_be_empty=True)
     client = check_name(as_text(parameters, "target_client"), what="client", may_be_empty=True)
     message = parameters.get("msg", "")
-    wait_s, ttl_s = _seconds(parameters, "wait_s", 2.0), _seconds(parameters, "ttl_s", 60.0)
+    wait_s = _seconds(parameters, "wait_s", 2.0)
+    ttl_s = _seconds(parameters, "ttl_s", 60.0)
     with attached(context, http, label_of(http)) as asker:
         answer: dict[str, Any] = {"status": "sent", "source_client": asker.client_id}
         answer |= {"target_node": node, "target_client": client, "message": message}

@@ -375,7 +375,8 @@ def _field_types(request: type[msgspec.Struct]) -> dict[str, _FieldType]:
 
 def _read(name: str, field: _FieldType, texts: list[str], nesting: int) -> Any:
     """Convert text to the type of its field. A wrong list is left to the check of the whole request."""
-    wanted, kinds = field.wanted, field.kinds
+    wanted = field.wanted
+    kinds = field.kinds
     if tuple in kinds or list in kinds:
         try:
             return msgspec.to_builtins(msgspec.convert(texts, wanted, strict=False))

@@ -39,7 +39,8 @@ async def delete(context: GatewayContext, http: web.Request, parameters: dict[st
 
 async def join(context: GatewayContext, http: web.Request, parameters: dict[str, Any]) -> web.StreamResponse:
     """Serve `/majula/join_raft_learner`, with or without `_with_fast_sync`. A copy is always sent first."""
-    group, dbpath = _given(parameters, "group"), _given(parameters, "dbpath")
+    group = _given(parameters, "group")
+    dbpath = _given(parameters, "dbpath")
     await _changed(context, http, raft.JOIN, raft.JoinRequest(group, dbpath))
     more = {"method": "fast_sync"} if "_with_fast_sync" in http.path else {}
     return json_answer({"status": "ok", "group": group, "dbpath": dbpath} | more)
@@ -56,7 +57,8 @@ async def _called(
     context: GatewayContext, http: web.Request, parameters: dict[str, Any], operation: Operation, more: dict[str, Any]
 ) -> web.StreamResponse:
     """Call the function of the provider `raft` that does the same."""
-    group, key = _given(parameters, "group"), _given(parameters, "key")
+    group = _given(parameters, "group")
+    key = _given(parameters, "key")
     permit(http, operation, raft.GetRequest(group, key))
     head = Call(0, operation.name.removeprefix("raft."), JSON, provider="raft")
     with attached(context, http, label_of(http)) as asker, default_outcome(UNKNOWN, is_write=operation.name in raft.WRITES):

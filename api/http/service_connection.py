@@ -28,7 +28,8 @@ class ServiceReader(asyncio.StreamReader):
 class _Protocol(asyncio.StreamReaderProtocol):
     def __init__(self, reader: ServiceReader, connection: socket.socket) -> None:
         super().__init__(reader)
-        self._reader, self._connection = reader, connection
+        self._reader = reader
+        self._connection = connection
 
     def eof_received(self) -> bool | None:
         # uvloop also reports an end if a reset comes together with the last bytes. Only a reset shuts both directions.
@@ -40,7 +41,8 @@ class _Protocol(asyncio.StreamReaderProtocol):
 async def connect(endpoint: tuple[str, int], tls: ssl.SSLContext | None, name: str) -> tuple[ServiceReader, asyncio.StreamWriter]:
     """Connect to a socket of the tunnel actor. name: the name in the service's certificate. Raises OSError."""
     loop = asyncio.get_running_loop()
-    connection, reader = socket.socket(), ServiceReader()
+    connection = socket.socket()
+    reader = ServiceReader()
     protocol = _Protocol(reader, connection)
     tls_name = name if tls else None
     try:

@@ -96,7 +96,8 @@ class _Events:
             self._end(_END)
 
     def take(self) -> bytes:
-        waiting, self._waiting = self._waiting, b""
+        waiting = self._waiting
+        self._waiting = b""
         self._taken.set()
         return waiting
 
@@ -119,7 +120,8 @@ def _error_event(error: MajulaError) -> bytes:
 
 
 def _render(part: Part) -> bytes:
-    encoding, data = part.payload.encoding, part.payload.data
+    encoding = part.payload.encoding
+    data = part.payload.data
     try:
         items = map(bytes, (_split_json if encoding == JSON else _split_msgpack)(data)) if part.is_array else [data]
     except msgspec.DecodeError, RecursionError:

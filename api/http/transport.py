@@ -236,7 +236,8 @@ class HttpTransport:
         return filter(None, (connection.holding(in_kernel_too=in_kernel_too) for connection in connections))
 
     def statistics(self) -> dict[str, int | float | str]:
-        http, sockets = self.tally, self.websocket_tally
+        http = self.tally
+        sockets = self.websocket_tally
         found: dict[str, int | float | str] = {
             "http_connections": len(self.connections),
             "http_connections_opened": http.connections_opened,

@@ -139,7 +139,8 @@ class NativeConnection(asyncio.Protocol):
         if count <= _PART_FRAMES:
             self._serve(chunk, spans)
         else:
-            self._chunk, self._rest = chunk, spans
+            self._chunk = chunk
+            self._rest = spans
             self._serve_rest(max(_PART_FRAMES, count // _PARTS))
 
     def eof_received(self) -> bool:
@@ -236,7 +237,9 @@ class NativeConnection(asyncio.Protocol):
         # A client that reads is alive, however slow.
         silent_s = now - max(self.heard_at, self.moved_at)
         if silent_s >= _PING_S * (self._last_ping + 2):  # a ping was left out, as the machine has slept: begin with the first
-            self.moved_at, silent_s, self._last_ping = now - _PING_S, _PING_S, 0
+            self.moved_at = now - _PING_S
+            silent_s = _PING_S
+            self._last_ping = 0
         if silent_s < _PING_S:
             self._last_ping = 0
             if not self._reader.held_bytes:
@@ -376,7 +379,8 @@ class NativeConnection(asyncio.Protocol):
         one write too. Then caller, gateway and provider would work in turn instead of in parallel: 80,000 calls/s on two cores
         instead of 130,000. The rest of a chunk is served before the next chunk.
         """
-        chunk, spans = self._chunk, self._rest[:frames]
+        chunk = self._chunk
+        spans = self._rest[:frames]
         self._rest = self._rest[frames:]
         if self._rest:
             self._loop.call_soon(self._serve_rest, frames)
@@ -439,7 +443,8 @@ class NativeConnection(asyncio.Protocol):
         session.write_now = self._write_now
         self._reader.limit_bytes = self._switch.frame_limit_bytes
         self._transport.write(self._switch.welcome(session))
-        early, self._early = self._early, []
+        early = self._early
+        self._early = []
         for chunk, spans in early:
             self._serve(chunk, spans)
         self._context.wake()

@@ -93,7 +93,8 @@ def stats_of(answer: bytes, node_id: str) -> dict[str, Any]:
 
 
 def _stats(candidate: dict[str, Any], node_id: str) -> dict[str, Any]:
-    state, token = candidate["state"], candidate["token"]
+    state = candidate["state"]
+    token = candidate["token"]
     return {"id": node_id, "group": candidate["group"], "state": _STATES[state], "is_duty": state == "on_duty", "token": token}
 
 

@@ -254,7 +254,9 @@ class Packages:
         self._take_all(filter(None, (self._read(raw, taken) for raw in inner)), taken)
 
     def _take_all(self, packages: Iterable[Package], taken: Taken) -> None:
-        topic, head, size = "", None, 0
+        topic = ""
+        head = None
+        size = 0
         run: list[bytes] = []
         for one in packages:
             if one.method == "PUBLISH" and not (one.ack or one.headers or one.id or one.retain):
@@ -262,14 +264,18 @@ class Packages:
                 if one.topic != topic or head is None or encoding != head.encoding or size + len(message) > self._run_bytes:
                     if head is not None:
                         self._flush_run(head, run, taken)
-                    run, size = [], 0
-                    topic, head = one.topic, headers.Publish(one.topic, encoding)
+                    run = []
+                    size = 0
+                    topic = one.topic
+                    head = headers.Publish(one.topic, encoding)
                 run.append(message)
                 size += 4 + len(message)
                 continue
             if head is not None:
                 self._flush_run(head, run, taken)
-                topic, head, run = "", None, []
+                topic = ""
+                head = None
+                run = []
             if one.method == "BATCH":
                 taken.answers.append(
                     error_package(InvalidRequest("a BATCH cannot contain a BATCH"), method="BATCH", id=returned_id(bytes(one.id)))
@@ -409,7 +415,8 @@ class Packages:
         if args and self._is_v1 and not (_may_name_target(args) and is_object(args)):
             return "", "", args
         fields = decode_object(args or b"{}")
-        node, provider = fields.pop("_target_node", None), fields.pop("_provider", None)
+        node = fields.pop("_target_node", None)
+        provider = fields.pop("_provider", None)
         if not self._is_v1 and (node is None or provider is None):
             missing = "_target_node" if node is None else "_provider"
             raise InvalidRequest(f"args.{missing} is missing; empty text lets the gateway choose")
@@ -526,7 +533,8 @@ class Packages:
         elif is_from_python_client(package):
             self._assume_batches()
         if named.msgpack and self._is_v1:
-            self._payload_of, self._text_of = from_exact_json, to_exact_json
+            self._payload_of = from_exact_json
+            self._text_of = to_exact_json
         if named.hold and self._is_v1:
             taken.frames.append(encode_frame(headers.Hold()))
         if package.id:
@@ -663,8 +671,10 @@ class Packages:
         self._incoming[header.call] = header.function
         package = IncomingCall(header.function, header.call, header.headers or None)
         if self._is_v1:
-            package.source, package.source_node = header.source, header.source_node or self._node_id
-            package.timeout_ms, package.node = header.timeout_ms, header.node
+            package.source = header.source
+            package.source_node = header.source_node or self._node_id
+            package.timeout_ms = header.timeout_ms
+            package.node = header.node
         if (arguments := self._object(self._text_of(header.encoding, body))) != b"{}":
             package.args = msgspec.Raw(arguments)
         return [_encode(package)]

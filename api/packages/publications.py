@@ -181,13 +181,17 @@ def is_batch(text: bytes) -> bool:
 def _frames(topics: list[str], encodings: Iterable[Encoding], messages: list[bytes], run_bytes: int) -> list[bytes]:
     heads: list[bytes] = []
     starts: list[int] = []
-    run_topic, run_encoding, size = "", -1, 0
+    run_topic = ""
+    run_encoding = -1
+    size = 0
     for at, topic, encoding, message_bytes in zip(count(), topics, encodings, map(len, messages)):
         size += 4 + message_bytes
         if topic != run_topic or encoding != run_encoding or size > run_bytes:
             if len(topic) > _CACHED_LENGTH:
                 return []
-            run_topic, run_encoding, size = topic, encoding, 4 + message_bytes
+            run_topic = topic
+            run_encoding = encoding
+            size = 4 + message_bytes
             heads.append(_head(topic, encoding))
             starts.append(at)
     return pack_runs(heads, starts, messages)

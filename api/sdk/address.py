@@ -62,7 +62,8 @@ def parse_address(text: str) -> Address:
         parts = urlsplit(text)
         port = parts.port
     except ValueError:
-        parts, port = urlsplit(""), None
+        parts = urlsplit("")
+        port = None
     host = parts.hostname or ""
     if "@" in parts.netloc or parts.query:
         # Addresses appear in messages and process lists. The message does not repeat this one, which may contain a secret.

@@ -94,7 +94,8 @@ class Answers:
         """Gives a call to the provider; with its function if it has waited, as the name may be withdrawn by then."""
         self.find: Callable[[Call], Function | None]
         """Returns the function that a call would run now; None: it runs none."""
-        self._write, self._on_idle = write, on_idle
+        self._write = write
+        self._on_idle = on_idle
         self._open: dict[int, Call] = {}  # calls whose result is not written yet
         self._lines: OrderedDict[_CallerKey, _Line] = OrderedDict()  # in the order of their turns
         self._with_results: dict[_CallerKey, None] = {}

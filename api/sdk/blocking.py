@@ -42,7 +42,8 @@ class _Watched:
         if loop is None or loop.is_closed():
             return False
         if not self._is_asked:
-            self._is_asked, self._missed = True, 0
+            self._is_asked = True
+            self._missed = 0
             try:
                 loop.call_soon_threadsafe(self._answer)
             except RuntimeError:
@@ -99,7 +100,8 @@ class _Watch:
     def pause(self) -> None:
         """End the thread for now, because Python warns of a fork beside other threads."""
         with self._lock:
-            thread, self._thread = self._thread, None
+            thread = self._thread
+            self._thread = None
         if thread is not None:
             self._pausing.set()
             thread.join(_INTERVAL_S)

@@ -83,15 +83,18 @@ class AsyncCallback:
     @coroutine
     def handle(self, messages: Iterable[object]) -> Generator[Any, Any]:
         """Handle the messages, each after the one before. Await the result."""
-        send, fresh_context = self._steps.send, self._context.copy
+        send = self._steps.send
+        fresh_context = self._context.copy
         for message in messages:
             context = fresh_context()
             waited_for = context.run(send, message)
             while waited_for is not _HANDLED:
                 try:
-                    step, sent = send, (yield waited_for)
+                    step = send
+                    sent = yield waited_for
                 except BaseException as error:  # the task is cancelled, or its coroutine closed
-                    step, sent = self._steps.throw, error
+                    step = self._steps.throw
+                    sent = error
                 waited_for = context.run(step, sent)
 
 

@@ -252,7 +252,8 @@ class _Waiting:
     __slots__ = ("deadline", "send")
 
     def __init__(self, deadline: float, send: Callable[[float], int]) -> None:
-        self.deadline, self.send = deadline, send
+        self.deadline = deadline
+        self.send = send
 
 
 class Expectations:
@@ -513,7 +514,8 @@ class Caller:
     def resume(self, now: float, *, limit: int, is_user: bool = False) -> None:
         """A session is open: send the calls that waited for it. is_user: it has a signed token."""
         if self._was_open:
-            self._is_settling, self._settled_at = True, now + SETTLING_S
+            self._is_settling = True
+            self._settled_at = now + SETTLING_S
         self.is_open = self._was_open = True
         self._open.limit = limit
         self._capacity = max(limit, USUAL_CALLS) if is_user else limit

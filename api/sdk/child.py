@@ -192,7 +192,8 @@ def load(initializer: bytes, handler: bytes, classes: bytes) -> Failure | None:
 def run(message: bytes) -> Failure | None:
     """Run one job."""
     _state.was_signalled = False
-    pid, exit_code = os.getpid(), 0
+    pid = os.getpid()
+    exit_code = 0
     try:
         _call_handler(message)
     except BaseException as raised:

@@ -12,7 +12,9 @@ from typing import Any
 def within[R](context: Context, awaitable: Awaitable[R]) -> Generator[Any, Any, R]:
     """Await something in the present task, but with every step of it in `context`."""
     steps: Any = awaitable if type(awaitable) is CoroutineType else awaitable.__await__()
-    run, step, sent = context.run, steps.send, None
+    run = context.run
+    step = steps.send
+    sent = None
     while True:
         try:
             waited_for = run(step, sent)
@@ -20,6 +22,8 @@ def within[R](context: Context, awaitable: Awaitable[R]) -> Generator[Any, Any, 
             result: R = end.value
             return result
         try:
-            step, sent = steps.send, (yield waited_for)
+            step = steps.send
+            sent = yield waited_for
         except BaseException as error:  # the task is cancelled, or its coroutine closed
-            step, sent = steps.throw, error
+            step = steps.throw
+            sent = error

@@ -76,7 +76,8 @@ class Converter:
     def _rewritten(self, annotation: Any) -> Any:
         """The type for msgspec; the same object if nothing in it needs a slot."""
         meant = _without_alias(annotation)
-        origin, arguments = get_origin(meant), get_args(meant)
+        origin = get_origin(meant)
+        arguments = get_args(meant)
         if is_numpy(origin or meant):
             return _slot(array_converter(meant))
         if _is_for_pydantic(meant):
@@ -152,7 +153,8 @@ def _cached(annotation: Any, _spelling: str) -> Converter:  # unions are equal i
 def field_keys(annotation: Any) -> frozenset[str]:
     """The keys of the map that a dataclass, struct, model or TypedDict travels as; of a union, those of all members."""
     annotation = _without_alias(annotation)
-    origin, arguments = get_origin(annotation), get_args(annotation)
+    origin = get_origin(annotation)
+    arguments = get_args(annotation)
     if origin is Annotated:
         return field_keys(arguments[0])
     if isinstance(annotation, TypeVar):

@@ -125,7 +125,8 @@ class Duty:
         self._ends_at = min(self._ends_at, clock.now())
         self._reason = self._reason or reason
         self._is_lost.set()
-        on_loss, self._on_loss = self._on_loss, None
+        on_loss = self._on_loss
+        self._on_loss = None
         if on_loss is not None:
             on_loss(reason)
 
@@ -177,7 +178,8 @@ class SharedHeartbeat:
                 # The node answers a request with a new duty at once. So the next one adds none, and waits there.
                 added = [] if added and self._covered else [duty for duty in self._duties if duty not in self._covered]
                 self._covered |= {duty: asyncio.Event() for duty in added}
-                duties, sent_at = list(self._covered), clock.now()
+                duties = list(self._covered)
+                sent_at = clock.now()
                 for duty, valid_s in zip(duties, await self._beat(), strict=True):
                     if not (valid_s and duty._try_prolong(sent_at + valid_s)):
                         self.drop(duty)
@@ -224,7 +226,8 @@ class Candidate:
         joins: asyncio.Semaphore | None = None,
     ) -> None:
         self._request = request
-        self._ask, self._until_connected = ask, until_connected
+        self._ask = ask
+        self._until_connected = until_connected
         self._wait_s = _wait_s(request.base_overtime_ms)
         self._shared = shared or SharedHeartbeat(ask, request.base_overtime_ms)
         self._joins = joins or asyncio.Semaphore()
@@ -327,7 +330,8 @@ class Candidate:
 
     def _not_in_time(self, tried: str | MajulaError, wait_s: float) -> MajulaError:
         """The error for a duty that was not obtained in `wait_s`. tried: the result of `_until_taken`."""
-        group, after = self._request.group, f" after {wait_s:g} s" if wait_s else ""
+        group = self._request.group
+        after = f" after {wait_s:g} s" if wait_s else ""
         if self._problem or isinstance(tried, MajulaError):
             return Unavailable(f"{group} is not to be had{after}: {self._problem or tried}", group=group)
         return DeadlineExceeded(f"{group} is held by {tried}{after}", group=group, holder=tried)
@@ -342,7 +346,8 @@ class Candidate:
                         self._joining = asyncio.create_task(self._join(), name="majula election")
                         self._joining.add_done_callback(_retrieve)
                         await asyncio.shield(self._joining)
-                    has_joined, self._problem = True, ""
+                    has_joined = True
+                    self._problem = ""
                 found, until = await self._beat()
             except (NotFound, ConnectionLost) as error:
                 if isinstance(error, NotFound) and not has_joined:
@@ -369,7 +374,8 @@ class Candidate:
                 self._has_seen_group = True
 
     async def _join(self) -> None:
-        is_repeated, self._may_have_joined = self._may_have_joined, True
+        is_repeated = self._may_have_joined
+        self._may_have_joined = True
         try:
             self._state = await self._ask(election.JOIN, self._request, timeout_s=_ASK_S)
         except NotNow:
@@ -392,7 +398,8 @@ class Candidate:
                 await asyncio.sleep(min(self._wait_s / 8, duty.valid_until - time.monotonic()))
                 continue
             except MajulaError as error:
-                reason, self._may_have_joined = error.message, not isinstance(error, NotFound | ConnectionLost)
+                reason = error.message
+                self._may_have_joined = not isinstance(error, NotFound | ConnectionLost)
                 self._was_deposed = isinstance(error, NotFound)
                 break
             if found.token != duty.token:
@@ -416,5 +423,6 @@ class Candidate:
                 raise TimeoutError
             await asyncio.wait([asking], timeout=_RESUME_S if duty else None)
         found: CandidateAnswer = asking.result()
-        self._token, self._state = found.token, found
+        self._token = found.token
+        self._state = found
         return found, sent_at + found.valid_s

@@ -61,7 +61,8 @@ class Flows:
         self._sender = Sender(random=random, is_connected=False)
         self._receiver = Receiver()
         self.inbox = Inbox(spawn=spawn, on_room=self._inbox_has_room)
-        self._schedule_flush, self._flush = schedule_flush, flush
+        self._schedule_flush = schedule_flush
+        self._flush = flush
         self._waiting_bytes = 0  # of messages since the last `take`
         self.valid_names: set[str] = set()
         """Client ids that were checked before."""
@@ -248,7 +249,8 @@ class Flows:
 
     def resume(self, client_id: str, node_id: str, *, run_bytes: int, now: float) -> None:
         """A session is open, perhaps with another gateway: send again what has no receipt. run_bytes: its `message_bytes`."""
-        self._client_id, self._node_id = client_id, node_id
+        self._client_id = client_id
+        self._node_id = node_id
         self._sender.run_bytes = min(RUN_BYTES, run_bytes + MESSAGE_PREFIX_BYTES)
         self._sender.refuse_above(run_bytes)
         for queue in self.waiting.values():
@@ -304,7 +306,8 @@ class Flows:
         self._schedule()
 
     def statistics(self) -> dict[str, int]:
-        sender, receiver = self._sender.statistics(), self._receiver.statistics()
+        sender = self._sender.statistics()
+        receiver = self._receiver.statistics()
         return {
             "private_sent": sender["sent"],
             "private_delivered": sender["delivered"] + sender["written"],

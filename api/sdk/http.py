@@ -124,7 +124,9 @@ class HttpConnection:
         self.info = info
         self.paused = False
         self._receiver = receiver
-        self._http, self._url, self._tls = http, url, tls
+        self._http = http
+        self._url = url
+        self._tls = tls
         self._token = token
         self._message_bytes = limit_bytes
         self._packages = JsonPackages(gateway=url.partition("://")[2], limit_bytes=limit_bytes + _BODY_SLACK_BYTES // 2)
@@ -177,11 +179,13 @@ class HttpConnection:
         try:
             await self._open(await self._hello)
             while self._frames or not self._is_closing:
-                frames, self._frames = self._frames, []
+                frames = self._frames
+                self._frames = []
                 self._waiting_bytes = 0
                 batches = self._packages.batches(*join_frames(frames))
                 if self._packages.refused:
-                    refused, self._packages.refused = self._packages.refused, []
+                    refused = self._packages.refused
+                    self._packages.refused = []
                     self._take(refused)
                 for batch in batches:
                     await self._post(batch)

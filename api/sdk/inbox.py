@@ -51,7 +51,8 @@ class Inbox:
     def __init__(self, *, spawn: Callable[..., asyncio.Task[None]], on_room: Callable[[], None]) -> None:
         self.failures = 0
         """Number of exceptions of the callback. Each is logged; the next message follows."""
-        self._spawn, self._on_room = spawn, on_room
+        self._spawn = spawn
+        self._on_room = on_room
         self.is_full = False
         """Acknowledge no further message before `on_room` is called. True from reaching a limit until half of the messages are
         taken."""
@@ -100,7 +101,8 @@ class Inbox:
         if self._consumer is not None:
             self._consumer = None  # it finishes its present message
             self._wake(len(self._readers))
-        self._callback, self._context = callback, lasting_context()
+        self._callback = callback
+        self._context = lasting_context()
         self._is_direct = callback is not None and not is_async(callback)
         if self._is_direct:
             while self._queue and self._is_direct:
@@ -153,13 +155,15 @@ class Inbox:
         return message
 
     def _call(self, message: PrivateMessage) -> None:
-        callback, context = self._callback, self._context.copy()
+        callback = self._callback
+        context = self._context.copy()
         assert callback is not None
         try:
             if (result := context.run(callback, message)) is not None and is_left(result):
                 task = self._spawn(self._go_on(callback, result, context), name="majula messages")
                 if self._callback is callback:  # it has not replaced itself
-                    self._is_direct, self._consumer = False, task
+                    self._is_direct = False
+                    self._consumer = task
         except SystemExit, KeyboardInterrupt:
             raise
         except BaseException as error:

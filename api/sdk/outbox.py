@@ -79,7 +79,8 @@ class Outbox:
             schedule_flush: called once when something waits, until the next `take`.
             flush: called when a whole batch waits; may call `take`.
         """
-        self._schedule_flush, self._flush = schedule_flush, flush
+        self._schedule_flush = schedule_flush
+        self._flush = flush
 
     @property
     def waiting_messages(self) -> int:
@@ -148,7 +149,8 @@ class Outbox:
     def apply_limit(self, message_bytes: int) -> list[TooLarge]:
         """Take the limit of a new session, before any frame of it is queued. Returns an error for each waiting message that is
         over the limit and was removed. Longer runs are split, because a gateway refuses a run as a whole."""
-        is_lower, self.message_bytes = message_bytes < self.message_bytes, message_bytes
+        is_lower = message_bytes < self.message_bytes
+        self.message_bytes = message_bytes
         if not is_lower:
             return []
         self.end_session()
@@ -187,7 +189,8 @@ class Outbox:
         """
         size = len(frame)
         if 2 * size > self._limit_bytes >= 0 and not self._large_bytes:
-            self._large_bytes, self._is_large_bound = size, True
+            self._large_bytes = size
+            self._is_large_bound = True
         elif self.waiting_bytes - self._large_bytes + size > self._limit_bytes << reserve:
             return False
         if self._batch:
@@ -248,9 +251,13 @@ class Outbox:
             if self._ready_bytes >= RUN_BYTES:
                 self._flush()
                 verdict = FLUSHED
-        self._key, self._heads, self._starts, self._batch = key, [head], [0], [data]
+        self._key = key
+        self._heads = [head]
+        self._starts = [0]
+        self._batch = [data]
         if self._is_large(size):
-            self._large_bytes, self._is_large_bound = size, False
+            self._large_bytes = size
+            self._is_large_bound = False
         free_bytes = self._limit_bytes + self._large_bytes - self._ready_bytes
         self._granted_bytes = max(size, min(RUN_BYTES, 4 + self.message_bytes, free_bytes))
         self._room_bytes = self._granted_bytes - size

@@ -168,12 +168,14 @@ class JsonPackages:
             for package in rendered:
                 if packages and (alone or len(packages) >= _MAX_BATCH or size + len(package) > BATCH_BYTES):
                     found.append(packages)
-                    packages, size = [], 0
+                    packages = []
+                    size = 0
                 packages.append(package)
                 size += len(package)
             if alone and packages:
                 found.append(packages)
-                packages, size = [], 0
+                packages = []
+                size = 0
         if packages:
             found.append(packages)
         return found
@@ -313,7 +315,8 @@ class JsonPackages:
                 if own != key:
                     if key is not None:
                         frames.append(_delivery(key, run))
-                    key, run = own, []
+                    key = own
+                    run = []
                 run.append(payload)
                 continue
             if key is not None:

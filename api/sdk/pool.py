@@ -27,7 +27,8 @@ class Pool(Executor):
     """
 
     def __init__(self, name: str, *, threads: int) -> None:
-        self._name, self._limit = name, threads
+        self._name = name
+        self._limit = threads
         self._pid = os.getpid()
         self._lock = threading.Lock()
         self._jobs: deque[tuple[Future[Any], Callable[[], Any]]] = deque()

@@ -125,7 +125,9 @@ class PrivateMessages(Requests):
             and client in flows.valid_names
             and len(payload) <= self._outbox.message_bytes
         ):
-            data, encoding = payload, RAW  # no checks are left: they are a third of the cost of a message
+            # No checks are left to do. They are a third of the cost of a message.
+            data = payload
+            encoding = RAW
         else:
             loop = self._running_loop()
             encoding, data = self._checked(client, payload, headers)

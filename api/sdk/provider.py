@@ -218,7 +218,8 @@ class Provider:
         keywords: dict[str, Any]
         try:
             if function.takes_encoded:
-                arguments, keywords = (Encoded(*unwrap_bytes(header.encoding, bytes(body))),), {}
+                arguments = (Encoded(*unwrap_bytes(header.encoding, bytes(body))),)
+                keywords = {}
             else:
                 arguments, keywords = function.bind(decode_payload(header.encoding, body))
         except InvalidRequest as error:

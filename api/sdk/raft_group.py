@@ -222,7 +222,8 @@ class RaftGroup:
             InvalidRequest: a key is both set and deleted.
             LimitReached, NotFound, Unavailable, DeadlineExceeded: see `put`.
         """
-        put, expected = put or {}, expected or {}
+        put = put or {}
+        expected = expected or {}
         deleted = (delete,) if isinstance(delete, str) else tuple(delete)
         if twice := put.keys() & set(deleted):
             raise with_outcome(InvalidRequest(f"{min(twice)!r} is both set and deleted"), NOT_APPLIED)
@@ -329,7 +330,8 @@ class RaftGroup:
                 else:
                     request = raft.ChangesRequest(self._name, at, prefix, wait_s=wait_s if has_begun else 0.0, origin=origin)
                     found: raft.ChangesAnswer = await self._ask(raft.CHANGES, request, timeout_s=wait_s + ASK_S)
-                    changes, at = list(found.changes), found.at
+                    changes = list(found.changes)
+                    at = found.at
                     origin = origin or found.origin
             except Compacted:
                 if after is not None:
@@ -523,7 +525,8 @@ class RaftGroup:
         lines: dict[str, KeyLine] = {}
         async for page in self._pages(prefix, local=False, is_one_revision=False, timeout_s=ASK_S):
             if at < 0:  # later changes may have missed the first page
-                at, origin = page.at, page.origin
+                at = page.at
+                origin = page.origin
             lines |= {line.key: line for line in page.keys}
         if is_first:
             return [], {key: line.revision for key, line in lines.items()}, at, origin

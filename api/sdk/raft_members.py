@@ -386,7 +386,8 @@ class MemberChange(GroupSteps):
 
     async def _refuse_old_files(self, nodes: Iterable[str]) -> set[str]:
         """Raise Conflict if a node has files of a former group. Returns the nodes that are too old to tell."""
-        older, places = set(), {}
+        older = set()
+        places = {}
         for node in nodes:
             found = await self._look(node)
             if isinstance(found, DestroyAnswer) and found.copies and not found.has_entry:

@@ -452,7 +452,8 @@ class Rpc(Session):
         if retry.attempts > 1 and not options["idempotent"]:
             raise InvalidRequest("`retry` needs `idempotent=True`: the function may run twice")
         if type is Encoded:
-            type, options = None, options | {"type": Encoded}
+            type = None
+            options = options | {"type": Encoded}
         payload_type = None if type is None else PayloadType(type)
         loop = self._running_loop()
         deadline = loop.time() + check_timeout(timeout_s)

@@ -126,7 +126,8 @@ class Session:
         self._provider = Provider(
             send=self._answers.send, spawn=self.spawn, concurrency=concurrency, encode=self._encode, on_end=self._end_if_drained
         )
-        self._answers.find, self._answers.begin = self._provider.find, self._provider.receive
+        self._answers.find = self._provider.find
+        self._answers.begin = self._provider.receive
         self._flows = Flows(random=self._random, spawn=self.spawn, schedule_flush=self._schedule_flush, flush=self._flush)
         self._feeds = Feeds(step=self._step, running_loop=self._running_loop, random=self._random)
         self._held: set[asyncio.Future[Any]] = set()  # the call that holds each stream which this client reads
@@ -349,7 +350,8 @@ class Session:
             self._ready.cancel()
         if self._timer is not None:
             self._timer.cancel()
-            self._timer, self._timer_at = None, inf
+            self._timer = None
+            self._timer_at = inf
         self._tasks.cancel()
 
     # --- the session
@@ -360,7 +362,8 @@ class Session:
         now = loop.time() if loop else 0.0
         effects = self._core.handle(event, now)
         if loop:
-            before_s, self._asleep_s = self._asleep_s, clock.now() - now
+            before_s = self._asleep_s
+            self._asleep_s = clock.now() - now
             if self._asleep_s > before_s + WAKE_S:
                 effects += self._core.handle(events.Woke(), now)
         for effect in effects:
@@ -481,7 +484,8 @@ class Session:
         self._release_publishers()  # publishers try again: they find room, or get the error
 
     def _resume(self, welcome: wire.Welcome) -> None:
-        limits, now = welcome.limits, self._running_loop().time()
+        limits = welcome.limits
+        now = self._running_loop().time()
         self._provider.message_bytes = limits.get("message_bytes", 1 << 20)
         for refusal in self._outbox.apply_limit(self._provider.message_bytes):
             self._reports.refusal(refusal, "PUBLISH", now)
@@ -686,7 +690,8 @@ class Session:
             self._step(events.Received(header, chunk[body:end]))
 
     def _deliver(self, route: Route[Subscription], chunk: bytes, body: int, end: int) -> None:
-        header, first = route.header, body + MESSAGE_PREFIX_BYTES
+        header = route.header
+        first = body + MESSAGE_PREFIX_BYTES
         if first <= end and unpack_length(chunk, body)[0] == end - first:
             # One message, as where topics alternate. Splitting and the iterators below would cost more than the rest.
             messages = [Message(chunk[first:end], header.topic, header.encoding, header.headers, route.retained)]
@@ -713,7 +718,8 @@ class Session:
     def _timer_fired(self) -> None:
         # The loop may fire a clock tick early, but the core must see its deadline as reached.
         now = max(self._running_loop().time(), self._timer_at)
-        self._timer, self._timer_at = None, inf
+        self._timer = None
+        self._timer_at = inf
         if now >= self._caller.sweep_at:
             if self._caller.sweep(now):
                 self._step(events.CallExpired())

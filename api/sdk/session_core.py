@@ -173,7 +173,9 @@ class SessionCore:
     ) -> None:
         self.phase = Phase.IDLE
         self.welcome: headers.Welcome | None = None
-        self._client_id, self._token, self._agent = client_id, token, agent
+        self._client_id = client_id
+        self._token = token
+        self._agent = agent
         self.is_asked_to_stay = False
         """`stay` of the last RECONNECT."""
         self._secret = ""
@@ -204,7 +206,8 @@ class SessionCore:
 
     def heard(self, now: float) -> None:
         """Bytes came in. A method, because an event for each chunk would cost too much."""
-        self._heard_at, self._pinged = now, 0
+        self._heard_at = now
+        self._pinged = 0
         self._silence = None
 
     def next_deadline(self) -> float:
@@ -289,7 +292,8 @@ class SessionCore:
         self.welcome = welcome
         self._token.note_accepted(self._token.reveal())
         self._refused_at = inf
-        self._client_id, self._secret = welcome.client_id, welcome.secret
+        self._client_id = welcome.client_id
+        self._secret = welcome.secret
         self.phase = Phase.RESTORING
         self._phase_until = now + RESTORING_S
         held_topics = self._held_topics()
@@ -352,7 +356,8 @@ class SessionCore:
         self._pings.clear()
         self._desired_requests.clear()
         for desired in self._desired.values():
-            desired.sent, desired.request = False, 0
+            desired.sent = False
+            desired.request = 0
         return effects
 
     def _close(self, error: MajulaError, *, for_waiters: MajulaError | None = None, is_requested: bool = False) -> list[Effect]:
@@ -458,7 +463,8 @@ class SessionCore:
         desired = self._desired.get(self._desired_requests.pop(request))
         effects: list[Effect] = []
         if desired is not None and desired.request == request:
-            desired.request, desired.held = 0, True
+            desired.request = 0
+            desired.held = True
             effects += [Settle(ticket, guarantee=guarantee) for ticket in desired.tickets]
             desired.tickets.clear()
         if self.phase is Phase.RESTORING and not self._desired_requests:
@@ -627,7 +633,8 @@ class SessionCore:
         """
         if not self._heartbeat or self.phase not in (Phase.OPEN, Phase.LEAVING):
             return []
-        self._heard_at, self._pinged = now + WAKE_S - PING_S * (PING_LIMIT + 1), PING_LIMIT
+        self._heard_at = now + WAKE_S - PING_S * (PING_LIMIT + 1)
+        self._pinged = PING_LIMIT
         return [Send(headers.Ping(0))]
 
     def _timer(self, now: float) -> list[Effect]:

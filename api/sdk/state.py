@@ -208,7 +208,8 @@ class Reports:
         """The sum of its `dropped`."""
         self.refused = 0
         """Number of frames that the gateway refused, and that no call of this client waited for."""
-        self._on_state, self._tasks = on_state, tasks
+        self._on_state = on_state
+        self._tasks = tasks
         self._left: deque[tuple[Awaitable[object], Context]] = deque()
         self._finishing: asyncio.Task[None] | None = None
         self._unlogged = 0
@@ -278,7 +279,8 @@ class Reports:
             self._unlogged += 1
             return
         more = f" ({self._unlogged} more since the last of these lines)" if self._unlogged else ""
-        self._refusals_from, self._unlogged = now + _REFUSAL_LOG_S, 0
+        self._refusals_from = now + _REFUSAL_LOG_S
+        self._unlogged = 0
         _log.warning("request.refused method=%s code=%s error=%s%s", method, error.code, error, more)
 
 

@@ -296,7 +296,8 @@ class Store:
             children = Children(
                 handler, initializer, type, count=concurrency, timeout_s=handler_timeout_s, jobs_per_child=jobs_per_child
             )
-            handler, handler_timeout_s = children.run, None
+            handler = children.run
+            handler_timeout_s = None
         handler = to_completion(handler, type)
         worker = secrets.token_urlsafe(12)
         limit = min(concurrency, declared.MAX_MESSAGES)

@@ -52,7 +52,8 @@ class ScheduleChanges:
         by_name: dict[str, Entry] = {}
         for name, entry in self._wanted.items():
             values = self._changed_values(name, hidden_is_same=False) if name in self._present else dict(entry)
-            former, payload = self._present.get(name, {}).get("payload"), values.get("payload")
+            former = self._present.get(name, {}).get("payload")
+            payload = values.get("payload")
             if not self._present or not _survives_merging(former, payload):
                 return self._whole_list()
             if isinstance(former, dict) and isinstance(payload, dict):

@@ -28,7 +28,8 @@ _log = logging.getLogger("majula.sdk")
 BATCH_BYTES = 256 << 10
 """The size limit of a batch. A larger item travels alone, so that it may have all of `message_bytes`."""
 
-FIRST_ITEMS, BATCH_ITEMS = 16, 4_096
+FIRST_ITEMS = 16
+BATCH_ITEMS = 4_096
 """The most items in the first batch, and in any. A batch that is taken full doubles the next, so that a generator runs far ahead
 only of a reader who has read much."""
 
@@ -162,9 +163,13 @@ class _Stream:
         self.key = key
         self.task: asyncio.Task[None]
         self.is_over = False
-        self._owner, self._calls, self._id = owner, calls, key[3]
+        self._owner = owner
+        self._calls = calls
+        self._id = key[3]
         self._loop = asyncio.get_running_loop()
-        self._pull, self._hold = opening, 0  # numbers of the calls that wait; 0: none does
+        # The numbers of the calls that wait, or 0 if none does.
+        self._pull = opening
+        self._hold = 0
         calls[opening] = self
         self._asked = asyncio.Event()
         self._unheld: asyncio.TimerHandle | None = None
@@ -261,7 +266,8 @@ class _Stream:
         if self._is_new:
             self._send_batch()  # an item alone would look like the result of an ordinary function
         await self._until_pulled()
-        number, self._pull = self._pull, 0
+        number = self._pull
+        self._pull = 0
         self._owner.send_result(self._answered(number), encoding, data)
         await asyncio.sleep(0)
 
@@ -270,7 +276,11 @@ class _Stream:
         batch = Batch(self._id, msgspec.Raw(_encode(self._items)), more, owner.client_id, owner.node_id)
         if self._is_new and more:
             self._unheld = self._loop.call_later(HOLD_S, self.close)
-        number, self._pull, self._items, self._bytes, self._is_new = self._pull, 0, [], 0, False
+        number = self._pull
+        self._pull = 0
+        self._items = []
+        self._bytes = 0
+        self._is_new = False
         owner.send_result(self._answered(number), MSGPACK, _encode(batch))
 
     async def _until_taken(self) -> None:

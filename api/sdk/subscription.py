@@ -118,7 +118,9 @@ class Subscription:
             raise InvalidRequest("the callback is not callable")
         if on_error is not None and (not callable(on_error) or is_async(on_error)):
             raise InvalidRequest("on_error must be a plain function, not an async one")
-        self.topic, self.pattern, self.queue = topic, pattern, queue
+        self.topic = topic
+        self.pattern = pattern
+        self.queue = queue
         self.wants_retained = retained
         self.received = self.dropped = self.failures = 0
         self._owner = owner
@@ -308,7 +310,8 @@ class Subscription:
 
         This runs in `shared`. While that has no variable it is as good as a fresh copy, which costs a tenth of a delivery.
         """
-        callback, context = self._callback, shared
+        callback = self._callback
+        context = shared
         assert callback is not None
         for message in messages:
             if self._ended:
@@ -390,7 +393,8 @@ class Subscription:
                 self._waiters.remove(waiter)
 
     def _wake(self) -> None:
-        waiters, self._waiters = self._waiters, []
+        waiters = self._waiters
+        self._waiters = []
         for waiter in waiters:
             if not waiter.done():
                 waiter.set_result(None)

@@ -156,7 +156,8 @@ class TokenFile(ChangingToken):
         token = read_token(f"file:{self._path}", {})
         if not self._value:
             path = Path(self._path).expanduser().absolute()  # the program may change its directory; links may be redirected
-            self._path, self._is_pipe = str(path), path.is_fifo() or path.is_char_device()
+            self._path = str(path)
+            self._is_pipe = path.is_fifo() or path.is_char_device()
         return token
 
 

@@ -38,7 +38,9 @@ class Transfer:
         ask: Callable[..., Awaitable[Any]],
         until_connected: Callable[[], Awaitable[None]],
     ) -> None:
-        self._first, self._ask, self._until_connected = first, ask, until_connected
+        self._first = first
+        self._ask = ask
+        self._until_connected = until_connected
         self._last: TransferLine | None = None
 
     async def start(self) -> TransferLine:

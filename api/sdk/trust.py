@@ -135,7 +135,8 @@ def read_token(given: str | None, environment: Mapping[str, str]) -> str:
         if not text.strip():
             raise InvalidRequest(f"the file {where}, which should have the token, is empty")
     else:
-        text, where = given, named
+        text = given
+        where = named
     token = text.strip()
     if token[:1] in ("'", '"'):  # files of variables for containers keep them
         raise InvalidRequest(f"the token in {where} is malformed: remove the quotation marks around it")

@@ -85,7 +85,8 @@ class WebSocketConnection:
         if self._packages is not None:
             self._messages += self._packages.render(*self._outgoing.feed(data))
             if self._packages.refused:
-                refused, self._packages.refused = self._packages.refused, []
+                refused = self._packages.refused
+                self._packages.refused = []
                 self._loop.call_soon(self._receiver.frames_received, *join_frames(refused))
         elif len(data) <= MESSAGE_BYTES:
             self._messages.append(data)
@@ -154,9 +155,11 @@ class WebSocketConnection:
         try:
             while True:
                 if self._rest is not None:
-                    rest, self._rest = self._rest, None
+                    rest = self._rest
+                    self._rest = None
                     await rest
-                messages, self._messages = self._messages, []
+                messages = self._messages
+                self._messages = []
                 self._waiting_bytes = 0
                 for message in messages:
                     await self._send(message)

@@ -156,7 +156,8 @@ def redirected(client: Client, address: str, token: str) -> Iterator[None]:
         raise InvalidRequest("only a client of `majula.sync.connect(per_process=True)` can be redirected")
     former = client._start, client._by_pid, client._closed_in
     client._start = partial(client._start, address=address, token=token, trust=None)
-    client._by_pid, client._closed_in = {}, 0
+    client._by_pid = {}
+    client._closed_in = 0
     try:
         yield
     finally:

@@ -33,7 +33,8 @@ def are_threads() -> bool:
     Raises:
         InvalidRequest: they are those of eventlet.
     """
-    eventlet, gevent = sys.modules.get("eventlet.patcher"), sys.modules.get("gevent.monkey")
+    eventlet = sys.modules.get("eventlet.patcher")
+    gevent = sys.modules.get("gevent.monkey")
     if eventlet is not None and eventlet.is_monkey_patched("thread"):
         raise InvalidRequest("the synchronous client does not work in a program that eventlet has patched; use gevent or threads")
     return gevent is not None and bool(gevent.is_module_patched("threading"))
@@ -58,7 +59,8 @@ def new_loop() -> asyncio.AbstractEventLoop:
 @contextmanager
 def private_loop() -> Iterator[None]:
     """Within the block, this greenlet and the others do not see each other's event loops."""
-    gevent, greenlet = import_module("gevent"), import_module("greenlet")
+    gevent = import_module("gevent")
+    greenlet = import_module("greenlet")
     if gevent.get_hub() not in _traced_hubs:
         _traced_hubs.add(gevent.get_hub())
         earlier = greenlet.gettrace()

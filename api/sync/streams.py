@@ -95,7 +95,9 @@ class _Feed:
             self._news.clear()
             has_ended = self._has_ended
             with self._room:
-                items, self._items, self._bytes = self._items, [], 0
+                items = self._items
+                self._items = []
+                self._bytes = 0
                 self._room.notify()
             if items or has_ended:
                 return items

@@ -205,7 +205,8 @@ class LoopThread:
         self._workers.shutdown(wait=False, cancel_futures=True)
         self._handlers.shutdown(wait=False, cancel_futures=True)
         with self._gate:
-            is_first, self._is_stopping = not self._is_stopping, True
+            is_first = not self._is_stopping
+            self._is_stopping = True
             if is_first:
                 _awaited_at_exit.update((self._workers, self._handlers, self._reporter))
                 self._loop.call_soon_threadsafe(self._loop.stop)
@@ -319,7 +320,9 @@ class _ThreadCallback(RunCallback):
     def __init__(
         self, callback: Callable[[Message], Any], loop: asyncio.AbstractEventLoop, workers: concurrent.futures.Executor
     ) -> None:
-        self._callback, self._loop, self._workers = callback, loop, workers
+        self._callback = callback
+        self._loop = loop
+        self._workers = workers
 
     async def __call__(self, message: Message) -> object:
         return await self._loop.run_in_executor(self._workers, copy_context().run, self._callback, message)

@@ -293,7 +293,8 @@ class WebSocketConnection(asyncio.Protocol):
         self._serve(chunk, spans, 0, is_goodbye, now)
 
     def _serve(self, chunk: bytes, spans: list[Span], first: int, is_goodbye: bool, now: float) -> None:
-        session, end = self._session, first + TURN_FRAMES
+        session = self._session
+        end = first + TURN_FRAMES
         assert session is not None
         # The tabs of a user share their rates. If a burst were served at once, its debt would stall all of them.
         is_paced = session.meter.counts_messages and session.identity.issuer is not None
@@ -542,7 +543,8 @@ class WebSocketConnection(asyncio.Protocol):
                 self._claim_late()
         elif now - self.heard_at > PING_S * (self._pings + 1):
             if now - self.heard_at > PING_S * (self._pings + 2):  # a ping was left out, as the machine has slept
-                self.heard_at, self._pings = now - PING_S, 0
+                self.heard_at = now - PING_S
+                self._pings = 0
             if self._pings >= 2 and self._opening.dialect != "seed":
                 self._context.switch.close(self._session, ConnectionLost("two pings were not answered"), now)
                 self._context.wake()

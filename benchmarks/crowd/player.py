@@ -71,9 +71,11 @@ class Connection(asyncio.Protocol, ABC):
             self._transport.close()
 
     def _read_frames(self) -> None:
-        data, at = self._unread, 0
+        data = self._unread
+        at = 0
         while at + 2 <= len(data):
-            size, start = data[at + 1], at + 2
+            size = data[at + 1]
+            start = at + 2
             if size in _LENGTH_BYTES:
                 start += _LENGTH_BYTES[size]
                 size = int.from_bytes(data[at + 2 : start])

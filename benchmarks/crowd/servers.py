@@ -20,7 +20,8 @@ from benchmarks.javascript import find_node
 from benchmarks.peers.variants import nats_server, text_of
 from benchmarks.scope import Scope, python, wait_until
 
-NEAR, FAR = 0, 1
+NEAR = 0
+FAR = 1
 LAYOUTS = {"default": "", "single": node.SINGLE, "compact": node.COMPACT}
 
 _START_S = 60.0

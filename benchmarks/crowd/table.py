@@ -159,7 +159,8 @@ def _cpu_figures(record: CrowdRun) -> Iterator[tuple[str, targets.Target, float 
     for server in dict.fromkeys(one.server for one in record.played if one.server not in COMPARISONS):
         for scene, target in _BESIDE_NATS.items():
             if record.outcomes(server, scene) and record.outcomes(NATS, scene):
-                ours, theirs = _delivery_us(record, server, scene), _delivery_us(record, NATS, scene)
+                ours = _delivery_us(record, server, scene)
+                theirs = _delivery_us(record, NATS, scene)
                 yield server, target, ours / theirs if ours and theirs else None
         for outcome in record.outcomes(server, "idle"):
             yield server, targets.CROWD_IDLE, outcome.idle_percent
@@ -245,7 +246,8 @@ def _title(played: Played) -> str:
 
 
 def _events(played: Played) -> list[str]:
-    outcome, tally = played.outcome, played.outcome.tally
+    outcome = played.outcome
+    tally = played.outcome.tally
     counted = (len(outcome.deaths), tally.subscribed, tally.cut_off, tally.delivered, tally.dropped, tally.missing)
     duration = "failed" if outcome.failure else report.number(outcome.duration_s)
     health = "failed" if outcome.health_failures else report.number(outcome.health_s)

@@ -20,16 +20,22 @@ import majula
 from benchmarks.memory.sockets import SlowSocket, http_head, http_status, open_ports, text_frame, was_told_why
 
 LARGE = "x" * 900_000
-ECHO, _DOWNLOAD = b"e", b"d"
+ECHO = b"e"
+_DOWNLOAD = b"d"
 """The first byte of a connection to the source says what it wants."""
-SERVED, HELD, TOLD, CUT, UNANSWERED = "served", "held to the end", "cut and told why", "cut without a word", "unanswered"
+SERVED = "served"
+HELD = "held to the end"
+TOLD = "cut and told why"
+CUT = "cut without a word"
+UNANSWERED = "unanswered"
 
 _TIMEOUT_S = 25.0
 _UPLOAD_STALL_S = 7.0  # below `limits.body_stall_s`, after which the node would end the upload anyway
 _LAST_BYTES = 1_000
 _MESSAGES_PER_PAGE = 3
 _ANSWER_S = 3.0
-_SLOW_READ_BYTES, _SLOW_READ_S = 2_048, 0.5
+_SLOW_READ_BYTES = 2_048
+_SLOW_READ_S = 0.5
 _BLOCK = bytes(65_536)
 _UPGRADE = (
     "Upgrade: websocket",

@@ -11,7 +11,8 @@ from benchmarks.peers.meter import Meter
 from benchmarks.peers.task import Failed, RpcFigures, Task
 
 _WARM_UP = 100
-_UNSERVED_S, _ASK_AGAIN_S = 10.0, 0.02
+_UNSERVED_S = 10.0
+_ASK_AGAIN_S = 0.02
 
 
 async def call(client: Client, task: Task) -> RpcFigures | Failed:

@@ -43,8 +43,13 @@ class Counters:
 
     def receiver(self, subscriber: int, case: Case) -> Receiver:
         """What subscriber number `subscriber` calls with each payload. It verifies objects, and the length of bytes."""
-        numbers, messages, probes, count = self._numbers, self._messages[subscriber], self._probes[subscriber], 0
-        expected, has_objects, size = case.payload(), case.has_objects, case.size_bytes
+        numbers = self._numbers
+        messages = self._messages[subscriber]
+        probes = self._probes[subscriber]
+        count = 0
+        expected = case.payload()
+        has_objects = case.has_objects
+        size = case.size_bytes
 
         def receive(payload: Payload) -> None:
             nonlocal count

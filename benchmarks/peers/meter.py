@@ -22,7 +22,8 @@ class Meter:
     """Starts at once; `read` may be called once or often."""
 
     def __init__(self, server_pids: list[int], partner_pids: list[int]) -> None:
-        self._servers, self._partners = server_pids, partner_pids
+        self._servers = server_pids
+        self._partners = partner_pids
         self._server_s, self._partner_s = machine.cpu_s(server_pids), machine.cpu_s(partner_pids)
         self._busy_s, self._own_s = machine.busy_s(), time.process_time()
         self.began_at = time.perf_counter()

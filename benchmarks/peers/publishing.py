@@ -33,7 +33,9 @@ async def publish(client: Client, task: Task) -> TopicFigures | Failed:
 async def _publish(client: Client, task: Task) -> TopicFigures:
     case = task.the_case()
     counters = Counters(task.counters, case.subscribers)
-    payload, window, batch = case.payload(), case.window, case.batch
+    payload = case.payload()
+    window = case.window
+    batch = case.batch
 
     # Where each message goes to one subscriber alone, what counts is how many they have together.
     received_of = counters.slowest if case.kind == "topic" else counters.total
@@ -54,7 +56,8 @@ async def _publish(client: Client, task: Task) -> TopicFigures:
     await until_received(warm)
 
     meter = Meter(task.server_pids, task.partner_pids)
-    sent, end_at = 0, meter.began_at + task.seconds
+    sent = 0
+    end_at = meter.began_at + task.seconds
     while time.perf_counter() < end_at or sent < _FEWEST_MESSAGES:
         await client.publish(payload, batch)
         await asyncio.sleep(0)

@@ -55,7 +55,8 @@ def figure(run: PeersRun, variant: str, case: str, name: str) -> Figure | None:
 
 def ratio(run: PeersRun, variant: str, base: str, case: str, name: str) -> float | None:
     """Ratio of two medians of this run."""
-    ours, theirs = figure(run, variant, case, name), figure(run, base, case, name)
+    ours = figure(run, variant, case, name)
+    theirs = figure(run, base, case, name)
     return ours.median / theirs.median if ours and theirs else None
 
 
@@ -140,7 +141,8 @@ def _cpu(run: PeersRun, variants: Sequence[str]) -> str:
         found = [figure(run, variant, case, f"cpu_us.{name}") for name in names]
         return " + ".join(f"{one.median:.1f}" for one in found if one) or "-"
 
-    topic, call = ("publisher", "server", "subscriber"), ("caller", "server", "service")
+    topic = ("publisher", "server", "subscriber")
+    call = ("caller", "server", "service")
     columns = {
         "topic128": ("topic 128 B", topic),
         "topic64k": ("topic 64 KiB", topic),

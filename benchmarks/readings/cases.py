@@ -9,7 +9,8 @@ READING = "21.5"
 TOPIC = "readings"
 OTHERS_TOPIC = "others"
 """The topic on which the members beside the device publish their readings."""
-SERVER_STORE, DEVICE_STORE = "readings", "outbox"
+SERVER_STORE = "readings"
+DEVICE_STORE = "outbox"
 
 
 class Case(msgspec.Struct, frozen=True):

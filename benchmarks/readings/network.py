@@ -17,7 +17,9 @@ import msgspec
 
 from tests.netns.space import Space
 
-SERVER, SPARE, DEVICE = "server", "spare", "device"
+SERVER = "server"
+SPARE = "spare"
+DEVICE = "device"
 INTERFACE = "wan"
 _SERVER_NET = "198.51.100"
 SERVER_ADDRESS = f"{_SERVER_NET}.2"

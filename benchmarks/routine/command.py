@@ -224,7 +224,8 @@ def render(record: RoutineRun) -> str:
 def render_event(event: str, outcome: Outcome) -> str:
     """A row for each feature, then a line for each code of its errors. `!` marks errors that the event must not cause."""
     forbidden = forbidden_errors(event, outcome)
-    rows, lines = [], []
+    rows = []
+    lines = []
 
     def add(title: str, figures: Figures, forbidden_codes: Container[str] = ()) -> None:
         late = "-" if figures.late_s is None else f"{figures.late_s:.1f}"

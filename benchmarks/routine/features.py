@@ -7,7 +7,9 @@ from typing import NamedTuple
 from tests.netns.long_run.services import POST_S
 
 MACHINES = ("vps", "home", "laptop")
-MAJULA, SSH, NATS = "Majula", "ssh", "NATS"
+MAJULA = "Majula"
+SSH = "ssh"
+NATS = "NATS"
 """The carriers of the load."""
 PACE_S = 0.2
 """The usual time between two uses of a feature at a machine."""

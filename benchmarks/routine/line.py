@@ -39,8 +39,10 @@ from tests.netns.wire import Wire
 
 _DOWNLINK = Impairment(delay_ms=10)
 _UPLINK = replace(_DOWNLINK, rate_bit_s=4e6, queue_bytes=750_000)  # a full queue takes 1.5 s
-_HOME, _SERVER = "10.78.0.1", "10.78.0.2"
-_SSHD_PORT, _LEAF_PORT = 22, 7422
+_HOME = "10.78.0.1"
+_SERVER = "10.78.0.2"
+_SSHD_PORT = 22
+_LEAF_PORT = 7422
 _NATS_ADDRESS = "127.0.0.1:4222"  # in each of the two namespaces
 _UPLOADS = 6
 _LEAVE_S = 1.0  # for the last echo of a login, and its acknowledgement
@@ -65,7 +67,8 @@ class LineMesh(Mesh):
         super().__init__(scope)
         self._sshd_file, self._ssh_file = openssh.configure(scope.directory, _SSHD_PORT, {"ListenAddress": "0.0.0.0"})
         with ExitStack() as stack:
-            home, server = stack.enter_context(Space()), stack.enter_context(Space())
+            home = stack.enter_context(Space())
+            server = stack.enter_context(Space())
             self._wire = stack.enter_context(
                 closing(Wire(home, server, name="line", seed="", addresses=(_HOME, _SERVER), mtu=1500))
             )
@@ -176,7 +179,8 @@ class LineMesh(Mesh):
         return [Program(self, "nats-user", machine, f"nats://{_NATS_ADDRESS}", carrier=NATS) for machine in MACHINES]
 
     def _start(self, machine: str, command: list[str], name: str, says_when_ready: str) -> None:
-        process, log = self.scope.spawn(self.at(machine, command), name=name), self.scope.log(name)
+        process = self.scope.spawn(self.at(machine, command), name=name)
+        log = self.scope.log(name)
         wait_until(lambda: says_when_ready in log.read_text(), process, log, timeout_s=TIMEOUT_S)
 
     def _login(self, port: int) -> list[str]:

@@ -37,7 +37,8 @@ from tests.netns.long_run.features import GROUP, SITE, STORE, Failed, Features, 
 from tests.netns.long_run.records import Attempt, Broken, Confirmed, Duty, Found, Idle, report
 from tests.netns.long_run.services import SOCKET_PATH, echo_and_web
 
-_JOB_S, _LOCK_S = 0.1, 0.1
+_JOB_S = 0.1
+_LOCK_S = 0.1
 _WHERE_S = 0.05  # so that a cancel can arrive while the handler runs
 # A stall of a few seconds fails several calls. At most five are open, and so load never sends one to the other copy.
 _COPY_TIMEOUT_S = 1.0
@@ -98,7 +99,8 @@ class Load(Features):
         report(Confirmed("display", f"{topic}/{number}"))
 
     async def keys(self, number: int) -> None:
-        group, key = self._client.raft(GROUP), f"writes/{self._machine}/{number}"
+        group = self._client.raft(GROUP)
+        key = f"writes/{self._machine}/{number}"
         await group.put(key, number, expected=0, **self.timeout)  # a write that is applied twice gets `conflict`
         report(Confirmed("watches", key))
         expect("keys", (await group.get(key, **self.timeout)).value, number)

@@ -31,7 +31,8 @@ class Fleet:
 
     async def save(self, message: majula.StoredMessage) -> None:
         """Save a reading, unless it is a repeat."""
-        device, reading = message.source_node, message.payload
+        device = message.source_node
+        reading = message.payload
         measured_at = datetime.fromtimestamp(message.source_stored_at, UTC)
         row = (device, message.id, message.source_stored_at, reading.number, reading.celsius)
         with self._database:

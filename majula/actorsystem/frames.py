@@ -105,7 +105,8 @@ class ActorFrameReader:
                 self._use_buffer(self._large_view, self._frame_bytes)
                 return
             view = self._large_view
-            self._large, self._large_view = None, memoryview(b"")
+            self._large = None
+            self._large_view = memoryview(b"")
             _, kind, target, source = HEADER.unpack_from(view)
             yield kind, target, source, view[HEADER.size :]
             return
@@ -113,7 +114,8 @@ class ActorFrameReader:
         end = len(self._tail) + count
         self._tail = b""
         at = 0
-        unpack_from, header_bytes = HEADER.unpack_from, HEADER.size
+        unpack_from = HEADER.unpack_from
+        header_bytes = HEADER.size
         while end - at >= header_bytes:
             length, kind, target, source = unpack_from(scratch, at)
             following = at + 4 + length

@@ -73,7 +73,8 @@ class Tap:
     """Records sender or receiver, type and size of an actor's messages for some seconds."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, question: Look, sender: Address) -> None:
-        self.question, self.sender = question, sender
+        self.question = question
+        self.sender = sender
         self._loop = loop
         self._began_at = loop.time()
         self._limit = min(max(question.limit, 1), _TAP_LINES)

@@ -110,7 +110,8 @@ class LocalDelivery:
         if self._is_stopped():
             return
         if self._refused and self._batch_bytes <= DATA_HIGH_BYTES // 2 and len(self.items) <= self._items_limit // 2:
-            refused, self._refused = self._refused, set()
+            refused = self._refused
+            self._refused = set()
             for source, target in refused:
                 if source in self._mailboxes:
                     self._loop.call_soon(self._mailboxes[source].writable, self.address(target))

@@ -55,7 +55,8 @@ class LocalEndpoint:
 
     def hand_over(self, target: Address, source: int, payload: bytes | Sequence[bytes | memoryview]) -> bool:
         """`send_frames` as the one step of `gather`."""
-        was_gathering, self._is_gathering = self._is_gathering, True
+        was_gathering = self._is_gathering
+        self._is_gathering = True
         try:
             return self.send_frames(target, source, payload)
         finally:

@@ -67,7 +67,9 @@ class Outbox:
 
     def put_begun(self, frame: bytes, written: int) -> None:
         """Keep a frame whose first bytes were written past this outbox, which is empty."""
-        self._flight, self._chunk, self._offset = (frame,), frame, written
+        self._flight = (frame,)
+        self._chunk = frame
+        self._offset = written
 
     @property
     def pending_bytes(self) -> int:
@@ -93,7 +95,8 @@ class Outbox:
             frames.clear()
             lane.bytes = 0
         else:
-            taken, size = [frames.popleft()], 0
+            taken = [frames.popleft()]
+            size = 0
             size = len(taken[0])
             while frames and size + len(frames[0]) <= CHUNK_BYTES:
                 taken.append(frames.popleft())
@@ -109,7 +112,9 @@ class Outbox:
         if self._offset < len(self._chunk):
             return ()
         out = self._flight if self.watch else ()
-        self._flight, self._chunk, self._offset = (), b"", 0
+        self._flight = ()
+        self._chunk = b""
+        self._offset = 0
         return out
 
     def writable_again(self) -> bool:
@@ -132,7 +137,9 @@ class Outbox:
             begun += len(frame)
             if begun > self._offset:
                 frames.append(frame)
-        self._flight, self._chunk, self._offset = (), b"", 0
+        self._flight = ()
+        self._chunk = b""
+        self._offset = 0
         for lane in (self._control, self._data):
             frames += lane.frames
             lane.frames.clear()

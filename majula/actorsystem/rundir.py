@@ -15,7 +15,8 @@ from majula.config.rundir import MAX_RUN_DIR_BYTES, MAX_SOCKET_PATH_BYTES, run_r
 from majula.system import HAS_SYSTEMD, files
 from majula.system.run_dirs import why_replaceable, why_unsafe
 
-_ROOM_BYTES, _ROOM_FILES = 1 << 20, 128
+_ROOM_BYTES = 1 << 20
+_ROOM_FILES = 128
 
 
 class RunDirError(Exception):

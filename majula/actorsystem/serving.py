@@ -57,7 +57,8 @@ class Later[Answer: msgspec.Struct | None]:
     def answer(self, answer: Answer | MajulaError) -> None:
         """Send the answer, or the error."""
         assert self._send is not None, "answered twice, or before the method has returned"
-        send, self._send = self._send, None
+        send = self._send
+        self._send = None
         send(answer)
 
 

@@ -39,7 +39,8 @@ class SingleSystem:
         self, endpoint: LocalEndpoint, *, on_fatal_crash: Callable[[Role, str], bool], quarantine_reason: Callable[[Role], str]
     ) -> None:
         self._endpoint = endpoint
-        self._on_fatal_crash, self._quarantine_reason = on_fatal_crash, quarantine_reason
+        self._on_fatal_crash = on_fatal_crash
+        self._quarantine_reason = quarantine_reason
         self._creators: dict[int, Address] = {}
 
     def create(self, cls: type[MajulaActor], creator: Address, role: Role) -> Address:
@@ -92,7 +93,8 @@ class _LocalChildren:
     """A `mailbox.Children` within the process."""
 
     def __init__(self, system: SingleSystem, mailbox: ActorMailbox) -> None:
-        self._system, self._mailbox = system, mailbox
+        self._system = system
+        self._mailbox = mailbox
         self._addresses: set[Address] = set()
         mailbox.immediate[HostedEnded] = self._ended
 

@@ -201,7 +201,8 @@ def fetch_certificates(address: str, invitation: Invitation, node_id: str, data_
     """
     from majula.actors.io import approaching  # noqa: PLC0415 - aiohttp takes long to load
 
-    url, variables = _url(address), uplink.variables_for(data_dir)
+    url = _url(address)
+    variables = uplink.variables_for(data_dir)
     request = join_request(invitation.secret, node_id, load_keys(data_dir, secrets.token_bytes), secrets.token_bytes(32))
     is_public_node = address == f"http://{invitation.address}"
     # The request contains no secret, and the invite authenticates the answer. So a certificate of TLS adds nothing.
@@ -237,9 +238,11 @@ def fetch_certificates(address: str, invitation: Invitation, node_id: str, data_
 def _url(address: str) -> str:
     parts = urlsplit(address if "://" in address else f"http://{address}")
     try:
-        host, port = parts.hostname, parts.port or DEFAULT_PORT
+        host = parts.hostname
+        port = parts.port or DEFAULT_PORT
     except ValueError:
-        host, port = None, 0
+        host = None
+        port = 0
     if not host or parts.scheme not in ("http", "https"):
         raise NodeExit(USAGE, f"invalid address {address}: expected HOST:PORT, http://HOST:PORT or https://HOST:PORT")
     return f"{parts.scheme}://{join_address(host, port)}{_PATH}"

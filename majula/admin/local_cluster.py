@@ -49,7 +49,8 @@ def cluster(arguments: list[str]) -> int:
 
 class _Cluster:
     def __init__(self, members: tuple[Member, ...], state: Path) -> None:
-        self._members, self._state = members, state
+        self._members = members
+        self._state = state
         self._processes: dict[str, asyncio.subprocess.Process] = {}
         self._ready: set[str] = set()
         self._signals = 0

@@ -43,7 +43,8 @@ def make_entry(number: int, wall: float, who: str, what: str, detail: dict[str, 
     try:
         size = len(_encode(cleaned))
     except msgspec.EncodeError, TypeError, ValueError, OverflowError:
-        cleaned, size = {"unreadable": True}, 0
+        cleaned = {"unreadable": True}
+        size = 0
     if size > DETAIL_BYTES:
         cleaned = {**_shortened(cleaned), "too_large": size}
     return AuditEntry(number=number, at=rfc3339(wall, "milliseconds"), who=_name(who), what=_name(what), detail=cleaned)

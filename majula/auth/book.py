@@ -84,7 +84,8 @@ class TokenBook:
 
     def update(self, entries: Mapping[str, bytes], removed: Iterable[str]) -> Turned:
         """Apply a change of the table, from `tables.Changed`."""
-        ended, changed = [], []
+        ended = []
+        changed = []
         for digest in removed:
             former = self._entries.pop(digest, None)
             if former is not None:

@@ -111,7 +111,8 @@ class RetainedReaders:
         self._policy = RemotePolicy(rules)
         if self._series:
             self._told |= {_FOR_NODE + node: None for node in self._others}
-        self._series, self._keys = b"", {}
+        self._series = b""
+        self._keys = {}
         self._open_for.clear()
         self._older.clear()
         for node, other in self._others.items():
@@ -134,7 +135,8 @@ class RetainedReaders:
                 announced[key] = value
             else:
                 announced[key] = self._seal(key, value)
-        told, self._told = self._told, {}
+        told = self._told
+        self._told = {}
         return told | announced
 
     @property
@@ -169,12 +171,14 @@ class RetainedReaders:
 
     def take_reread(self) -> dict[str, bytes | None]:
         """Entries of `mesh.retained` to `read` again, because their key has come."""
-        found, self._reread = self._reread, {}
+        found = self._reread
+        self._reread = {}
         return found
 
     def take_outdated(self) -> bool:
         """Whether to announce all values again, because a node that cannot open them has come or gone."""
-        is_outdated, self._is_outdated = self._is_outdated, False
+        is_outdated = self._is_outdated
+        self._is_outdated = False
         return is_outdated and self._policy.limits_reading
 
     def findings(self) -> Iterator[findings.Finding]:

@@ -124,7 +124,8 @@ def covers(allowed: tuple[str, ...], wanted: tuple[str, ...], *, pattern: bool) 
 
 def includes(wide: tuple[str, ...], narrow: tuple[str, ...]) -> bool:
     """Whether the scopes `wide` allow all that `narrow` allow. Each scope must be covered by a single other one."""
-    ours, theirs = parse_scopes(wide), parse_scopes(narrow)
+    ours = parse_scopes(wide)
+    theirs = parse_scopes(narrow)
     allows_all = all(_is_covered(scope, ours) for scope in theirs if not scope.denies)
     return allows_all and all(_is_covered(scope, theirs) for scope in ours if scope.denies)
 

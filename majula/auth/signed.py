@@ -118,7 +118,8 @@ def _expiry(issuer: Issuer, claims: Mapping[str, object], wall: float) -> float:
         raise _invalid(f"expired {wall - expires_at:.0f} s ago by the node's clock")
     if (early_s := max(begins_at, issued_at) - wall) > LEEWAY_S:
         raise _invalid(f"is not valid yet: `nbf` or `iat` is {early_s:.0f} s ahead of the node's clock")
-    lifetime_s, max_lifetime_s = expires_at - min(issued_at, wall), issuer.max_lifetime_s
+    lifetime_s = expires_at - min(issued_at, wall)
+    max_lifetime_s = issuer.max_lifetime_s
     if lifetime_s > max_lifetime_s + min(LEEWAY_S, max_lifetime_s / 10):
         raise _invalid(f"lasts {lifetime_s:.0f} s, and max_lifetime_s is {max_lifetime_s:.0f}; `exp` counts seconds since 1970")
     return expires_at

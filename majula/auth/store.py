@@ -85,7 +85,8 @@ class AuditFiles:
             self._rotate()
         data = audit.encode_lines(entries)
         append_log(self._paths[0], data)
-        self._former_end, self._end = self._end, self._end + len(data)
+        self._former_end = self._end
+        self._end = self._end + len(data)
         self._number = entries[-1].number
         return entries
 
@@ -149,7 +150,8 @@ class TokenStore:
         self.directory = data_dir / "auth"
         self._path = self.directory / "tokens.json"
         self._random = random
-        self._has_new_uses, self._saved_at = False, 0.0
+        self._has_new_uses = False
+        self._saved_at = 0.0
         damage: list[str] = []
         try:
             self.registry = load_file(self._path, decode_registry, on_copy=damage.append) or TokenRegistry()
@@ -185,7 +187,9 @@ class TokenStore:
             self._store(draft, notes, wall)
         except _NotStored as failure:
             return [self._refused(change, wall, failure.error) for change in changes]
-        self.registry, self._has_new_uses, self._saved_at = draft, False, wall
+        self.registry = draft
+        self._has_new_uses = False
+        self._saved_at = wall
         return results
 
     def note(self, notes: Sequence[AuditNote], wall: float) -> None:

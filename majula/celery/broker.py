@@ -167,7 +167,8 @@ class Broker:
 
     def append(self, queue: str, envelope: Envelope, timeouts: Timeouts) -> None:
         """Return when a message is on the disk of the queue's store. It raises the errors of `send`."""
-        store, headers = self.store(queue), envelope["headers"]
+        store = self.store(queue)
+        headers = envelope["headers"]
         topic = ".".join(re.findall(r"[\w-]+", str(headers.get("task", ""))[:200], re.ASCII)) or "message"
         append = partial(store.append, topic, pack(envelope), id=envelope["properties"]["majula_id"])
         delay_s = _delay_s(headers.get("eta"))

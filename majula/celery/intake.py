@@ -39,7 +39,9 @@ class Verdict(NamedTuple):
     error: str = ""
 
 
-DONE, HAND_BACK, _WORKING = Verdict("done"), Verdict("postpone"), Verdict("working")
+DONE = Verdict("done")
+HAND_BACK = Verdict("postpone")
+_WORKING = Verdict("working")
 
 
 class Leases:
@@ -209,7 +211,9 @@ class Intake:
         fetcher.ended.set()
 
     def _fetch(self, fetcher: Fetcher) -> None:
-        store, has_backlog, is_found = fetcher.store, False, False
+        store = fetcher.store
+        has_backlog = False
+        is_found = False
         while limit := self._wait_for_slots(fetcher, reserves=has_backlog):
             # Only a fetch that returns at once reserves its slots: an empty queue would keep them from the others.
             wait_s = 0.0 if fetcher.reserved else _WAIT_S

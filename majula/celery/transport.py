@@ -77,7 +77,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return virtual.base.queue_declare_ok_t(queue, 0, 0)
 
     def queue_bind(self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any) -> None:
-        broker, kind = self._transport.broker, self.typeof(exchange)
+        broker = self._transport.broker
+        kind = self.typeof(exchange)
         if kind.type == "fanout":  # as on Redis, each process that reads the queue gets every message
             self._transport.stored_queues.discard(queue)
             Mailbox.open(broker, queue).listen(exchange_topic(broker.url, exchange or "", "#"))
@@ -121,7 +122,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     # --- publishing
 
     def basic_publish(self, message: Envelope, exchange: str, routing_key: str, **options: Any) -> None:
-        broker, properties = self._transport.broker, message["properties"]
+        broker = self._transport.broker
+        properties = message["properties"]
         properties["majula_id"] = _id_of(properties)
         properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
         if properties.get("priority"):

@@ -17,7 +17,8 @@ IsGiven = Callable[..., bool]
 
 def fitted_to_memory(config: NodeConfig, is_given: IsGiven) -> NodeConfig:
     """The configuration with this machine's budgets in place of the usual defaults."""
-    tunnel, proxy = config.tunnel, config.proxy
+    tunnel = config.tunnel
+    proxy = config.proxy
     gateways = tuple(
         replace(entry, limits=_fitted_limits(entry.limits, ("majula_servers", at, "limits"), is_given))
         for at, entry in enumerate(config.majula_servers)

@@ -109,7 +109,10 @@ class _Walk:
     """One walk over the schema and the tree together."""
 
     def __init__(self, problems: Problems, places: Places, checks: Mapping[type, Check], locate: Locate) -> None:
-        self._problems, self._places, self._checks, self._locate = problems, places, checks, locate
+        self._problems = problems
+        self._places = places
+        self._checks = checks
+        self._locate = locate
 
     def convert(self, kind: inspect.Type, found: Located, path: Path) -> Any:
         """The value of type `kind`, or `_WRONG` with its problem reported."""
@@ -118,7 +121,8 @@ class _Walk:
             return _WRONG
         extra: dict[str, Any] = {}
         if isinstance(kind, inspect.Metadata):
-            extra, kind = kind.extra or {}, kind.type
+            extra = kind.extra or {}
+            kind = kind.type
         if isinstance(kind, inspect.UnionType):
             kind = _choose(kind, found)
         if isinstance(kind, inspect.AnyType):

@@ -87,7 +87,8 @@ ChildChange = Literal["started", "stopped", "restarted"]
 
 def child_changes(before: bytes | None, after: bytes | None) -> dict[Role, ChildChange]:
     """What a supervisor does with its children when its settings (`Children`) change. None: it had no settings."""
-    old, new = _versions(before), _versions(after)
+    old = _versions(before)
+    new = _versions(after)
     found: dict[Role, ChildChange] = {role: "stopped" for role in old if role not in new}
     for role, version in new.items():
         if role not in old:

@@ -122,7 +122,8 @@ def fallback_of(
 
 def lost_identity(last: LoadedConfig, wanted: LoadedConfig) -> tuple[ConfigProblem, ...]:
     """A file that was cut off, or has a typo in the name or the data directory, may be valid. But it describes another node."""
-    old, new = last.config, wanted.config
+    old = last.config
+    new = wanted.config
     if last.given.get("data_dir") and not wanted.given.get("data_dir"):
         return (ConfigProblem(f"the file is incomplete: it lacks `data_dir: {old.data_dir}`", wanted.source),)
     given_name = wanted.given.get("node_id")  # without one, a running node keeps its name, but a start makes one up

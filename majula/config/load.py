@@ -189,7 +189,8 @@ def load_node_config(
     loaded = dataclasses.replace(
         loaded, path=around.directory / path, own_paths=(*loaded.own_paths, str(around.directory / path))
     )
-    token, nats = loaded.given.get("token"), loaded.config.nats
+    token = loaded.given.get("token")
+    nats = loaded.config.nats
     in_file = {}
     if not is_reference(token) and token and not rules.token_weakness(token):
         in_file["token"] = "the token"  # noqa: S105 - words for the warning
@@ -217,7 +218,8 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
     Raises:
         ConfigError: `problems` has all problems.
     """
-    problems, places = Problems(), Places()
+    problems = Problems()
+    places = Places()
     tree = read_document(data, problems)
     if tree is None and not problems.found:
         tree = Located(None, Mark(1, 1))
@@ -258,7 +260,8 @@ def read_node_config(data: bytes, name: str, around: Surroundings, *, keeps_name
         rules.check_sockets(config, places, problems)
     if config is None or problems.found:
         raise ConfigError.of(problems.in_file(name))
-    warned, refused = Problems(), Problems()
+    warned = Problems()
+    refused = Problems()
     token_files = _files_of([entry.secret for entry in config.tokens], around)
     issuer_files = _files_of([entry.key for entry in config.token_issuers], around)
     keys = _KeyProblems(config, places, name, refused)

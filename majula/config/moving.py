@@ -71,7 +71,8 @@ def dialing_channel(config: NodeConfig) -> Channel | None:
 
 def strands_members(before: NodeConfig, after: NodeConfig) -> str:
     """The refusal of a change of `public.address` that is not as `majula up --public` makes it; empty: there is none."""
-    old, new = before.public, after.public
+    old = before.public
+    new = after.public
     if old is None or new is None or canonical(old.address) == canonical(new.address):
         return ""
     channel = public_channel(after)

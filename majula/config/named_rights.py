@@ -70,7 +70,8 @@ def _has_more(own: Rights, usual: Rights) -> bool:
         return False
     if usual.is_shut_out:
         return True
-    allowed, denied = _scopes(own, denies=False), _scopes(own, denies=True)
+    allowed = _scopes(own, denies=False)
+    denied = _scopes(own, denies=True)
     usually_allowed = _scopes(usual, denies=False)
     if any(not _is_covered(scope, [*usually_allowed, *denied]) for scope in allowed):
         return True

@@ -338,9 +338,11 @@ def _changed_resources(request: ConfigChangeRequest) -> Iterator[Resource]:
 def _entry_names(section: object, name_key: str) -> list[str]:
     """The names in the change of a list: its keys, and those inside its entries. Nothing has validated the change yet."""
     if isinstance(section, dict):
-        names, entries = list(section), list(section.values())
+        names = list(section)
+        entries = list(section.values())
     elif isinstance(section, list):
-        names, entries = [], section
+        names = []
+        entries = section
     else:
         return []
     names += [entry.get(name_key) for entry in entries if isinstance(entry, dict)]

@@ -378,7 +378,8 @@ def proxied_gateway(config: NodeConfig, entry: Gateway) -> OwnGateway:
 
 
 def _limits(entry: Gateway, gateways: int) -> GatewayLimits:
-    given, slow = entry.limits, entry.limits.slow_consumer
+    given = entry.limits
+    slow = entry.limits.slow_consumer
     return GatewayLimits(
         message_bytes=given.message_bytes,
         subscriptions=given.subscriptions_per_client,
@@ -430,7 +431,8 @@ def _dead_after_s(configured_s: float, config: NodeConfig) -> float:
 
 
 def _link(channel: Channel, config: NodeConfig, identity: IdentitySettings, boot_epoch: int) -> LinkSettings:
-    options, tls = channel.options, channel.tcp.tls
+    options = channel.options
+    tls = channel.tcp.tls
     return LinkSettings(
         node_id=config.node_id,
         boot_epoch=boot_epoch,

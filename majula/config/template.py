@@ -210,7 +210,8 @@ def _struct(
 def _setting(
     key: str, kind: inspect.Type, extra: Mapping[str, Any], value: Any, *, indent: int, is_active: bool
 ) -> Iterator[str]:
-    mark, space = ("" if is_active else "#"), " " * indent
+    mark = "" if is_active else "#"
+    space = " " * indent
     struct = _struct_of(kind)
     if struct is None:
         yield f"{mark}{space}{key}: {_written(kind, extra, value)}"

@@ -21,7 +21,9 @@ from majula.nats.subjects import check_subject
 from majula.store.operations import NAME, name_problem
 from majula.topics.names import TOPIC_BYTES, check_pattern
 
-KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
+KIB = 1 << 10
+MIB = 1 << 20
+GIB = 1 << 30
 PUBLIC_PORT = 18_443
 
 _UNIT_S = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0, "w": 604_800.0}
@@ -263,7 +265,8 @@ def origin(value: object) -> str:
         parts = urlsplit(text)
         has_place = bool(parts.hostname) and (parts.port is None or parts.port > 0)
     except ValueError:
-        has_place, parts = False, urlsplit("")
+        has_place = False
+        parts = urlsplit("")
     is_bare = f"{parts.scheme}://{parts.netloc}" == text and "@" not in parts.netloc and text.isprintable() and " " not in text
     is_app = not _NO_APP_SCHEME.fullmatch(parts.scheme) and bool(_HOST.fullmatch(parts.hostname or ""))
     if has_place and is_bare and (parts.scheme in ("http", "https") or is_app):

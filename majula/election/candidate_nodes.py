@@ -22,7 +22,8 @@ from majula.tables.gathering import Changes
 # Making a link takes about as long, so it would not serve a shorter candidacy.
 SETTLED_S: Final = 3.0
 
-_PLAIN, _BACKED = "plain\n", "backed\n"
+_PLAIN = "plain\n"
+_BACKED = "backed\n"
 
 _decode_voters = msgspec.msgpack.Decoder(tuple[str, ...]).decode
 

@@ -148,7 +148,8 @@ class Lease:
 
     def answered(self, answer: bytes | None, now: float, *, code: str = "") -> bool:
         """The answer to the last request; None: it has failed, with this code. Returns whether the Raft group works."""
-        sent, self._sent = self._sent, None
+        sent = self._sent
+        self._sent = None
         if code in REFUSALS:
             self.is_in_doubt = False
         if sent is raft.PUT and code == InvalidRequest.code and self._has_ttl:

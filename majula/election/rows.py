@@ -75,7 +75,8 @@ class LogicalClock:
     """
 
     def __init__(self, wall_clock: Callable[[], float], last: int) -> None:
-        self._wall_clock, self._highest = wall_clock, last
+        self._wall_clock = wall_clock
+        self._highest = last
         self.has_ticked = last > 0
 
     def tick(self) -> int:

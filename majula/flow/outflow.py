@@ -132,7 +132,11 @@ class Outflow:
     )
 
     def __init__(self, number: int, target: str, *, node: str, source: str, via: str, limits: FlowLimits) -> None:
-        self.number, self.target, self.node, self.source, self.via = number, target, node, source, via
+        self.number = number
+        self.target = target
+        self.node = node
+        self.source = source
+        self.via = via
         self.place = node
         self.base = 1
         self.entries: deque[Entry] = deque()  # with the sequences from `base` on
@@ -152,7 +156,8 @@ class Outflow:
         self._is_known = False
         self._away_since = inf  # the first of the `NO_ROUTE` refusals in a row
         self._noticed = 0
-        self._sampled_to, self._sampled_at = 0, inf
+        self._sampled_to = 0
+        self._sampled_at = inf
         self._rtt = RoundTrip()
 
     @property
@@ -187,7 +192,8 @@ class Outflow:
         end = min(self.following, self.base + self._burst)
         messages: list[bytes] = []
         first = self._cursor
-        size, deadline = 0, inf
+        size = 0
+        deadline = inf
         head: Entry | None = None
         encoding: Encoding = 0
         headers: dict[str, str] | None = None
@@ -201,7 +207,8 @@ class Outflow:
             size += len(data) + MESSAGE_PREFIX_BYTES
             if head is None:
                 head = entry
-                encoding, headers = entry.encoding, entry.headers
+                encoding = entry.encoding
+                headers = entry.headers
             elif size > room_bytes or entry.encoding != encoding or (entry.headers is not headers and entry.headers != headers):
                 break
             messages.append(data)
@@ -214,11 +221,13 @@ class Outflow:
                 if self.entries and self._retry_at == inf:
                     self._retry_at = now + self._timeout_s() * jitter
                 return None
-            head, deadline = self.entries[0], self.entries[0].deadline
+            head = self.entries[0]
+            deadline = self.entries[0].deadline
         self._noticed = self.base
         if self._cursor > self._transmitted:
             if self._sampled_at == inf:
-                self._sampled_to, self._sampled_at = self._cursor - 1, now
+                self._sampled_to = self._cursor - 1
+                self._sampled_at = now
             self._transmitted = self._cursor
         if self._retry_at == inf or first == self.large:
             self._retry_at = now + self._timeout_s() * jitter
@@ -406,7 +415,8 @@ class Outflow:
             return
         entry.is_over = True
         self.bytes -= entry.size
-        entry.data, entry.headers = b"", None
+        entry.data = b""
+        entry.headers = None
         if entry.ticket is not None:
             tickets.append(entry.ticket)
 

@@ -71,7 +71,8 @@ class Receiver:
 
     def receive(self, header: Send, messages: list[bytes], now: float) -> list[Arrived]:
         """A SEND. Returns the messages to deliver now. An invalid frame never raises."""
-        first, count = header.sequence, len(messages)
+        first = header.sequence
+        count = len(messages)
         if not (0 < header.flow <= MAX_NUMBER and 0 < first <= MAX_NUMBER - count and 0 < header.oldest <= MAX_NUMBER):
             self._refused += count
             return []
@@ -79,7 +80,8 @@ class Receiver:
         flow = self._flows.pop(key, None)
         if flow is None:
             flow = self._begin(header, now)
-        flow.heard_at, flow.header = now, header
+        flow.heard_at = now
+        flow.header = header
         self._flows[key] = self._due[key] = flow
         if header.oldest > flow.expected:
             self._skip(flow, header.oldest)
@@ -101,7 +103,8 @@ class Receiver:
     def receipts(self, source: str = "", source_node: str = "") -> list[Receipt]:
         """One receipt for each flow with frames since the last call. The gateway writes the receiver into it. If `source` and
         `source_node` are right already, it need not encode the header again."""
-        due, self._due = self._due, {}
+        due = self._due
+        self._due = {}
         return [self._receipt(flow, source, source_node) for flow in due.values()]
 
     def owes_receipts(self) -> bool:
@@ -216,7 +219,9 @@ class Receiver:
             if held.header is not header:
                 if header is not None:
                     arrived.append(Arrived(header, first, run))
-                header, first, run = held.header, flow.expected, []
+                header = held.header
+                first = flow.expected
+                run = []
             run.append(held.data)
             self._drop(flow, flow.expected)
             flow.expected += 1

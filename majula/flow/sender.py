@@ -43,7 +43,9 @@ class Sender:
         self.run_bytes = RUN_BYTES
         self._random = random
         self._limits = limits = limits or FlowLimits()
-        self._total_bytes, self._flow_bytes, self._flow_messages = limits.total_bytes, limits.bytes, limits.messages
+        self._total_bytes = limits.total_bytes
+        self._flow_bytes = limits.bytes
+        self._flow_messages = limits.messages
         self._via = via
         self._is_connected = is_connected
         self._last: Outflow | None = None  # of the last message
@@ -109,7 +111,8 @@ class Sender:
         flow.entries.append(Entry(data, size, encoding, headers, now, deadline, ticket))
         flow.bytes += size
         if not size:
-            self._large, flow.large = flow, flow.base + waiting
+            self._large = flow
+            flow.large = flow.base + waiting
         if deadline < flow.expires_at:
             flow.expires_at = deadline
             if deadline < flow.wakes_at:
@@ -129,7 +132,8 @@ class Sender:
         frames: list[tuple[Send, bytes]] = []
         if not self._is_connected:
             return frames
-        ready, jitter = self._ready, self._jitter()
+        ready = self._ready
+        jitter = self._jitter()
         while ready and room_bytes > 0:
             flow = next(iter(ready))
             del ready[flow]
@@ -176,7 +180,8 @@ class Sender:
 
     def verdicts(self) -> list[Verdict]:
         """The verdicts since the last call."""
-        verdicts, self._verdicts = self._verdicts, []
+        verdicts = self._verdicts
+        self._verdicts = []
         return verdicts
 
     # --- connections

@@ -123,7 +123,8 @@ class Accounts:
         if issuers != self._issuers:
             from majula.auth.signed import Verifier  # noqa: PLC0415 - only a node with an issuer loads PyJWT
 
-            self._issuers, self._verifier = issuers, Verifier(issuers)
+            self._verifier = Verifier(issuers)
+            self._issuers = issuers
             self._is_listed.clear()
 
     @property
@@ -175,7 +176,8 @@ class Accounts:
 
     def has_ended(self, identity: Identity) -> bool:
         """Whether its token has expired, or was revoked or narrowed since `identify`, or its issuer's entry was."""
-        token, issuer = identity.token, identity.issuer
+        token = identity.token
+        issuer = identity.issuer
         if token is None:
             return False
         if token.is_over(self._wall_clock()):
@@ -203,7 +205,8 @@ class Accounts:
 
     def take_used(self) -> dict[str, float]:
         """The ids of the tokens that were used since the last call, each with the time of its last use."""
-        used, self._used = self._used, {}
+        used = self._used
+        self._used = {}
         return used
 
     def take_news(self, now: float) -> list[tuple[str, int, str]]:

@@ -120,7 +120,8 @@ class Exchange:
     def end(self, error: MajulaError | None) -> None:
         """Deliver the last frames of a session that has ended. Pending requests get an ERROR."""
         self.flush()
-        waiting, self._waiting = self._waiting, {}
+        waiting = self._waiting
+        self._waiting = {}
         reason = error.message if error else "the session has ended"
         for on_answer in waiting.values():
             on_answer(Error(0, "connection_lost", reason), b"")

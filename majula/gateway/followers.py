@@ -461,7 +461,8 @@ class Followers:
     def _send_changes(self, subject: _Subject) -> Job:
         """Go round the followers of a subject with all changes that wait. Those that come meanwhile make the next round."""
         while subject.changes:
-            changes, changed_at = subject.changes, subject.changed_at
+            changes = subject.changes
+            changed_at = subject.changed_at
             subject.changes = {}
             topics: dict[_Recipients, list[str]] = {}
             held: dict[_Recipients, list[str]] = {}

@@ -101,7 +101,9 @@ class ClientIngress:
         self.frames += len(spans)
         routes: dict[bytes, Route] | None = None  # asked for at the first publication, and again after other work
         egress = self._egress
-        calls, publishing, mesh = self._calls, self._publishing, self._mesh
+        calls = self._calls
+        publishing = self._publishing
+        mesh = self._mesh
         limit = MESSAGE_PREFIX_BYTES + self._limits.message_bytes
         allowed = session.allowed
         fanout = egress.fanout
@@ -285,7 +287,8 @@ class ClientIngress:
         if body == end:
             raise InvalidRequest("a PUBLISH holds at least one message")
         if header.flags & RETAIN:
-            clock, run = self._session_changes.clock, chunk[body:end]
+            clock = self._session_changes.clock
+            run = chunk[body:end]
             sequence = clock.next_sequence()
             frame = encode_frame(replace(route.header, version=version_of(sequence, clock.node)), run)
             publishing.messages += publishing.deliver(route, frame, frame_span(frame), now)

@@ -120,10 +120,12 @@ class LocalRequests:
         ask_node: AskNode | None = None,
         groups: GroupRequests,
     ) -> None:
-        self.unused_roles, self.stores = unused_roles, stores
+        self.unused_roles = unused_roles
+        self.stores = stores
         self._egress = egress
         self._chores = chores
-        self._node_id, self._role = node_id, role
+        self._node_id = node_id
+        self._role = role
         self._ask_node = ask_node
         self._groups = groups
         self._elsewhere: dict[Session, int] = {}
@@ -212,12 +214,14 @@ class LocalRequests:
 
     def take(self) -> list[tuple[Role, OperationRequest]]:
         """Requests to send to actors. Call `hold` if a role is absent."""
-        requests, self._to_send = self._to_send, []
+        requests = self._to_send
+        self._to_send = []
         return requests + self._groups.take()
 
     def take_audit(self) -> list[Audit]:
         """Entries for what tokens have asked other nodes to start since the last call."""
-        entries, self._to_audit = self._to_audit, []
+        entries = self._to_audit
+        self._to_audit = []
         return entries
 
     def hold(self, message: OperationRequest, now: float) -> None:
@@ -274,7 +278,9 @@ class LocalRequests:
                 continue
             asked = pending.context
             assert isinstance(asked, _Asked)
-            again, asked.again = asked.again, None  # once, as the request may be what has killed it
+            # It is repeated only once, because the request may be what has killed the actor.
+            again = asked.again
+            asked.again = None
             if again is not None:
                 self.hold(again, now)
             else:

@@ -64,7 +64,8 @@ class MappedPaths:
     def find(self, head: Head) -> MappedTarget | None:
         """The longest matching path wins, then the one with the most arguments."""
         if targets := self._by_segment.get(head.path.split("/", 2)[1]):
-            path, query = f"{head.path}/", set(parse_qsl(head.query, keep_blank_values=True))
+            path = f"{head.path}/"
+            query = set(parse_qsl(head.query, keep_blank_values=True))
             for target in targets:
                 if path.startswith(f"{target.entry.path}/") and query.issuperset(target.entry.args.items()):
                     return target

@@ -292,7 +292,8 @@ class Outbox:
     def _note_large(self, size: int) -> None:
         """A frame is about to be put in."""
         if self.taken >= self._large_until and 2 * size > self._limit_bytes:
-            self._large_bytes, self._large_until = size, self.taken + len(self._frames) + 1
+            self._large_bytes = size
+            self._large_until = self.taken + len(self._frames) + 1
 
     def _drop(self, frame: bytes, messages: int) -> bool:
         if not self.is_full:

@@ -94,7 +94,8 @@ class Overflow:
                 size += len(frame)
         due.sort(key=itemgetter(0))
         merged: list[bytes] = []
-        first, at = taken - len(frames), 0
+        first = taken - len(frames)
+        at = 0
         for position, frame, _ in due:
             if position - first > at:
                 merged += frames[at : position - first]

@@ -106,7 +106,8 @@ class Overflows:
 
     def release(self, now: float) -> None:
         """End the holds whose lanes have room again."""
-        shrunk, self.shrunk = self.shrunk, {}
+        shrunk = self.shrunk
+        self.shrunk = {}
         low_bytes = self._high_water_bytes() // 2
         for end in shrunk:
             holds = self._holds.get(end, {})

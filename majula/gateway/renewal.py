@@ -56,7 +56,8 @@ class Renewals:
         subscriptions: tuple[EndedSubscription, ...] = ()
         functions: tuple[EndedFunction, ...] = ()
         if has_other_rights:
-            subscriptions, functions = self._end_subscriptions(session, now), self._end_functions(session, now)
+            subscriptions = self._end_subscriptions(session, now)
+            functions = self._end_functions(session, now)
             switch.calls.end_forbidden(session, now)
             switch.local_requests.end_forbidden(session, now)
             switch.follows.end_forbidden(session, now)

@@ -85,7 +85,8 @@ class AddressBook:
         """The last announced address that this node's file has had. Another one there is a decision of its owner."""
         stored = None if data is None else decode_stored(data, _AddressFile)
         if stored is not None and stored.authority == authority.hex():
-            self.notice, self.in_file = stored.notice, stored.in_file
+            self.notice = stored.notice
+            self.in_file = stored.in_file
 
     @property
     def has_moved(self) -> bool:

@@ -43,7 +43,8 @@ class CertificateError(Exception):
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
-        self.code, self.message = code, message
+        self.code = code
+        self.message = message
 
 
 class NodeCertificate(Struct, frozen=True):
@@ -256,7 +257,8 @@ def _certified(certificate: x509.Certificate) -> NodeCertificate:
         is_issuer = extensions.get_extension_for_class(x509.BasicConstraints).value.ca
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         found = names.get_values_for_type(x509.UniformResourceIdentifier)
-        begins, ends = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
+        begins = certificate.not_valid_before_utc.timestamp()
+        ends = certificate.not_valid_after_utc.timestamp()
     except Exception as error:
         # The library raises a different class for each defect (version, name, algorithm, impossible date), without a common base
         # class. Strangers send certificates, and all defects mean the same here.

@@ -87,7 +87,8 @@ class PeerClocks:
             harm = ", so the authority admits and renews nobody" if self._is_authority else ""
             return f"this machine's clock is not set: it says {rfc3339(wall_s)[:10]}{harm}"
         if self._authority in clocks:
-            peer, name = self._authority, f"the authority {self._authority}"
+            peer = self._authority
+            name = f"the authority {self._authority}"
         else:
             peer = name = max(clocks, key=clocks.__getitem__, default="")
         behind_s = clocks.get(peer, wall_s) - wall_s

@@ -103,7 +103,9 @@ class IdentityDecisions:
     ) -> None:
         self._certificate_s = int(certificate_s)  # X.509 has whole seconds
         self._public_address = public_address
-        self._node_id, self._identity, self._authority = node_id, identity, authority
+        self._node_id = node_id
+        self._identity = identity
+        self._authority = authority
         if authority is not None and node_id in authority.register.members:  # it needs no confirmation itself
             self._authority = msgspec.structs.replace(authority, register=authority.register.confirmed([node_id]))
         self._random_bytes = random_bytes
@@ -153,7 +155,8 @@ class IdentityDecisions:
         return "; ".join(warnings)
 
     def show(self, known: KnownKeys) -> IdentityAnswer:
-        keys, certificate = self._identity.keys, self._identity.certificate
+        keys = self._identity.keys
+        certificate = self._identity.certificate
         return IdentityAnswer(
             node_id=self._node_id,
             key=keys.public.hex(),
@@ -185,7 +188,8 @@ class IdentityDecisions:
             linked_key: the key of the reachable node with this id. A restored register lacks the nodes that joined after the
                 backup.
         """
-        node_id, authority = request.node_id, self._authority
+        node_id = request.node_id
+        authority = self._authority
         if authority is None or self._identity.mode != "authority":
             at_member = only_the_authority(self._issuer, f"majula nodes remove {node_id}")
             advice = _INSTEAD_OF_REMOVAL.get(self._identity.mode, at_member).format(node=node_id)
@@ -408,7 +412,8 @@ class IdentityDecisions:
         """Limit wrong invites. A valid invite is accepted all the same."""
         count, since = self._guesses.pop(address, (0, now_wall_s))
         if abs(now_wall_s - since) >= GUESSES_S:
-            count, since = 0, now_wall_s
+            count = 0
+            since = now_wall_s
         self._guesses[address] = (count + 1, since)
         if len(self._guesses) > _ADDRESSES:
             self._guesses.popitem(last=False)

@@ -151,7 +151,8 @@ def accept(invite: str, request: JoinRequest, answer: JoinAnswer, now_wall_s: fl
         raise CertificateError(
             "wrong_authority", "the answer is not from the authority of this invite: the connection is intercepted"
         )
-    certificate, authority = from_pem(answer.certificate.encode()), from_pem(answer.authority.encode())
+    certificate = from_pem(answer.certificate.encode())
+    authority = from_pem(answer.authority.encode())
     if not is_authority(authority):
         raise CertificateError("wrong_authority", "the answer does not contain the certificate of an authority")
     check_issued(certificate, authority, node_id=request.node_id, key=bytes.fromhex(request.key), now_wall_s=now_wall_s)

@@ -77,7 +77,8 @@ class Sealer:
         sealed = b"".join((self._stream, number, cipher.encrypt(_ZEROS + number, body, aad)))
         self._number += 1
         if self._number == _NUMBERS:
-            self._stream, self._number = self._random_bytes(_STREAM_BYTES), 0
+            self._stream = self._random_bytes(_STREAM_BYTES)
+            self._number = 0
             self._sealing.clear()
         return sealed
 

@@ -111,7 +111,9 @@ class Trust:
         certificate: bytes = b"",
         authority: bytes = b"",
     ) -> None:
-        self.node_id, self.keys, self.mode = node_id, keys, mode
+        self.node_id = node_id
+        self.keys = keys
+        self.mode = mode
         secret = token.encode("utf-8", "surrogateescape")
         self._link_key = derive(secret, b"majula link 1") if mode == "token" else b""
         self._introduction_key = derive(secret, b"majula introduction 1") if mode == "token" else b""
@@ -224,7 +226,8 @@ class Trust:
     def _verify(
         self, claim: _IdentityClaim, mac_key: bytes, known: Mapping[str, bytes], now_wall_s: float
     ) -> Accepted | Rejected:
-        node_id, key = claim.node_id, claim.key
+        node_id = claim.node_id
+        key = claim.key
         if claim.mode != self.mode:
             return Rejected("wrong_mode", _two_modes(self.mode, claim.mode))
         if len(key) != KEY_BYTES or len(claim.signature) != SIGNATURE_BYTES:

@@ -29,7 +29,8 @@ class ListenerCertificate:
         """Use other files; `reload` reads them."""
         paths = (cert_file, key_file) if cert_file else None
         if paths != self._files:
-            self._files, self._stamp = paths, None
+            self._files = paths
+            self._stamp = None
 
     def reload(self) -> bool:
         """Read the files if they have changed, or could not be used. Returns whether they or the problem have changed."""
@@ -39,7 +40,8 @@ class ListenerCertificate:
         former = self._stamp, self.problem
         self._stamp = stamp
         try:
-            self.context, self.problem = self._read(), ""
+            self.context = self._read()
+            self.problem = ""
         except ConfigError as error:
             self.problem = error.message
         return (self._stamp, self.problem) != former

@@ -46,7 +46,9 @@ class _Share:
     """The time of the event loop that some connections share."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, *, read_bytes: int, turn_s: float, rest_s: float) -> None:
-        self._loop, self._turn_s, self._rest_s = loop, turn_s, rest_s
+        self._loop = loop
+        self._turn_s = turn_s
+        self._rest_s = rest_s
         self.buffer = memoryview(bytearray(read_bytes))
         self.left_s = turn_s
         self.debt_s = 0.0  # for work after the reads; the next turns are shorter by it
@@ -127,7 +129,8 @@ class Meter(Layer, asyncio.BufferedProtocol):
                 that still sends the body of a refused request would lose the refusal by the reset.
         """
         self._budget = Bucket(REFILL_BYTES_PER_S, budget_bytes)
-        self._budget_bytes, self._drop_bytes = budget_bytes, drop_bytes
+        self._budget_bytes = budget_bytes
+        self._drop_bytes = drop_bytes
 
     def count_as(self, address: str) -> None:
         """Let its reads take turns as those of this IP address, which a proxy has named."""
@@ -197,7 +200,8 @@ class Meter(Layer, asyncio.BufferedProtocol):
         if self._dropping is not None:
             self._dropping.cancel()
         self._held = b""
-        above, self._above = self._above, asyncio.Protocol()  # no cycle is left for the garbage collector
+        above = self._above
+        self._above = asyncio.Protocol()  # no cycle is left for the garbage collector
         above.connection_lost(exc)
 
     # --- from the protocol
@@ -242,7 +246,8 @@ class Meter(Layer, asyncio.BufferedProtocol):
         self.is_waiting = False
         if self._is_paused or not self._held or self._below.is_closing():
             return
-        data, self._held = self._held, b""
+        data = self._held
+        self._held = b""
         self._below.resume_reading()
         try:
             self._pass_on(data)

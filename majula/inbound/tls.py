@@ -32,9 +32,11 @@ class TlsLayer(Layer, asyncio.Protocol):
         self, context: ssl.SSLContext, make: Callable[[], asyncio.Protocol], *, shutdown_s: float, is_client: bool = False
     ) -> None:
         super().__init__(asyncio.Protocol())
-        self._make, self._shutdown_s = make, shutdown_s
+        self._make = make
+        self._shutdown_s = shutdown_s
         self._loop = asyncio.get_running_loop()
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not is_client)
         self._handshake_ended = asyncio.Event()
         self._is_established = False
@@ -81,7 +83,8 @@ class TlsLayer(Layer, asyncio.Protocol):
         if isinstance(exc, OSError) and not self._is_established and not self._tls.server_side:
             self._error = self._error or exc  # a dialer tells its operator the cause
         self._handshake_ended.set()
-        above, self._above = self._above, asyncio.Protocol()  # no cycle is left for the garbage collector
+        above = self._above
+        self._above = asyncio.Protocol()  # no cycle is left for the garbage collector
         above.connection_lost(exc or self._error)
 
     # --- from the protocol

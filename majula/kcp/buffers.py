@@ -36,6 +36,7 @@ class SocketBuffers:
         """A connection has received bulk. Returns its part of the receive buffer, in datagrams."""
         if now >= self._period_ends_at:
             self._busy_before = len(self._busy) if now < self._period_ends_at + _PERIOD_S else 0
-            self._busy, self._period_ends_at = set(), now + _PERIOD_S
+            self._busy = set()
+            self._period_ends_at = now + _PERIOD_S
         self._busy.add(connection)
         return max(1, self._receive_datagrams // max(len(self._busy), self._busy_before))

@@ -15,7 +15,9 @@ from majula.kcp.sender import Sender, stamp_of
 
 _HEADER_BYTES: Final = HEADER.size
 _ACKS: Final = DATAGRAM_BYTES // _HEADER_BYTES
-_BUFFER_UNIT, _MAX_UNITS = 16, 255  # datagrams; an ACK states the buffer in its byte `fragment`
+# An ACK states the buffer in its byte `fragment`, in units of so many datagrams.
+_BUFFER_UNIT = 16
+_MAX_UNITS = 255
 _MAX_UNSENT_BYTES: Final = 1 << 20
 
 
@@ -56,7 +58,8 @@ class Conversation:
 
     def receive(self, datagram: bytes) -> bool:
         """Take a datagram. False: it is invalid, and was dropped from the first invalid segment on."""
-        at, end = 0, len(datagram)
+        at = 0
+        end = len(datagram)
         while end - at >= _HEADER_BYTES:
             conversation, command, units, window, stamp, number, expected, length = HEADER.unpack_from(datagram, at)
             at += _HEADER_BYTES + length
@@ -78,7 +81,10 @@ class Conversation:
 
     def datagrams_to_send(self, now: float) -> list[bytes]:
         """Acknowledgements, then as many segments as pace and windows allow."""
-        pack, own, window, expected = HEADER.pack, self.number, self.receiver.window, self.receiver.expected & MASK
+        pack = HEADER.pack
+        own = self.number
+        window = self.receiver.window
+        expected = self.receiver.expected & MASK
         units = min(max(1, self.receive_datagrams // _BUFFER_UNIT), _MAX_UNITS) if self.receive_datagrams else 0
         acks = [
             pack(own, ACK, units, window, stamp, number & MASK, expected, 0)

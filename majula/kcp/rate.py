@@ -67,7 +67,8 @@ class Rate:
         self.slack_s = SCHEDULING_S
         self.buffer_bytes = inf
         self._late_samples = 0
-        self._recent, self._total = FadingSum(_RECENT_S), 0
+        self._recent = FadingSum(_RECENT_S)
+        self._total = 0
         self._pauses_s = deque([0.0], maxlen=_ROUNDS)  # the longest of each round
         self._phase: Literal["startup", "drain", "probe_bw"] = "startup"
         self._shortest_at = -inf
@@ -76,8 +77,10 @@ class Rate:
         self._rates = deque([0.0], maxlen=_ROUNDS)  # the highest of each round
         self._round_ends = 0  # with the delivery of what was sent when so many bytes were delivered
         self._round_at = -inf
-        self._plateau, self._flat_rounds = 0.0, 0
-        self._step, self._step_at = 0, -inf
+        self._plateau = 0.0
+        self._flat_rounds = 0
+        self._step = 0
+        self._step_at = -inf
 
     @property
     def burst_bytes(self) -> float:
@@ -103,11 +106,15 @@ class Rate:
         if self._measure_until > -inf:
             self._measured_s = min(self._measured_s, seconds)
             if now >= self._measure_until:
-                self.shortest_s, self._shortest_at, self._measure_until = self._measured_s, now, -inf
+                self.shortest_s = self._measured_s
+                self._shortest_at = now
+                self._measure_until = -inf
         elif seconds <= self.shortest_s:
-            self.shortest_s, self._shortest_at = seconds, now
+            self.shortest_s = seconds
+            self._shortest_at = now
         elif now - self._shortest_at > _SHORTEST_FOR_S:
-            self._measured_s, self._measure_until = seconds, now + max(_MEASURE_S, 2 * self.rtt.smoothed_s)
+            self._measured_s = seconds
+            self._measure_until = now + max(_MEASURE_S, 2 * self.rtt.smoothed_s)
 
     def delivered(
         self, *, before: int, total: int, seconds: float, was_idle: bool, flight_bytes: int, loss: float, now: float
@@ -123,7 +130,8 @@ class Rate:
             was_idle = False  # all that was written fits into the window, but its repetitions fill the path
         is_measuring = self._measure_until > -inf
         if before >= self._round_ends and now - self._round_at >= self.slack_s:
-            self._round_ends, self._round_at = total, now
+            self._round_ends = total
+            self._round_at = now
             self._pauses_s.append(0.0)
             if not was_idle and not is_measuring:
                 self._next_round()
@@ -162,8 +170,11 @@ class Rate:
         if self._phase == "drain":
             if has_queue:
                 return _DRAIN_GAIN
-            self._phase, self._step, self._step_at = "probe_bw", _CYCLE.index(1.0), now
-        gain, elapsed_s = _CYCLE[self._step], now - self._step_at
+            self._phase = "probe_bw"
+            self._step = _CYCLE.index(1.0)
+            self._step_at = now
+        gain = _CYCLE[self._step]
+        elapsed_s = now - self._step_at
         if gain > 1:
             is_over = elapsed_s > max(round_s, self.rtt.smoothed_s)  # a sample of the rate spans a real round trip
         elif gain < 1:
@@ -172,7 +183,8 @@ class Rate:
         else:
             is_over = elapsed_s > round_s
         if is_over:
-            self._step, self._step_at = (self._step + 1) % len(_CYCLE), now
+            self._step = (self._step + 1) % len(_CYCLE)
+            self._step_at = now
         return _CYCLE[self._step]
 
     def _next_round(self) -> None:
@@ -181,7 +193,8 @@ class Rate:
         if self._phase != "startup":
             return
         if rate >= 1.25 * self._plateau:
-            self._plateau, self._flat_rounds = rate, 0
+            self._plateau = rate
+            self._flat_rounds = 0
         else:
             self._flat_rounds += 1
             if self._flat_rounds == 3:

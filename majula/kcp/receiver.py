@@ -72,7 +72,8 @@ class Receiver:
         if self._newest is not None:
             found.setdefault(*self._newest)
         self._repeated.append(self._owed)
-        self._newest, self._owed = None, {}
+        self._newest = None
+        self._owed = {}
         return list(found.items())
 
     @property

@@ -80,15 +80,20 @@ class Sender:
         self._credit_bytes: float = _BURST_BYTES
         self._credit_at = now
         # Delivery rate: BBR's `delivered`, `delivered_time`, `first_sent_time` and `app_limited`.
-        self._delivered, self._delivered_at, self._delivered_sent_at = 0, now, now
+        self._delivered = 0
+        self._delivered_at = now
+        self._delivered_sent_at = now
         self._idle_until = 1
         # Acknowledged since the last `take`: anything; the newest transmission; an original that was repeated needlessly.
         self._has_progress = False
         self._newest: _Burst | None = None
         self._late: _Burst | None = None
         # Loss detection: RACK's `segment`, `rtt` and `reo_wnd`.
-        self._newest_order, self._newest_rtt_s, self._reordering_s = 0, 0.0, _TICK_S
-        self._probes, self._probe_at = 0, inf
+        self._newest_order = 0
+        self._newest_rtt_s = 0.0
+        self._reordering_s = _TICK_S
+        self._probes = 0
+        self._probe_at = inf
         self._ask_window_at = inf
         self._recent_sent = self._recent_lost = 0.0
 
@@ -156,7 +161,9 @@ class Sender:
         room = min(self._credit_bytes, self.rate.window_bytes - self._flight_bytes)
         if now >= self._probe_at:
             self._lose_oldest()
-            self._probes, self._probe_at, room = self._probes + 1, inf, max(room, 1)
+            self._probes = self._probes + 1
+            self._probe_at = inf
+            room = max(room, 1)
         found = self._fill(room, now) if room > 0 and (self._lost or self._unsent) else []
         if self._flight and self._probe_at == inf:
             self._probe_at = now + self._probe_timeout_s()
@@ -174,7 +181,8 @@ class Sender:
 
     def path_changed(self, *, has_failed: bool) -> None:
         """Datagrams take another path, so the model begins anew. has_failed: what is in flight on the former one is lost."""
-        self.rate, self._probes = Rate(), 0
+        self.rate = Rate()
+        self._probes = 0
         while has_failed and self._flight:
             self._lose_oldest()
 
@@ -196,7 +204,8 @@ class Sender:
 
     def _pass_time(self, now: float) -> None:
         """Credit grows; the memory of loss and reordering fades."""
-        rate, elapsed_s = self.rate, now - self._credit_at
+        rate = self.rate
+        elapsed_s = now - self._credit_at
         self._credit_bytes = min(self._credit_bytes + rate.pace * elapsed_s, max(_BURST_BYTES, rate.burst_bytes))
         self._credit_at = now
         fading = exp(-elapsed_s / _LOSS_MEMORY_S)
@@ -215,14 +224,17 @@ class Sender:
         burst = _Burst(now, stamp_of(now), self._delivered, self._delivered_at, self._delivered_sent_at, is_idle)
         copies = 2 if is_idle and self._flight_bytes + len(self._unsent) + len(self._lost) * BODY_BYTES < _THIN_BYTES else 1
         found: list[Segment] = []
-        flight, order, size = self._flight, self._order, 0
+        flight = self._flight
+        order = self._order
+        size = 0
         while self._lost_numbers and size < room:
             number = heappop(self._lost_numbers)  # the lowest, because the receiver delivers nothing behind it
             segment = self._lost.pop(number, None)
             if segment is None:
                 continue
             order += 1
-            segment.burst, segment.order = burst, order
+            segment.burst = burst
+            segment.order = order
             segment.repeats += 1
             flight[number] = segment
             size += len(segment.body) + _HEADER_BYTES
@@ -257,22 +269,30 @@ class Sender:
 
     def _note(self, segment: Segment) -> None:
         if segment.order > self._newest_order:
-            self._newest, self._newest_order = segment.burst, segment.order
+            self._newest = segment.burst
+            self._newest_order = segment.order
 
     def _measure(self, now: float) -> None:
         """Tell the model what was acknowledged."""
         if not self._has_progress:
             return
-        burst, late, silence_s = self._newest, self._late, now - self._delivered_at
-        self._has_progress, self._newest, self._late = False, None, None
-        self._probes, self._probe_at, self._delivered_at = 0, inf, now
+        burst = self._newest
+        late = self._late
+        silence_s = now - self._delivered_at
+        self._has_progress = False
+        self._newest = None
+        self._late = None
+        self._probes = 0
+        self._probe_at = inf
+        self._delivered_at = now
         if late is not None:
             # Without this sample, a round trip that has outgrown the probe timeout would never be measured.
             self.rate.round_trip(now - late.sent_at, silence_s, now)
             self._reordering_s = min(2 * self._reordering_s, self.rate.rtt.smoothed_s)
         if burst is None:
             return
-        self._newest_rtt_s, self._delivered_sent_at = now - burst.sent_at, burst.sent_at
+        self._newest_rtt_s = now - burst.sent_at
+        self._delivered_sent_at = burst.sent_at
         self.rate.round_trip(self._newest_rtt_s, silence_s, now)
         # Acknowledgements may come in a heap. Nothing is delivered faster than it was sent.
         seconds = max(now - burst.delivered_at, burst.sent_at - burst.delivered_sent_at)

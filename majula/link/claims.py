@@ -22,7 +22,8 @@ class Holder:
     """The open connection whose place is claimed. Creating it probes the peer. host: the peer's host; empty: not known."""
 
     def __init__(self, protocol: LinkProtocol, host: str, now: float, *, is_redial: bool) -> None:
-        self.protocol, self.host = protocol, host
+        self.protocol = protocol
+        self.host = host
         heartbeat = protocol.heartbeat
         heartbeat.probe(now)
         timeout_s = REDIAL_TIMEOUT_S if is_redial else PROBE_TIMEOUT_S
@@ -57,7 +58,9 @@ class PendingKeyClaim:
     """
 
     def __init__(self, message: link.NodeKeyClaim, holder: Holder | None, *, awaits_router: bool) -> None:
-        self.message, self.holder, self.awaits_router = message, holder, awaits_router
+        self.message = message
+        self.holder = holder
+        self.awaits_router = awaits_router
         self.kept: str | None = None
         self._awaited = holder
 

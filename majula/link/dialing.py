@@ -30,7 +30,8 @@ UNANSWERED_S: Final = 2.0
 REBOOT_S: Final = 120.0
 """How long after a stable connection a peer that cannot be reached is dialed after `QUICK_S` at most."""
 
-METERED_UNREACHABLE_S, METERED_REFUSED_S = 60.0, 300.0
+METERED_UNREACHABLE_S = 60.0
+METERED_REFUSED_S = 300.0
 """The longest pauses of a metered node. An attempt that is refused costs a whole handshake."""
 _OF_THE_LINE: Final = ("timeout", "closed")  # such an end of a handshake is no refusal, but a line that is just returning
 
@@ -54,12 +55,14 @@ class Backoff:
     __slots__ = ("_failures", "_max_s", "_quick_attempts", "_random")
 
     def __init__(self, random: Random, *, max_s: float = MAX_PAUSE_S) -> None:
-        self._random, self._max_s = random, max_s
+        self._random = random
+        self._max_s = max_s
         self._failures = self._quick_attempts = 0
 
     def woke(self) -> None:
         """The machine has slept: earlier failures say nothing, and the next ones may only mean that it has no network yet."""
-        self._failures, self._quick_attempts = 0, QUICK_ATTEMPTS
+        self._failures = 0
+        self._quick_attempts = QUICK_ATTEMPTS
 
     def failed(self, *, open_s: float = 0.0, is_expected: bool = False) -> float:
         """Seconds to wait.
@@ -157,7 +160,8 @@ class Dialer:
     def cover(self, is_covered: bool) -> None:
         """Pause dialing while another link of this node is connected to the peer."""
         if self._is_covered and not is_covered:
-            self._slots[0].try_at, self._duplicates = 0.0, 0
+            self._slots[0].try_at = 0.0
+            self._duplicates = 0
             self._failing_since = inf
             self._begins_to_expect = self._is_eager
         self._is_covered = is_covered
@@ -203,7 +207,8 @@ class Dialer:
         """The connection of this slot has opened."""
         self._slots[number].opened_at = now
         if number == 0:
-            self.reason, self._was_refused = "", False
+            self.reason = ""
+            self._was_refused = False
             self.reason_code = ""
 
     def failed(self, number: int, code: str, reason: str, now: float, *, was_refused: bool = False) -> float:
@@ -211,7 +216,8 @@ class Dialer:
         slot = self._slots[number]
         if number == SPARE:
             pause_s = QUICK_S * self._random.uniform(0.5, 1.0)
-            slot.is_busy, slot.try_at = False, now + pause_s
+            slot.is_busy = False
+            slot.try_at = now + pause_s
             return pause_s
         open_s = now - slot.opened_at if slot.opened_at >= 0 else 0.0
         if open_s >= STABLE_S or self._begins_to_expect:
@@ -228,9 +234,12 @@ class Dialer:
             self._failing_since = now if open_s >= STABLE_S else min(self._failing_since, now)
             is_verdict = was_refused and code not in _OF_THE_LINE
             pause_s = max(pause_s, metered_pause_s(now - self._failing_since, was_refused=is_verdict))
-        slot.is_busy, slot.opened_at, slot.try_at = False, -1.0, now + pause_s
+        slot.is_busy = False
+        slot.opened_at = -1.0
+        slot.try_at = now + pause_s
         if number == 0:
-            self.reason, self._was_refused = reason, was_refused
+            self.reason = reason
+            self._was_refused = was_refused
             self.reason_code = "" if code == "unreachable" else code
             self._is_stalled = False
         return pause_s

@@ -158,8 +158,10 @@ class Forwarder:
         limit_bytes: int,
         has_role: Callable[[Role], bool],
     ) -> None:
-        self.node_id, self.role = node_id, role
-        self.sealer, self.seal_error = sealer, seal_error
+        self.node_id = node_id
+        self.role = role
+        self.sealer = sealer
+        self.seal_error = seal_error
         self._has_role = has_role
         self.limit_bytes = limit_bytes
         self.hops: dict[str, Hop] = {}
@@ -214,7 +216,10 @@ class Forwarder:
         if has_changed:
             self.forget_routes()
         if any(origin in self.hops or (has_changed and origin == self.node_id) for _, origin, _, _, _ in self._held):
-            held, self._held, self._held_bytes, self._held_before = self._held, deque(), 0, 0
+            held = self._held
+            self._held = deque()
+            self._held_bytes = 0
+            self._held_before = 0
             for source, _, frame, span, _ in held:
                 self.forward(source, frame, (span,))
 
@@ -260,7 +265,8 @@ class Forwarder:
     def forward(self, source: Source, chunk: bytes, spans: Iterable[Span]) -> list[Span]:
         """Forward the FORWARD frames at these spans. Returns the spans of all other frames."""
         others: list[Span] = []
-        topic, unicast = source.topic, source.unicast
+        topic = source.topic
+        unicast = source.unicast
         deliveries = self.deliveries
         for span in spans:
             start, body, end = span
@@ -351,7 +357,9 @@ class Forwarder:
         except ProtocolError:
             self.drop("malformed", source, route.origin)
             return
-        flags, sequence, rest = header.flags, header.sequence, header.rest
+        flags = header.flags
+        sequence = header.sequence
+        rest = header.rest
         is_outside = source.peer is not None
         if route.drop:
             self._drop_or_hold(route, source, chunk, span, flags)
@@ -402,7 +410,9 @@ class Forwarder:
 
     def _deliver_sealed(self, route: _Route, source: Source, header: Forward, body: bytes) -> None:
         """Decrypt a frame and deliver it to a role of this node."""
-        flags, sequence, rest = header.flags, header.sequence, header.rest
+        flags = header.flags
+        sequence = header.sequence
+        rest = header.rest
         try:
             body = self.sealer.open(route.origin_key, sealed_with(flags=flags, sequence=sequence, rest=rest), body)
         except self.seal_error:
@@ -497,7 +507,8 @@ class Forwarder:
         elif peer is not None:
             route.may_be_unsealed = False  # the origin would have sealed it
         elif not source.is_link:
-            destination, next_hop = header.destinations[0], route.next_hops[0][0]
+            destination = header.destinations[0]
+            next_hop = route.next_hops[0][0]
             if isinstance(next_hop, Peer) and next_hop.node_id == destination:
                 route.neighbour = next_hop
             elif isinstance(next_hop, Peer):  # nodes on the path must not read it

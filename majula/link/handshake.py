@@ -141,7 +141,9 @@ class Handshake:
     def __init__(
         self, local: LocalSide, authenticator: Authenticator, known: Callable[[], Mapping[str, bytes]], *, now: float
     ) -> None:
-        self._local, self._authenticator, self._known = local, authenticator, known
+        self._local = local
+        self._authenticator = authenticator
+        self._known = known
         self.state = State.AWAIT_HELLO
         self.deadline = now + HANDSHAKE_S
         self.began_at = now

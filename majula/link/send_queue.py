@@ -24,7 +24,8 @@ from majula.wire.mesh import BULK, CONTROL, INTERACTIVE, LANE_MASK, TOPIC, Hello
 
 TAKE_BYTES = 1 << 20
 """The most that is handed over at once, on the fastest paths."""
-TOPIC_MARKS, OTHER_MARKS = 3, 4
+TOPIC_MARKS = 3
+OTHER_MARKS = 4
 """The multiples of the mark at which the queue drops publications, and other frames.
 
 With the default mark of 4 MiB, these leave room for the 8 MiB that an actor's outbox to the link may hold.
@@ -51,7 +52,8 @@ class _Line:
     __slots__ = ("ahead", "bytes", "cut", "frames", "large", "number")
 
     def __init__(self, number: int, ahead: _Line | None) -> None:
-        self.number, self.ahead = number, ahead
+        self.number = number
+        self.ahead = ahead
         self.frames: deque[bytes] = deque()
         self.bytes = self.cut = self.large = 0
 
@@ -89,7 +91,8 @@ class SendQueue:
     )
 
     def __init__(self, *, mark_frames: int, mark_bytes: int) -> None:
-        self._mark_frames, self._mark_bytes = mark_frames, mark_bytes
+        self._mark_frames = mark_frames
+        self._mark_bytes = mark_bytes
         self._control: deque[bytes] = deque()
         self._control_bytes = 0
         self._lines: dict[int, _Line] = {}
@@ -104,7 +107,8 @@ class SendQueue:
 
     def apply_settings(self, *, mark_frames: int, mark_bytes: int) -> None:
         """Apply new limits. Frames that wait already stay."""
-        self._mark_frames, self._mark_bytes = mark_frames, mark_bytes
+        self._mark_frames = mark_frames
+        self._mark_bytes = mark_bytes
         if self._dropped_marks is not None:
             self._queue_dropped_marks(self._dropped_marks)
 
@@ -150,7 +154,8 @@ class SendQueue:
         """Remove the frames to write next; empty: nothing waits. The last may exceed the limit."""
         taken: list[bytes] = []
         size = 0
-        control, turns = self._control, self._turns
+        control = self._control
+        turns = self._turns
         if control:
             while control and size < limit_bytes:
                 taken.append(control.popleft())
@@ -206,7 +211,8 @@ class SendQueue:
     def _take_turn(self, line: _Line, taken: list[bytes], room_bytes: int, piece_bytes: int) -> int:
         """Move frames from a line to `taken`. Returns their bytes, without the headers of pieces."""
         frames = line.frames
-        count, size = len(frames), 0
+        count = len(frames)
+        size = 0
         while frames and size < room_bytes:
             frame = frames[0]
             if line.cut or (len(frame) > piece_bytes and self.may_cut):
@@ -262,7 +268,8 @@ class Peer:
         self.node_id = hello.node_id
         self.boot_epoch = hello.boot_epoch
         self.capabilities = hello.capabilities
-        self.key, self.sealing_key = hello.key, hello.sealing_key
+        self.key = hello.key
+        self.sealing_key = hello.sealing_key
         self.link = hello.link
         self.number = number
         """Number of its first connection, counted by this link."""

@@ -162,7 +162,8 @@ class Targets:
         """A node has proved itself at this address."""
         target = self._of(dialer)
         if target is not None:
-            target.found, target.ip = peer, ip
+            target.found = peer
+            target.ip = ip
 
     def ended(self, dialer: Dialer | None, peer: str) -> None:
         """A connection to this node has ended. The node may be covered by another link."""

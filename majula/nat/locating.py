@@ -33,7 +33,8 @@ FOUND_S: Final = 15.0
 
 _NONCE_BYTES: Final = 16
 _HASH_BYTES: Final = 16
-_FIRST_PAUSE_S, _MAX_PAUSE_S = 1.0, 120.0
+_FIRST_PAUSE_S = 1.0
+_MAX_PAUSE_S = 120.0
 _KEEP_OPEN_S: Final = 20.0  # NATs forget a mapping after 30 s and more
 # After an attempt. A Linux router that has given this node another port, as the peer's datagram came first, forgets it meanwhile.
 _SILENT_S: Final = 33.0
@@ -50,8 +51,10 @@ class Request(NamedTuple):
 
 class _Sought:
     def __init__(self, peer: RememberedPeer, nonce: bytes, *, opener_at: float, attempt_at: float) -> None:
-        self.peer, self.nonce = peer, nonce
-        self.opener_at, self.attempt_at = opener_at, attempt_at
+        self.peer = peer
+        self.nonce = nonce
+        self.opener_at = opener_at
+        self.attempt_at = attempt_at
         self.pause_s = _FIRST_PAUSE_S
         self.found: Endpoint | None = None
         self.found_until = inf
@@ -92,14 +95,16 @@ class Locator:
         """Somebody wants a link to this node: begin with the short pauses again."""
         sought = self._sought.get(node)
         if sought is not None and sought.found is None:
-            sought.attempt_at, sought.pause_s = now, _FIRST_PAUSE_S
+            sought.attempt_at = now
+            sought.pause_s = _FIRST_PAUSE_S
 
     def receive(self, datagram: bytes, sender: Endpoint, now: float) -> str:
         """Take a LOCATED. Returns the node that it has found; empty: none."""
         for node, sought in self._sought.items():
             is_answer = datagram[:-_HASH_BYTES] == _unhashed(LOCATED, sought.nonce) and without_hash(datagram, sought.peer.key)
             if is_answer and any(address.endpoint == sender for address in sought.peer.addresses):
-                sought.found, sought.found_until = sender, now + FOUND_S
+                sought.found = sender
+                sought.found_until = now + FOUND_S
                 sought.nonce = self._random_bytes(_NONCE_BYTES)  # so the fastest address wins, and no answer counts twice
                 return node
         return ""
@@ -108,7 +113,8 @@ class Locator:
         requests: list[Request] = []
         for sought in self._sought.values():
             if now >= sought.found_until:
-                sought.found, sought.found_until = None, inf
+                sought.found = None
+                sought.found_until = inf
             if now < min(sought.attempt_at, sought.opener_at):
                 continue
             is_opener = now < sought.attempt_at

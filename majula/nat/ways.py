@@ -57,9 +57,12 @@ _HOLD_S: Final = 1.0  # the end that was asked probes this much later: its answe
 _OPENER_TTLS: Final = (2, 2, 3, 4)
 _FORGOTTEN_S: Final = 32.0  # Linux keeps a connection without replies for 30 s after its last datagram
 _UNCHECKED: Final = Reachability()
-_FIRST_PAUSE_S, _MAX_PAUSE_S, _METERED_PAUSE_S = 5.0, 300.0, 3_600.0
+_FIRST_PAUSE_S = 5.0
+_MAX_PAUSE_S = 300.0
+_METERED_PAUSE_S = 3_600.0
 # A peer may name anybody's address, and begin any number of searches. So probes to candidates have a budget.
-_BUDGET, _BUDGET_PER_S = 160.0, 1.0
+_BUDGET = 160.0
+_BUDGET_PER_S = 1.0
 _RESERVE: Final = 16  # of the budget, for triggered probes: only they reach a peer whose NAT changes the port
 _REMEMBERED: Final = 256  # numbers of probes, sent and received
 _ANSWER_S: Final = 10.0  # a later answer does not count
@@ -86,7 +89,10 @@ class Ways:
         self.silence_s = silence_s
         self.is_metered = False
         self.allows_port_search = False
-        self._conversation, self._key, self._own, self._allows_loopback = conversation, key, own, allows_loopback
+        self._conversation = conversation
+        self._key = key
+        self._own = own
+        self._allows_loopback = allows_loopback
         self._theirs: Addresses | None = None
         self._named: list[Endpoint] = []  # by the peer's frame
         self._learned: dict[Endpoint, None] = {}  # sources of its probes, the newest last
@@ -102,8 +108,11 @@ class Ways:
         self._number = 0
         self._sent: OrderedDict[int, tuple[Endpoint, float]] = OrderedDict()
         self._received: set[int] = set()
-        self._rtt_s, self._answered_at, self._probed_at = inf, -inf, -inf
-        self._is_quiet, self._rested_until = False, -inf
+        self._rtt_s = inf
+        self._answered_at = -inf
+        self._probed_at = -inf
+        self._is_quiet = False
+        self._rested_until = -inf
         self._doubted_at = -inf  # when the peer has used the relay after a rest
         self._heard_at = self._peer_relayed_at = -inf  # of the peer's last datagram on either way
         self._relay_answered_at = inf  # for the first time since the direct way has fallen silent
@@ -135,7 +144,8 @@ class Ways:
 
     def port_plan(self) -> Plan | None:
         """This end's part in a port search. None: the link needs none, or none can help."""
-        theirs, own = self._theirs, self._own.public
+        theirs = self._theirs
+        own = self._own.public
         if self.way != "relayed" or not self._has_searched or theirs is None or own is None or not self._named:
             return None
         if {self._own.nat, theirs.nat} not in ({"changing", "stable"}, {"changing", "none"}):
@@ -156,7 +166,8 @@ class Ways:
             return False
         if self._is_resting:
             self._rested_until = now
-        self.silence_s, self._is_quiet = silence_s, is_quiet
+        self.silence_s = silence_s
+        self._is_quiet = is_quiet
         return True
 
     def peer_used_relay(self, now: float) -> None:
@@ -164,7 +175,8 @@ class Ways:
 
         After a rest, the peer has waited for the way in vain. The link may not outlast a second wait at this end.
         """
-        self._heard_at, self._peer_relayed_at = -inf, now
+        self._heard_at = -inf
+        self._peer_relayed_at = now
         if self._is_resting:
             self._rested_until = now
         if now < self._rested_until + self.silence_s:
@@ -187,7 +199,9 @@ class Ways:
     def own_changed(self, own: Reachability, now: float) -> None:
         """This node may have other addresses."""
         if own != self._own:
-            self._own, self._search_at, self._pause_s = own, now, _FIRST_PAUSE_S
+            self._own = own
+            self._search_at = now
+            self._pause_s = _FIRST_PAUSE_S
             self._rounds_at = []
             if self._awaits_answer:  # it comes before the peer has opened its NAT for the new address
                 self._held_until = now + _HOLD_S / 2
@@ -234,7 +248,8 @@ class Ways:
 
     def is_authentic(self, datagram: bytes) -> bool:
         """Whether this is a probe or an answer that the peer has made."""
-        signed, digest = datagram[: _PROBE.size], datagram[_PROBE.size :]
+        signed = datagram[: _PROBE.size]
+        digest = datagram[_PROBE.size :]
         return hmac.compare_digest(digest, _hash(signed, self._key))
 
     def probe(self, target: Endpoint, now: float) -> bytes:
@@ -344,16 +359,22 @@ class Ways:
     def _answered(self, sender: Endpoint, rtt_s: float, now: float) -> None:
         is_clearly_better = rtt_s < 0.8 * self._rtt_s - 0.001
         if sender == self.direct or self.way != "direct" or is_clearly_better:
-            self.way, self.direct, self._rtt_s, self._answered_at = "direct", sender, rtt_s, now
-            self._search_at, self._pause_s = inf, _FIRST_PAUSE_S
+            self.way = "direct"
+            self.direct = sender
+            self._rtt_s = rtt_s
+            self._answered_at = now
+            self._search_at = inf
+            self._pause_s = _FIRST_PAUSE_S
             self._forgotten_searches = 0
 
     def _fall_back(self, now: float) -> None:
         if self.way == "direct":
-            self.way, self._search_at = "both", now
+            self.way = "both"
+            self._search_at = now
             self._relay_answered_at = inf
         else:
-            self.way, self.direct = "relayed", None
+            self.way = "relayed"
+            self.direct = None
 
     @property
     def _is_resting(self) -> bool:

@@ -54,7 +54,8 @@ def pack(encoding: Encoding, data: bytes, headers: Mapping[str, str] | None) -> 
     if encoding == JSON:
         encoding, data = unwrap_bytes(encoding, data)
     elif encoding == MSGPACK and (text := _same_as_json(data)):
-        encoding, data = JSON, text
+        encoding = JSON
+        data = text
     packed = {CONTENT_TYPE: _TYPES[encoding]}
     if not headers:
         return data, packed

@@ -35,7 +35,9 @@ class Numbering:
             found = (self._started, 0)
             if len(self._series) >= REMEMBERED:
                 self._series.popitem(last=False)
-        start, count = self._series[topic] = (found[0], found[1] + 1)
+        start, count = found
+        count += 1
+        self._series[topic] = (start, count)
         return f"{self._name}-{start}.{count}"
 
 
@@ -54,7 +56,8 @@ class Order:
         found = _NUMBER.fullmatch(number)
         if found is None:
             return 0
-        key, count = (topic, found[1]), int(found[2])
+        key = (topic, found[1])
+        count = int(found[2])
         newest = self._newest.pop(key, count - 1)
         if count - newest > _LARGEST_GAP:
             self._newest[key] = newest

@@ -157,7 +157,8 @@ def as_ascii(data: bytes) -> bytes:
 
 def _upwards(own: x509.Certificate, certificates: list[x509.Certificate]) -> list[x509.Certificate]:
     """The chain from `own` upwards: each certificate is followed by its issuer (RFC 5246, 7.4.2); the others come last."""
-    chain, rest = [own], [one for one in dict.fromkeys(certificates) if one != own]
+    chain = [own]
+    rest = [one for one in dict.fromkeys(certificates) if one != own]
     while issuer := next((one for one in rest if one.subject == chain[-1].issuer), None):
         chain.append(issuer)
         rest.remove(issuer)

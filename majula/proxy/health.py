@@ -83,7 +83,8 @@ class Health(Struct):
         """Take over a changed entry."""
         if (proxy.check, proxy.verify, proxy.tls_name) != (self.proxy.check, self.proxy.verify, self.proxy.tls_name):
             self.has_passed = False
-        self.proxy, self.target = proxy, target
+        self.proxy = proxy
+        self.target = target
 
     def record_check(self, problem: str, *, is_late: bool = False, is_away: bool = False) -> bool:
         """Returns whether this can change which targets are tried. problem: empty if the check has passed."""

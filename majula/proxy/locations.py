@@ -66,7 +66,8 @@ def host_rules(proxies: Collection[Proxy]) -> Iterator[Directive]:
 
 def locations_of(proxy: Proxy, ca_file: str, *, logs_visitors: bool = False) -> Iterator[Directive]:
     """The paths below that of the proxy, and that path itself."""
-    module, prefix = _module(proxy), prefix_of(proxy)
+    module = _module(proxy)
+    prefix = prefix_of(proxy)
     timeouts = ("client_body_timeout", "send_timeout", f"{module}_read_timeout", f"{module}_send_timeout")
     log_formats = ("traffic", "visitors") if logs_visitors else ("traffic",)
     inside = [
@@ -137,7 +138,8 @@ def _own_headers(proxy: Proxy) -> Iterator[Directive]:
 
 
 def _target_tls(proxy: Proxy, ca_file: str) -> Iterator[Directive]:
-    module, service = _module(proxy), service_of(proxy.targets[0].url)
+    module = _module(proxy)
+    service = service_of(proxy.targets[0].url)
     if service.scheme == "https":
         yield line(f"{module}_ssl_protocols", "TLSv1.2", "TLSv1.3")
         yield line(f"{module}_ssl_server_name", "on")
@@ -149,7 +151,8 @@ def _target_tls(proxy: Proxy, ca_file: str) -> Iterator[Directive]:
 
 
 def _passing(proxy: Proxy) -> Iterator[Directive]:
-    scheme, upstream = service_of(proxy.targets[0].url).scheme, upstream_name(proxy)
+    scheme = service_of(proxy.targets[0].url).scheme
+    upstream = upstream_name(proxy)
     if proxy.grpc:
         yield line("grpc_pass", f"{scheme.replace('http', 'grpc')}://{upstream}")
     elif prefix := prefix_of(proxy):

@@ -154,7 +154,8 @@ def _other_hosts(settings: ProxySettings, machine: Machine, for_addresses: Certi
     names = []
     if for_addresses is not None:  # the default server gets the handshakes without a name
         yield from _server(listen, *_certificate_files(for_addresses), everything(444))
-        listen, names = _listen(settings, machine, "https", "ssl"), [line("server_name", "~.")]
+        listen = _listen(settings, machine, "https", "ssl")
+        names = [line("server_name", "~.")]
     yield from _server(listen, *names, line("ssl_reject_handshake", "on"), everything(444))
 
 

@@ -28,7 +28,8 @@ def site_name(host: str) -> str:
 
 def proxy_request(request: ServeRequest, who: str, entries: Entries) -> ProxySetRequest:
     """The proxy of a site. A password stays unless the request has a new one. who: the caller, as in `Caller`."""
-    name, node = site_name(request.host), who.removeprefix("node:") if who.startswith("node:") else ""
+    name = site_name(request.host)
+    node = who.removeprefix("node:") if who.startswith("node:") else ""
     former = entries.proxies.get(name)
     user = request.user or (former.user if former else "") or (DEFAULT_USER if request.password else "")
     target = ProxyTarget(service_of(request.url).url, node)

@@ -37,7 +37,9 @@ def count_requests(
                 unreached.add(id(traffic))
             if status != "101":
                 requests, seconds = timed.get(id(traffic), (0, 0.0))
-                requests, seconds = timed[id(traffic)] = requests + count, seconds + count * float(time)
+                requests += count
+                seconds += count * float(time)
+                timed[id(traffic)] = (requests, seconds)
                 traffic.seconds = round(traffic.seconds + count * float(time), 3)
                 traffic.latency_ms = round(1e3 * seconds / requests, 2)
     return {key for key, traffic in targets.items() if id(traffic) in unreached}

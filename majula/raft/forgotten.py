@@ -116,7 +116,8 @@ def _merged(ranges: list[_Range], batch: KeyRevisions) -> list[_Range]:
 
 def _common_bits(one: str, other: str) -> int:
     """The length of the common start of two keys. A loop over the characters would be slow for long keys."""
-    left, right = one.encode(), other.encode()
+    left = one.encode()
+    right = other.encode()
     size = min(len(left), len(right))
     differing_bits = int.from_bytes(left[:size]) ^ int.from_bytes(right[:size])
     return 8 * size - differing_bits.bit_length()

@@ -35,7 +35,9 @@ class Founding:
     """The part of one member in the founding of its group."""
 
     def __init__(self, member: Member, elections: Elections, timing: Timing, random: Random) -> None:
-        self._member, self._elections, self._random = member, elections, random
+        self._member = member
+        self._elections = elections
+        self._random = random
         self._answer_s = max(ANSWER_S, 2 * timing.heartbeat_s)
         self._answers: dict[str, tuple[HelloAnswer, float]] = {}
 
@@ -68,7 +70,8 @@ class Founding:
 
     def answer(self, node: str, message: Hello) -> None:
         """Tell another node what this member knows."""
-        member, log = self._member, self._member.log
+        member = self._member
+        log = self._member.log
         restored = member.commit if member.is_restored else 0
         head = self._group, member.id, member.term
         member.send(node, HelloAnswer(*head, message.member, restored, VERSION, member.peers, log.last_index, log.last_term))
@@ -85,7 +88,8 @@ class Founding:
 
     def _found(self, now: float) -> None:
         """Found the group, if all members have agreed, and this is the one that does it."""
-        member, log = self._member, self._member.log
+        member = self._member
+        log = self._member.log
         if member.is_founded or member.leader or member.is_learner or log.written < log.last_index:
             return
         if member.is_returning and not member.is_restored:

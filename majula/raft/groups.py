@@ -210,7 +210,8 @@ class GroupMerge:
 
     def take_changed(self) -> set[str]:
         """The names whose `others` have changed since the last call."""
-        changed, self._changed = self._changed, set()
+        changed = self._changed
+        self._changed = set()
         return changed
 
     def for_mesh(self, key: str) -> bytes | None:

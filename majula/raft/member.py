@@ -29,7 +29,8 @@ class Member:
         self.syncs = syncs
         self.now = now
         """The time of the last event."""
-        self.term, self.vote = stored.term, stored.vote
+        self.term = stored.term
+        self.vote = stored.vote
         self.leader = ""
         self.log = Log(stored.before_index, stored.before_term, stored.entries)
         self.commit = self.applied = stored.applied
@@ -123,14 +124,17 @@ class Member:
 
     def enter(self, term: int) -> None:
         """A new term begins, without a vote and a leader."""
-        self.term, self.vote, self.leader = term, "", ""
+        self.term = term
+        self.vote = ""
+        self.leader = ""
         self.drop_waiting()
 
     # --- messages and the disk
 
     def answer(self, match: int, round: int, rejected: int | None = None, last: int = 0) -> AppendAnswer:
         """An answer for the leader."""
-        sync_ms, is_stalled = int(1_000 * self.syncs.longest_s(self.now)), self.syncs.is_stalled(self.now)
+        sync_ms = int(1_000 * self.syncs.longest_s(self.now))
+        is_stalled = self.syncs.is_stalled(self.now)
         return AppendAnswer(self.group, self.id, self.term, match, round, rejected, last, VERSION, sync_ms, is_stalled)
 
     def send(self, node: str, message: AnyMessage) -> None:
@@ -148,7 +152,8 @@ class Member:
 
     def drop_waiting(self) -> None:
         """Never send what waits for the disk. Entries that are acknowledged there may be replaced before they are written."""
-        self._after_next_write, self._after_this_write = [], []
+        self._after_next_write = []
+        self._after_this_write = []
 
     @property
     def _has_unwritten(self) -> bool:
@@ -164,7 +169,8 @@ class Member:
         self._write = Write(self._writes, self.term, self.vote, log.between(log.handed, log.last_index))
         log.handed = log.last_index
         self._saved = (self.term, self.vote)
-        self._after_this_write, self._after_next_write = self._after_next_write, []
+        self._after_this_write = self._after_next_write
+        self._after_next_write = []
         return self._write
 
     def written(self, number: int) -> None:

@@ -28,7 +28,8 @@ def with_member(leader: Member, living: Mapping[str, Progress], node: str, *, ca
     Raises:
         Unavailable: it has not caught up yet. Conflict, LimitReached: the change is refused.
     """
-    last, learner = leader.roster.last, living.get(node)
+    last = leader.roster.last
+    learner = living.get(node)
     if len(last.ids) >= MAX_MEMBERS:
         raise LimitReached(f"a group has at most {MAX_MEMBERS} members", limit="members")
     if learner is None:

@@ -56,7 +56,8 @@ class Progress:
     def sent(self, last: int, size_bytes: int) -> None:
         """Entries up to `last` are on their way."""
         if self.is_probing:
-            self.is_waiting, self._probed = True, last
+            self.is_waiting = True
+            self._probed = last
             return
         self.next = last + 1
         self._flight.append((last, size_bytes))
@@ -65,7 +66,9 @@ class Progress:
     def probe(self, next: int) -> None:
         """Find out again where its log fits."""
         self.next = next
-        self.is_probing, self.is_waiting, self._probed = True, False, 0
+        self.is_probing = True
+        self.is_waiting = False
+        self._probed = 0
         self._flight.clear()
         self._flight_bytes = 0
 
@@ -78,7 +81,9 @@ class Progress:
         self.is_stalled = message.is_stalled
         if message.member != self.id:
             # Another file: what the old one had does not count.
-            self.id, self.match, self.round = message.member, 0, 0
+            self.id = message.member
+            self.match = 0
+            self.round = 0
         self.round = max(self.round, message.round)
         if message.rejected is not None:
             is_current = message.rejected == self.next - 1 or (not self.is_probing and message.rejected > self.match)

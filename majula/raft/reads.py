@@ -28,7 +28,8 @@ class Reads:
     """
 
     def __init__(self, member: Member, members: Mapping[str, Progress]) -> None:
-        self._member, self._members = member, members
+        self._member = member
+        self._members = members
         self.round = 0
         """The number of the last round that has begun."""
         self.deadline = inf
@@ -42,7 +43,8 @@ class Reads:
         """A read has come in."""
         self._waiting.append(token)
         if self.deadline == inf:
-            self.deadline, self._round_to_check = now + ROUND_S, self.round + 1
+            self.deadline = now + ROUND_S
+            self._round_to_check = self.round + 1
 
     def begin(self) -> bool:
         """Begin a round, if reads wait and none is under way. Returns whether there is something to be sent."""
@@ -50,7 +52,8 @@ class Reads:
             return False
         member = self._member
         self.round += 1
-        self._asked, self._waiting = self._waiting, []
+        self._asked = self._waiting
+        self._waiting = []
         self._index = member.commit  # All of this must be in the answers.
         counted = member.roster.counted
         members = [progress for node, progress in self._members.items() if counted.get(node) == progress.id]
@@ -68,13 +71,15 @@ class Reads:
         for progress in self._members.values():
             if progress.round == self.round:
                 progress.round_in_time = self.round
-        readable, self._asked = self._asked, []
+        readable = self._asked
+        self._asked = []
         return readable
 
     def take_all(self) -> list[object]:
         """All that wait: this member does not lead any more."""
         lost = self._asked + self._waiting
-        self._asked, self._waiting = [], []
+        self._asked = []
+        self._waiting = []
         return lost
 
     def on_timer(self, now: float) -> bool:
@@ -83,7 +88,8 @@ class Reads:
             self.deadline = inf
             return False
         is_late = bool(self._asked) and self.round <= self._round_to_check
-        self.deadline, self._round_to_check = now + ROUND_S, self.round
+        self.deadline = now + ROUND_S
+        self._round_to_check = self.round
         if is_late:
             for progress in self._members.values():
                 progress.must_send = progress.must_send or progress.round < self.round

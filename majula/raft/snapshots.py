@@ -123,7 +123,8 @@ class SnapshotSender:
         if answer.position == transfer.position:
             return None  # it answers a repetition; else each later part would be sent twice too (RFC 1123, 4.2.3.1)
         transfer.wait_s = min(max(REPEAT_S, 3 * (now - transfer.began_at)), _MAX_REPEAT_S)
-        transfer.position, transfer.began_at = answer.position, now
+        transfer.position = answer.position
+        transfer.began_at = now
         return self._part(transfer, now)
 
     def expire(self, now: float) -> None:

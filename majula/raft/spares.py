@@ -30,7 +30,8 @@ class Spares:
     """
 
     def __init__(self, member: Member, members: Mapping[str, Progress]) -> None:
-        self._member, self._members = member, members
+        self._member = member
+        self._members = members
         self._nodes: tuple[str, ...] = ()
         self.held: tuple[str, ...] = ()
         """The members whose entries wait until `deadline`."""
@@ -65,8 +66,11 @@ class Spares:
         """The deadline has come. If a commit has waited so long, the spares may be the faster members now."""
         if self._member.commit < self._first_held:
             self._nodes = ()
-        self.held, self.deadline = (), inf
+        self.held = ()
+        self.deadline = inf
 
     def end(self) -> None:
         """Hold nothing back until another trial is over."""
-        self._nodes, self.held, self.deadline = (), (), inf
+        self._nodes = ()
+        self.held = ()
+        self.deadline = inf

@@ -65,7 +65,8 @@ class Splits:
     """What one member knows of the other groups of its name. After a change, call `judge`."""
 
     def __init__(self, node_id: str, group: str) -> None:
-        self._node_id, self._group = node_id, group
+        self._node_id = node_id
+        self._group = group
         self.announced: dict[str, Member] = {}
         """The members of this name at other nodes."""
         self.others: list[OtherGroup] = []
@@ -171,7 +172,8 @@ class Splits:
         )
 
     def _outranked_text(self, claim: VoterClaim, path: str) -> str:
-        group, node = shell_word(self._group), shell_word(self._node_id)
+        group = shell_word(self._group)
+        node = shell_word(self._node_id)
         restored = f"{self._group} was restored with its machine, and {self._node_id} serves nothing of that copy"
         if claim.own:
             restored += f", whose writes since the restore are only in {path}"

@@ -33,7 +33,8 @@ class LogTable[T]:
     """
 
     def __init__(self, run: Callable[..., sqlite3.Cursor], table: str, kind: Any) -> None:
-        self._run, self._table = run, table
+        self._run = run
+        self._table = table
         self._decode: Callable[[bytes], T] = msgspec.msgpack.Decoder(kind).decode
         self.next = 0
         """Number of the next row."""

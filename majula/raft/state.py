@@ -200,7 +200,8 @@ class State:
                 if members is None:
                     raise ValueError(f"entry {entry.index} has a malformed list of members")
                 self.members = members
-        self.revision, self.term = entry.index, entry.term
+        self.revision = entry.index
+        self.term = entry.term
         return outcome
 
     def _write(self, command: Command, revision: int) -> Outcome:
@@ -380,7 +381,8 @@ class State:
                 size += len(row.value)
         rows += self._repeated(size)
         ids = list(islice(reversed(self._ids.items()), self._unsaved_ids))
-        self._unsaved_keys, self._unsaved_ids = set(), 0
+        self._unsaved_keys = set()
+        self._unsaved_ids = 0
         live_bytes = self.size_bytes + ROW_BYTES * len(self._rows)
         return StateWrite(self.summary, tuple(rows), tuple(removed), tuple(reversed(ids)), self._sweep, live_bytes)
 
@@ -452,8 +454,11 @@ class Snapshot:
         self, summary: Summary, keys: list[str], rows: dict[str, Row], ids: list[bytes], outcomes: list[Outcome]
     ) -> None:
         self.summary = summary
-        self._keys, self._rows = keys, rows
-        self._ids, self._outcomes = ids, outcomes  # pairs of them would set off the garbage collector, which takes longer
+        self._keys = keys
+        self._rows = rows
+        # Pairs of them would set off the garbage collector, which takes longer.
+        self._ids = ids
+        self._outcomes = outcomes
 
     def rows(self, position: int, *, limit_bytes: int = PART_BYTES) -> list[Row]:
         """Rows from a position on; at least one, if there is one."""

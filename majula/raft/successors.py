@@ -27,7 +27,8 @@ class Survey:
     """The nodes that may have a successor, and those that were seen without one."""
 
     def __init__(self, node_id: str, group: str, now: float) -> None:
-        self._node_id, self._group = node_id, group
+        self._node_id = node_id
+        self._group = group
         self._listen_until = now + LISTEN_S
         self.known: set[str] | None = None
         """The nodes that this node knows now; None: its router has not answered yet."""
@@ -60,7 +61,8 @@ class Survey:
 
     def problem(self, announced: Mapping[str, Member]) -> Problem:
         """Name the nodes that the group waits for, and the way out."""
-        awaited, group = self.awaited(announced), shell_word(self._group)
+        awaited = self.awaited(announced)
+        group = shell_word(self._group)
         text = f"{self._group} was restored with its machine, and may have got other voters since the backup"
         if not awaited:
             return Problem("unconfirmed", f"{text}: it looks for other nodes")

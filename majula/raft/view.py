@@ -146,18 +146,21 @@ class Groups:
 
     def has_majority(self, group: str) -> bool:
         """Whether enough voting members can be reached for an election."""
-        voters, members = self.view(group).voters, self.members(group)
+        voters = self.view(group).voters
+        members = self.members(group)
         return 2 * sum(voter in members for voter in voters) > len(voters)
 
     def has_full_disks(self, group: str) -> bool:
         """Whether the other disks are too few for a write."""
-        voters, members = self.view(group).voters, self.members(group)
+        voters = self.view(group).voters
+        members = self.members(group)
         full = sum(voter in members and members[voter].disk_is_full for voter in voters)
         return full > 0 and 2 * (len(voters) - full) <= len(voters)
 
     def describe(self, group: str) -> GroupLine:
         """The line of this group in `raft.list`."""
-        members, voters = self.members(group), self.view(group).voters
+        members = self.members(group)
+        voters = self.view(group).voters
         learners = tuple(sorted(node for node, member in members.items() if member.is_learner))
         missing = tuple(node for node in voters if node not in members)
         bottlenecks = sorted({machine for member in members.values() for machine in member.bottlenecks})

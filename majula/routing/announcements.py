@@ -24,7 +24,9 @@ from msgspec import Struct
 
 from majula.messages.base import DECODE_ERRORS
 
-LINKS, LOAD, STATE = 0, 1, 2
+LINKS = 0
+LOAD = 1
+STATE = 2
 STREAMS: Final = 3
 
 SIGNATURE_BYTES: Final = 64

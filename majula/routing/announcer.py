@@ -48,9 +48,11 @@ from majula.tables.effects import CompleteVersion
 from majula.wire.mesh import LIFE_BITS
 
 # Links that come or go are announced at once, but at most twice a second if they flap.
-TELL_BURST, TELL_PER_S = 10.0, 2.0
+TELL_BURST = 10.0
+TELL_PER_S = 2.0
 # A restarted router raises its epoch above its predecessor's. If that is needed again and again, another node has our key.
-RAISES, RAISES_S = 3, 60.0
+RAISES = 3
+RAISES_S = 60.0
 # Of two such nodes, the one with the lower boot epoch has probably run for longer. It may raise more often, and so prevails.
 EARLIER_RAISES: Final = RAISES + 2
 ALARM_S: Final = 60.0
@@ -88,9 +90,13 @@ class Announcer:
         self._settings = settings
         self._node_id = settings.node_id
         origins.own_epoch = epoch
-        self._introduction, self._key = introduction, key
-        self._sign, self._verify = sign, verify
-        self._origins, self._flooding, self._neighbours = origins, flooding, neighbours
+        self._introduction = introduction
+        self._key = key
+        self._sign = sign
+        self._verify = verify
+        self._origins = origins
+        self._flooding = flooding
+        self._neighbours = neighbours
         self.is_silent = is_silent
         self.gateways: dict[Role, int] = {}
         self._streams: dict[Role, int] = {}
@@ -319,7 +325,8 @@ class Announcer:
             return
         self._load_at = inf
         if self.load is not None:
-            self._load_told, self._load_told_at = self.load, now
+            self._load_told = self.load
+            self._load_told_at = now
             self._announce_next(LOAD, encode_load(self.load), now)
 
     def announce_state(self, nodes: Collection[str], now: float, *, is_mesh_known: bool) -> list[SetAcknowledged]:

@@ -41,12 +41,14 @@ COALESCE_LOAD_S: Final = 0.2
 # A hub passes each change to all its neighbours. So for each one beyond ten, it leaves a longer gap between two messages to the
 # same neighbour. A change after a calm time does not wait for that.
 FEW_NEIGHBOURS: Final = 10
-GAP_PER_NEIGHBOUR_S, MAX_GAP_S = 0.005, 1.0
+GAP_PER_NEIGHBOUR_S = 0.005
+MAX_GAP_S = 1.0
 LOAD_GAPS: Final = 10
 # Longer than a round trip between neighbours, so that an update which crosses ours can replace the acknowledgement. Changes that
 # follow each other are acknowledged together.
 ACK_S: Final = 0.1
-RESEND_S, MAX_RESEND_S = 0.6, 5.0
+RESEND_S = 0.6
+MAX_RESEND_S = 5.0
 # A metered link counts as up through a minute of silence, and then delivers every copy.
 METERED_RESEND_S: Final = 30.0
 # Limits of one message. Checking 32 signatures of 130 us each keeps a router busy for 4 ms.
@@ -404,7 +406,8 @@ class Session:
 
     def _batch(self, now: float) -> bytes | None:
         """The next batch; None: there is nothing to send."""
-        offers, wants = self._rows(self.offering), self._rows(self.wanting)
+        offers = self._rows(self.offering)
+        wants = self._rows(self.wanting)
         blobs, starts, items = self._take_announcements()
         if not (offers or wants or blobs):
             offers = self._rows(self.offering)  # announcements that were offered instead of pushed

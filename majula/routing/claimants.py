@@ -79,7 +79,8 @@ class Claimants:
     """
 
     def __init__(self, hop_of: Callable[[str], Hop | None], neighbours: Neighbours) -> None:
-        self._hop_of, self._neighbours = hop_of, neighbours
+        self._hop_of = hop_of
+        self._neighbours = neighbours
         self._open: dict[int, _Open] = {}
         self._last_number = 0
 
@@ -101,7 +102,8 @@ class Claimants:
 
     def step(self, now: float) -> tuple[list[Claimant], list[tuple[str, int]]]:
         """The claimants to admit, and the pings to send: node and number."""
-        admitted, pings = [], []
+        admitted = []
+        pings = []
         for number, one in list(self._open.items()):
             peer = one.claimant.claim.peer
             hop = self._hop_of(peer)

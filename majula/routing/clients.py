@@ -90,7 +90,8 @@ class ClientDirectory:
     def open(self, now: float) -> Changes:
         """All local parts are known. Decide on the claims that wait."""
         self._is_open = True
-        waiting, self._waiting = self._waiting, {}
+        waiting = self._waiting
+        self._waiting = {}
         changes: Changes = {}
         for (gateway, _, _), claim in waiting.items():
             changes |= self.claim(gateway, claim, now)
@@ -160,12 +161,14 @@ class ClientDirectory:
         return changes
 
     def take_effects(self) -> list[SendToRole]:
-        effects, self._effects = self._effects, []
+        effects = self._effects
+        self._effects = []
         return effects
 
     def take_presence_changes(self) -> list[PresenceChange]:
         """The clients that came and went, in order. Incomplete until `open`; use `sessions` then."""
-        moves, self._moves = self._moves, []
+        moves = self._moves
+        self._moves = []
         return moves
 
     def sessions(self) -> list[SessionRecord]:

@@ -179,7 +179,8 @@ class Flooding:
 
     def repair_gaps(self, now: float) -> None:
         """Request what is missing. Call it about once a second: most gaps have closed by themselves by then."""
-        gaps, self._gaps = self._gaps, set()
+        gaps = self._gaps
+        self._gaps = set()
         for key in sorted(gaps):
             self.request_missing(key, now)
         self._ask_introducers(now)
@@ -300,7 +301,8 @@ class Flooding:
     def _ask_introducers(self, now: float) -> None:
         """Request, once, what has not followed the LINKS of a node. A neighbour before 0.4.0 neither sends nor offers it if this
         node's retraction came late."""
-        introducers, self._introducers = self._introducers, {}
+        introducers = self._introducers
+        self._introducers = {}
         for node, peer in introducers.items():
             session = self._sessions.get(peer)
             if session is not None and self._origins.has_room_for(node):

@@ -79,7 +79,8 @@ class IdClaims:
 
     def claim(self, session: SessionRecord, now: float) -> tuple[int, list[Effect]]:
         """A client wants an id. Returns the number of the claim, and effects; the decision may be among them."""
-        request, self._next = self._next, self._next + 1
+        request = self._next
+        self._next = self._next + 1
         if len(self._claims) >= CLAIMS:
             return request, [Rejected(request=request, code="overloaded")]
         if not self._router_is_here:
@@ -147,7 +148,8 @@ class IdClaims:
         self._router_is_here = is_here
         effects: list[Effect] = []
         if not is_here:
-            claims, self._claims = self._claims, OrderedDict()
+            claims = self._claims
+            self._claims = OrderedDict()
             for request, (session, _) in claims.items():
                 effects += self._decide(request, session)
         return effects

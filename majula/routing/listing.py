@@ -108,7 +108,8 @@ def machines(
         expires_wall_s = origin.introduction.expires_at if origin and origin.introduction else sighting.expires_wall_s
         health, reason = health_of(core, node, now, has_missed_ping=node in unanswered)
         if health == "healthy" and 0 < expires_wall_s <= now_wall_s:
-            health, reason = "degraded", "its certificate has expired"
+            health = "degraded"
+            reason = "its certificate has expired"
         lines[node] = replace(
             line,
             health=health,
@@ -190,7 +191,8 @@ def _neighbours(core: RouterCore, line: NodeLine) -> tuple[str, ...]:
 
 
 def _link(connection: Connection, node_id: str, when: When) -> LinkLine:
-    up, measured = connection.up, connection.measured
+    up = connection.up
+    measured = connection.measured
     limited = []
     if measured is not None and measured.is_sending_limited:
         limited.append(node_id)

@@ -48,7 +48,9 @@ def splits_majority(machine: str, running: Collection[str], *, majority: int, pe
 
 def _connected_voters(start: str, voters: set[str], lost: str, *, majority: int, peers: Peers, relay_of: RelayOf) -> set[str]:
     """The voters that `start` reaches without the lost machine. The search ends when they are a majority."""
-    found, seen, queue = {start}, {start, lost}, deque([start])
+    found = {start}
+    seen = {start, lost}
+    queue = deque([start])
     while queue:
         node = queue.popleft()
         neighbours = peers(node)
@@ -75,7 +77,8 @@ class Majorities:
 
     def __init__(self, node_id: str, origins: Origins, reach: Reach) -> None:
         self._node_id = node_id
-        self._origins, self._reach = origins, reach
+        self._origins = origins
+        self._reach = reach
         self._groups: dict[Role, _Group] = {}
 
     def watch(self, role: Role, voters: tuple[str, ...]) -> None:

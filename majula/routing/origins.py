@@ -31,7 +31,8 @@ Recognise = Callable[[bytes], Introduction | Rejected]
 Verify = Callable[[bytes, bytes, bytes], bool]
 
 # Accepted changes of one node's links: a burst of 20, then 2 a second. Faster ones wait, and only the newest is accepted.
-FLAP_BURST, FLAP_PER_S = 20.0, 2.0
+FLAP_BURST = 20.0
+FLAP_PER_S = 2.0
 # Expired nodes whose last position is remembered, so that old announcements elsewhere in the mesh do not bring them back.
 EXPIRED: Final = 4_096
 _NOT_EXPIRED: Final = (NOWHERE, NOWHERE)
@@ -160,7 +161,8 @@ class Origin:
         elif announcement.sequence != self.log_top + 1:
             self.log.clear()
             self.log_bytes = 0
-        self.log_top, self.log_floor = announcement.sequence, announcement.floor
+        self.log_top = announcement.sequence
+        self.log_floor = announcement.floor
         self.log.append((announcement.sequence, blob))
         self.log_bytes += len(blob) + BLOB_OVERHEAD
         # The sequences in the log are consecutive.
@@ -309,7 +311,8 @@ class Origins:
         found: list[bytes] = []
         for node in due:
             del self._late[node]
-            late, self._origins[node].late = self._origins[node].late, None
+            late = self._origins[node].late
+            self._origins[node].late = None
             if late is not None:
                 self._links_bytes -= len(late[1])
                 found.append(late[1])
@@ -334,7 +337,8 @@ class Origins:
 
     def take_evicted(self) -> list[str]:
         """Nodes whose logs were evicted since the last call. Their tables are unknown now."""
-        found, self._evicted = self._evicted, []
+        found = self._evicted
+        self._evicted = []
         return found
 
     def expire(self, node: str) -> None:

@@ -150,7 +150,8 @@ class Topology:
         for node, (far, near) in lost.items():
             if far not in self.adjacencies(near) and near in self.adjacencies(far):
                 self._half_lost.setdefault(_pair(far, near), set()).add(node)
-        late, self._late = self._late | left, set()
+        late = self._late | left
+        self._late = set()
         self._is_stale = False
         self.moved = dict.fromkeys(self._below(self._switched), True)
         self._switched.clear()
@@ -191,7 +192,8 @@ class Topology:
     # --- inside
 
     def _update(self, node: str, peer: str) -> None:
-        ours, theirs = self._said.get(node, {}).get(peer), self._said.get(peer, {}).get(node)
+        ours = self._said.get(node, {}).get(peer)
+        theirs = self._said.get(peer, {}).get(node)
         pair = _pair(node, peer)
         old = self._edges.get(node, NO_EDGES).get(peer)
         if node == peer or ours is None or theirs is None:
@@ -252,7 +254,8 @@ class Topology:
         both = (node for node in renewed if node in before and node in paths)
         moved = set(self._branch(node for node in both if before[node].before != paths[node].before))
         for node in moved:
-            way, ways = set(_links(before, node)), set(_links(self._paths, node))
+            way = set(_links(before, node))
+            ways = set(_links(self._paths, node))
             self.moved[node] = node in self.moved or any(self.is_stalled(*pair) for pair in way - ways)
             for pair in way - ways - self._lost:
                 _, nodes = self._left.pop(pair, (0.0, set()))
@@ -267,12 +270,14 @@ class Topology:
             del self._edges[node]
 
     def _is_in_tree(self, node: str, peer: str) -> bool:
-        one, other = self._paths.get(node), self._paths.get(peer)
+        one = self._paths.get(node)
+        other = self._paths.get(peer)
         return (one is not None and one.before == peer) or (other is not None and other.before == node)
 
     def _is_useful(self, node: str, peer: str, cost: int) -> bool:
         """Whether a link makes a path that is at least as short as the present one."""
-        one, other = self._paths.get(node), self._paths.get(peer)
+        one = self._paths.get(node)
+        other = self._paths.get(peer)
         if one is None and other is None:
             return False
         if one is None or other is None:
@@ -300,7 +305,8 @@ class Topology:
 
     def _renew(self) -> Collection[str]:
         """Compute the paths that the changed links affect. Returns their nodes."""
-        edges, changed = self._edges, self._changed
+        edges = self._edges
+        changed = self._changed
         self._changed = set()
         lost = self._below(changed)
         paths = dict(self._paths)
@@ -310,7 +316,9 @@ class Topology:
         heap: list[tuple[int, int, str, str]] = []
 
         def offer(near: str, node: str) -> None:
-            start, step, path = paths.get(near), edges.get(near, NO_EDGES).get(node), paths.get(node)
+            start = paths.get(near)
+            step = edges.get(near, NO_EDGES).get(node)
+            path = paths.get(node)
             if start is None or step is None or start.hops == HOPS:
                 return
             if path is None or start.cost + step <= path.cost:
@@ -324,7 +332,8 @@ class Topology:
             offer(other, one)
         while heap:
             cost, hops, before, node = heappop(heap)
-            start, old = paths[before], paths.get(node)
+            start = paths[before]
+            old = paths.get(node)
             if cost != start.cost + edges[before][node] or hops != start.hops + 1:
                 continue  # offered before a shorter path to `before` was found
             path = Path(cost, hops, before, start.first or node)

@@ -120,7 +120,8 @@ def trace_answer(trace: Trace) -> TraceAnswer:
     names = [node for node, _ in stamps]
     total_ms = stamps[-1][1] - stamps[0][1] if len(stamps) > 1 else 0.0
     turn = names.index(trace.destination) if trace.destination in names else len(names) - 1
-    out, back = names[: turn + 1], names[turn + 1 :]
+    out = names[: turn + 1]
+    back = names[turn + 1 :]
     last_ms = dict(stamps[turn + 1 :])
     hops: list[TraceHop] = []
     for node, at_ms in stamps[: turn + 1]:

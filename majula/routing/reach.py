@@ -55,7 +55,8 @@ class Reach:
 
     def __init__(self, node_id: str, origins: Origins, neighbours: Neighbours, syncing: Container[str], *, restarts: int) -> None:
         self._node_id = node_id
-        self._origins, self._neighbours = origins, neighbours
+        self._origins = origins
+        self._neighbours = neighbours
         self._syncing = syncing
         self.topology = Topology(node_id)
         self.rows: dict[str, Hop] = {}
@@ -146,11 +147,13 @@ class Reach:
 
     def row(self, node: str) -> list[Put]:
         """Update the forwarding table for one node. Empty: nothing has changed."""
-        path, origin = self.topology.paths.get(node), self._origins.get(node)
+        path = self.topology.paths.get(node)
+        origin = self._origins.get(node)
         connection = self._neighbours.get(path.first) if path is not None else None
         if path is None or connection is None or origin is None or origin.introduction is None or origin.links is None:
             return []
-        introduction, old = origin.introduction, self.rows.get(node)
+        introduction = origin.introduction
+        old = self.rows.get(node)
         load = 0.0 if origin.load is None or self.is_behind_meter(node) else origin.load.load
         hop = Hop(
             peer=path.first,

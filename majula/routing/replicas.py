@@ -129,7 +129,8 @@ class StateLog:
 
     def _cut(self, at: tuple[str, str], value: bytes) -> None:
         """Replace the pieces of a key by those of this value; empty: remove them."""
-        before, starts = self._long.pop(at, 0), range(0, len(value), PART_BYTES)
+        before = self._long.pop(at, 0)
+        starts = range(0, len(value), PART_BYTES)
         stamp = blake2b(value, digest_size=_DIGEST_BYTES).digest() + bytes((len(starts),))
         for number, start in enumerate(starts):
             self._set(_piece_at(*at, number), stamp + value[start : start + PART_BYTES])

@@ -88,7 +88,9 @@ class Choice:
             near, _, least_possible = providers.near_and_far()
             far = ()
         elif not provider:
-            near, far, least_possible = (), providers.at_other_node(node), 0
+            near = ()
+            far = providers.at_other_node(node)
+            least_possible = 0
         elif not node and provider not in providers.far:
             named = providers.get(provider)
             return named if named is not None and (is_usable is None or is_usable(named)) else None
@@ -133,15 +135,20 @@ class Choice:
         count = len(candidates)
         function = candidates[0].function
         at = first = self._first(function, count)
-        outstanding, role = self._outstanding, self._role
-        best, best_at, least = None, first, -1
+        outstanding = self._outstanding
+        role = self._role
+        best = None
+        best_at = first
+        least = -1
         for _ in range(min(count, COMPARED)):
             candidate = candidates[at]
             calls = outstanding.get(candidate.provider, 0)
             if candidate.gateway != role:
                 calls += 1
             if (best is None or calls < least) and (is_usable is None or is_usable(candidate)):
-                best, best_at, least = candidate, at, calls
+                best = candidate
+                best_at = at
+                least = calls
                 if calls <= least_possible:
                     break
             at = at + 1 if at + 1 < count else 0
@@ -159,7 +166,8 @@ class Choice:
         turn = f"{candidates[0].function}\n"  # names have no line feed, so this cannot be the name of a function
         at = first = self._first(turn, count)
         best: Service | None = None
-        best_at, least = first, -1
+        best_at = first
+        least = -1
         for _ in range(min(count, COMPARED)):
             candidate = candidates[at]
             key = provider_key(candidate.provider, candidate.node)
@@ -167,7 +175,9 @@ class Choice:
             if distance is not None:
                 calls = self._outstanding.get(key, 0) + int((NODE_CALLS + distance.cost) * (1.0 + distance.load))
                 if (best is None or calls < least) and (is_usable is None or is_usable(candidate)):
-                    best, best_at, least = candidate, at, calls
+                    best = candidate
+                    best_at = at
+                    least = calls
             at = at + 1 if at + 1 < count else 0
         if best is None:
             return None, None

@@ -38,7 +38,8 @@ class ControlSocket:
 
     def __init__(self, run_dir: Path, *, status: StatusSource, stop: Callable[[bool], None]) -> None:
         self._path = run_dir / NAME
-        self._status, self._stop = status, stop
+        self._status = status
+        self._stop = stop
         self._server: Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 

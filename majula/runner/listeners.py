@@ -198,7 +198,8 @@ def _why_not(listener: Listener, error: OSError, held: list[socket.socket], lowe
         return f"permission denied; {PORT_DENIED}"
     if error.errno == errno.EACCES and 0 < listener.port < _FIRST_UNPRIVILEGED:
         # Unlike a capability, this reaches a node that runs, a user's systemd unit, and nginx.
-        setting, file = f"net.ipv4.ip_unprivileged_port_start={lowest_port}", "/etc/sysctl.d/50-majula.conf"
+        setting = f"net.ipv4.ip_unprivileged_port_start={lowest_port}"
+        file = "/etc/sysctl.d/50-majula.conf"
         denied = (
             f"permission denied. This lets the users of the machine open ports from {lowest_port} on, at once and after a"
             f" reboot: `echo {setting} | sudo tee {file} && sudo sysctl -p {file}`"

@@ -10,7 +10,8 @@ LOG_BYTES = 16 << 20
 """Above this size FILE, to which standard output appends, is copied to `FILE.1` and emptied."""
 
 _CHUNK_BYTES = 64 << 10
-_JSON_COUNT, _TEXT_COUNT = b', "lines_dropped": ', b" lines_dropped="
+_JSON_COUNT = b', "lines_dropped": '
+_TEXT_COUNT = b" lines_dropped="
 
 
 class LineWriter:
@@ -29,7 +30,8 @@ class LineWriter:
         try:
             while data:
                 written = os.write(self._descriptor, data)
-                self._is_torn, data = not data[:written].endswith(b"\n"), data[written:]
+                self._is_torn = not data[:written].endswith(b"\n")
+                data = data[written:]
         except OSError:
             self._dropped += 1
         else:
@@ -63,11 +65,13 @@ def rotate(path: str) -> None:
 
 def copy_lines(source: int, target: int, path: str = "") -> None:
     """Copy until the source ends. path: the file of the target, if it is to be kept short."""
-    writer, rest = LineWriter(target), b""
+    writer = LineWriter(target)
+    rest = b""
     while chunk := os.read(source, _CHUNK_BYTES):
         *lines, rest = (rest + chunk).split(b"\n")
         if len(rest) >= _CHUNK_BYTES:
-            lines, rest = [*lines, rest], b""
+            lines = [*lines, rest]
+            rest = b""
         try:
             if path:
                 rotate(path)

@@ -24,8 +24,10 @@ from majula.runner.stored_files import damaged_files, describe_lost_file
 from majula.system import files, memory
 
 # A disk is low if it is below both limits: the share suits small disks, the size large ones.
-_FULL_SHARE, _FULL_BYTES = 0.01, 1 << 20
-_LOW_SHARE, _LOW_BYTES = 0.1, 5 << 30
+_FULL_SHARE = 0.01
+_FULL_BYTES = 1 << 20
+_LOW_SHARE = 0.1
+_LOW_BYTES = 5 << 30
 _LOW_INODES: Final = 0.01
 
 _KILL_FINDING_S: Final = 3_600.0
@@ -63,7 +65,8 @@ def disks(folders: Iterable[str]) -> Iterator[Finding]:
 
 def room(folder: str, disk: files.Disk) -> Iterator[Finding]:
     """Judge one disk. Blocks that are reserved for root count as used, as in `df`: stores do not take them either."""
-    size_bytes, free_bytes = disk.size_bytes, disk.free_bytes
+    size_bytes = disk.size_bytes
+    free_bytes = disk.free_bytes
     # Some file systems report no size, or no inodes. Then no comparison holds.
     if free_bytes < min(size_bytes * _FULL_SHARE, _FULL_BYTES):
         yield findings.DISK_FULL(f"the disk of {folder} is full", subject=folder)
@@ -166,7 +169,8 @@ class Installation(NamedTuple):
 
 def installation(package: Path = Path(majula.__file__).parent) -> Installation:
     """What a node would run if it started now. The version is empty if the package is gone."""
-    version, listed = "", []
+    version = ""
+    listed = []
     with suppress(OSError):
         found = _VERSION.search((package / "__init__.py").read_text("utf-8", "replace"))
         version = found[1] if found else ""

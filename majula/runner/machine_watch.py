@@ -51,7 +51,8 @@ class MachineWatch:
     ) -> None:
         self.paths = watched_paths(config, secret_files)
         """The paths to check, by the configuration in force."""
-        self._data_dir, self._run_dir = Path(config.data_dir), Path(config.run_dir)
+        self._data_dir = Path(config.data_dir)
+        self._run_dir = Path(config.run_dir)
         self._running = checks.installation()._replace(version=majula.__version__)
         self._next_start = StartCheck(partial(try_imports, sys.executable, modules), installed_paths())
         self._kills = checks.MemoryKills(is_successor=is_successor)
@@ -121,7 +122,10 @@ class _Look:
     def __init__(
         self, place: str, check: Callable[[], Iterable[Finding]], on_done: Callable[[], object], pause_s: float = 0.0
     ) -> None:
-        self._place, self._check, self._on_done, self._pause_s = place, check, on_done, pause_s
+        self._place = place
+        self._check = check
+        self._on_done = on_done
+        self._pause_s = pause_s
         self._found: tuple[Finding, ...] = ()
         self._is_idle = asyncio.Event()
         self._is_idle.set()

@@ -54,7 +54,9 @@ class StartCheck:
     def __init__(
         self, attempt: Callable[[], str | None], paths: Sequence[Path], clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._attempt, self._paths, self._clock = attempt, paths, clock
+        self._attempt = attempt
+        self._paths = paths
+        self._clock = clock
         self._signatures = self._read_signatures()
         self._due_at = clock() + _AGAIN_S
         self.problem = ""
@@ -74,7 +76,8 @@ class StartCheck:
 
     def _has_changed(self) -> bool:
         """Whether the installation has changed since the last call. If so, the next attempt is scheduled."""
-        before, self._signatures = self._signatures, self._read_signatures()
+        before = self._signatures
+        self._signatures = self._read_signatures()
         if self._signatures != before:
             self._due_at = self._clock() + (0.0 if self.problem else _SETTLED_S)
         return self._signatures != before

@@ -65,10 +65,13 @@ class Node(ABC):
     def __init__(
         self, loaded: LoadedConfig, plan: Plan, *, pid: int, started_at: float, is_terminal: bool, is_successor: bool = False
     ) -> None:
-        self._config, self._source, self._plan = loaded.config, loaded.source, plan
+        self._config = loaded.config
+        self._source = loaded.source
+        self._plan = plan
         self._loaded = loaded
         self._file = "" if loaded.path is None else os.path.realpath(loaded.path)
-        self._pid, self._started_at = pid, started_at
+        self._pid = pid
+        self._started_at = started_at
         self._run_dir = Path(self._config.run_dir)
         is_console = self._config.log.format == "console" or (self._config.log.format == "auto" and is_terminal)
         self._log = NodeLog(node=self._config.node_id, format="console" if is_console else "json", level=self._config.log.level)

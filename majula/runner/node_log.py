@@ -54,9 +54,12 @@ class NodeLog:
         clock: Callable[[], float] = wall_clock,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._node, self._format, self._rank = node, format, _RANK[level]
+        self._node = node
+        self._format = format
+        self._rank = _RANK[level]
         self._target = LogDescriptor(descriptor)
-        self._clock, self._monotonic = clock, monotonic
+        self._clock = clock
+        self._monotonic = monotonic
         self._pid = os.getpid()
         self._cap = LineLimit(monotonic())
         self._is_summary_due = False
@@ -84,7 +87,10 @@ class NodeLog:
         """Whether the rate limit allows a line with this content now. Call it before an expensive line is formatted."""
         now = self._monotonic()
         if self._pid != os.getpid():  # forked: do not continue with the counts of the parent
-            self._pid, self._cap, self._is_summary_due, self.dropped = os.getpid(), LineLimit(now), False, 0
+            self._pid = os.getpid()
+            self._cap = LineLimit(now)
+            self._is_summary_due = False
+            self.dropped = 0
         if self._cap.admits(key, now):
             self._summarise()
             return True
@@ -169,7 +175,8 @@ class LogBridge(logging.Handler):
 
     def __init__(self, log: NodeLog, node: str) -> None:
         super().__init__()
-        self._log, self._node = log, node
+        self._log = log
+        self._node = node
         self._runner_pid = os.getpid()
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -188,7 +195,8 @@ class LogBridge(logging.Handler):
                 level = "info" if record.levelno >= logging.INFO else "debug"
             event = f"log.{level}"
             if not record.args and is_event_name(reason):
-                event, reason = reason, str(fields.pop("reason", ""))
+                event = reason
+                reason = str(fields.pop("reason", ""))
             if record.name != "majula.event":
                 fields = {"logger": record.name, **fields}
             role = roles.RUNNER if os.getpid() == self._runner_pid else own_role(self._node)

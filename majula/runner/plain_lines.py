@@ -63,20 +63,23 @@ class JsonLines(io.TextIOBase):
     """Stands in for `sys.stderr`, and writes each line to the target as JSON."""
 
     def __init__(self, target: TextIO, node: str) -> None:
-        self.target, self._node = target, node
+        self.target = target
+        self._node = node
         self._begun = ""
 
     def write(self, text: str) -> int:
         *lines, self._begun = (self._begun + text).split("\n")
         if len(self._begun) >= MAX_BYTES:
-            lines, self._begun = [*lines, self._begun], ""
+            lines = [*lines, self._begun]
+            self._begun = ""
         for line in lines:
             self._write_line(line)
         return len(text)
 
     def flush(self) -> None:
         """Write a line that has no end yet: the process may be about to end."""
-        begun, self._begun = self._begun, ""
+        begun = self._begun
+        self._begun = ""
         self._write_line(begun)
 
     def fileno(self) -> int:

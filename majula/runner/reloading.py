@@ -53,7 +53,8 @@ class ConfigReloader:
 
     def set_closed(self, closed: set[Role]) -> None:
         """Tell the config actor which roles have a closed listener, if that has changed."""
-        before, self._closed = self._closed, ClosedListeners(tuple(sorted(closed)))
+        before = self._closed
+        self._closed = ClosedListeners(tuple(sorted(closed)))
         if self._entry is not None and self._closed != before:
             self._send(self._entry.address, self._closed)
 

@@ -68,7 +68,8 @@ class WatchdogPipe:
     """The pipes to the watchdog; `watchdog` describes their lines. No other code gets them as standard input and output."""
 
     def __init__(self) -> None:
-        self._input, self._output = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
+        self._input = os.fdopen(os.dup(0), "rb")
+        self._output = os.fdopen(os.dup(1), "wb")
         with open(os.devnull, "rb") as nothing:
             os.dup2(nothing.fileno(), 0)
         os.dup2(2, 1)
@@ -161,7 +162,8 @@ class SingleNode(Node):
             is_terminal=state.is_terminal,
             is_successor=watchdog.reason.endswith("SIGKILL"),
         )
-        self._watchdog, self._restart_state = watchdog, state
+        self._watchdog = watchdog
+        self._restart_state = state
         self._trees = state.trees
         self._is_ready = state.was_ready
         self._reloader.drain_s = state.drain_s
@@ -274,12 +276,10 @@ class SingleNode(Node):
 
     def _keep(self) -> None:
         state = self._restart_state
-        state.plan, state.drain_s, state.trees, state.was_ready = (
-            self._plan,
-            self._reloader.drain_s,
-            self._trees,
-            self._is_ready,
-        )
+        state.plan = self._plan
+        state.drain_s = self._reloader.drain_s
+        state.trees = self._trees
+        state.was_ready = self._is_ready
         self._watchdog.say(b"keep", state.encode())
 
     def _on_word(self, word: bytes) -> None:

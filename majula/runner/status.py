@@ -43,7 +43,9 @@ class StatusBoard:
     """
 
     def __init__(self, config: NodeConfig, listeners: tuple[Listener, ...], machine: MachineWatch, *, began_at: float) -> None:
-        self._config, self.listeners, self._began_at = config, listeners, began_at
+        self._config = config
+        self.listeners = listeners
+        self._began_at = began_at
         self._machine = machine
         self._known: dict[Role, Status] = {}
         self.tree_ends: deque[TreeEnd] = deque(maxlen=8)
@@ -163,7 +165,8 @@ def summary(
         what = "http, ws" if listener.is_gateway_port else _WHAT.get(roles.kind_of(listener.role), "native")
         address = address_of(listener)
         if is_server and listener.is_gateway_port:
-            what, address = "metrics", address.removesuffix("/majula") + "/metrics"
+            what = "metrics"
+            address = address.removesuffix("/majula") + "/metrics"
         lines.append(f"  {what:10} {quoted(address)}   {listener.role}")
     gateways = [address_of(listener) for listener in listeners if listener.is_gateway_port]
     sockets = [address_of(listener) for listener in listeners if listener.path and listener.role.startswith(roles.GATEWAYS)]

@@ -33,11 +33,14 @@ class TelemetryReports:
     """
 
     def __init__(self, config: NodeConfig, *, began_at: float, send: Callable[[Address, Message], bool]) -> None:
-        self._config, self._began_at, self._send = config, began_at, send
+        self._config = config
+        self._began_at = began_at
+        self._send = send
         self._waiting: deque[Event] = deque(maxlen=_KEPT)
         self._entry: RoleEntry | None = None
         self._ended = 0
-        self._state, self._trees = "starting", 0
+        self._state = "starting"
+        self._trees = 0
         self._of_machine: tuple[Finding, ...] = ()
         self._of_listeners: tuple[Finding, ...] = ()
         self._sent: tuple[str, tuple[Finding, ...]] | None = None
@@ -62,17 +65,20 @@ class TelemetryReports:
         if entry is not None and entry.incarnation <= self._ended:
             entry = None
         if entry != self._entry:
-            self._entry, self._sent = entry, None
+            self._entry = entry
+            self._sent = None
         self.set_state(state, trees)
         self._flush()
 
     def tree_ended(self) -> None:
         """Keep events until telemetry is back."""
-        self._entry, self._sent = None, None
+        self._entry = None
+        self._sent = None
 
     def set_state(self, state: str, trees: int) -> None:
         """Report the node's state if it has changed."""
-        self._state, self._trees = state, trees
+        self._state = state
+        self._trees = trees
         self._send_facts()
 
     def set_findings(self, findings: tuple[Finding, ...]) -> None:

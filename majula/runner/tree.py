@@ -82,7 +82,8 @@ class Tree(ABC):
     _end: asyncio.Future[None]
 
     def __init__(self, start: Start, callbacks: TreeCallbacks, outside: Asker) -> None:
-        self._start, self._outside = start, outside
+        self._start = start
+        self._outside = outside
         self._on_roles, self._on_report, self._on_level, self._on_config = callbacks
         self._numbers = 0
         self._root_pid = 0

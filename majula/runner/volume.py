@@ -120,7 +120,8 @@ def _refuse_other_owner(data_dir: Path, *, has_key: bool) -> None:
     key = data_dir / "identity.key"
     for path in (data_dir, data_dir / LOCK, *([key] if has_key else [])):
         with suppress(OSError):  # it is made later
-            owner, user = files.owner_of(path), files.user_id()
+            owner = files.owner_of(path)
+            user = files.user_id()
             if user not in (0, owner) and (not _is_readable(path) or (path == key and files.exposure(key))):
                 raise NodeExit(
                     BAD_CONFIG,

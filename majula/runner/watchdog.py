@@ -61,7 +61,8 @@ class Watchdog:
             if signal.getsignal(number) != signal.SIG_IGN:  # nohup, or a job in the background
                 signal.signal(number, self._on_signal)
         terminal.release_shutdown_signals()
-        reason, false_starts = "", 0
+        reason = ""
+        false_starts = 0
         while self._code is None:
             self._has_kept = False
             reason = self._watch_child(reason)
@@ -130,7 +131,8 @@ class Watchdog:
     def _take(self, line: bytes) -> None:
         word, _, rest = line.partition(b" ")
         if word == b"keep":
-            self._state, self._has_kept = rest, True
+            self._state = rest
+            self._has_kept = True
         elif word == b"notify":
             self._notify(rest.decode())
         elif word == b"print":

@@ -57,7 +57,8 @@ def approaches(url: str, variables: ProxyVariables, *, tries_443: bool) -> list[
         ValueError: the proxy is needed, and cannot be read.
     """
     parts = urlsplit(url)
-    host, has_tls = parts.hostname or "", parts.scheme in ("wss", "https")
+    host = parts.hostname or ""
+    has_tls = parts.scheme in ("wss", "https")
     direct = [Approach(url, host, parts.port or (WEB_PORT if has_tls else 80))]
     if tries_443 and not has_tls and not is_this_machine(host):
         name = bracketed(host)

@@ -22,7 +22,8 @@ from majula.wire.addresses import signaling_keys
 
 CHECK_S: Final = 3_600.0
 """The pause between two checks of a spare that answers."""
-FIRST_PAUSE_S, MAX_PAUSE_S = 2.0, 300.0
+FIRST_PAUSE_S = 2.0
+MAX_PAUSE_S = 300.0
 """The pauses between attempts at a server that runs, but does not answer this node. They double."""
 METERED_FACTOR: Final = 5
 LASTING_FAILURES: Final = 3

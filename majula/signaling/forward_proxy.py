@@ -73,7 +73,8 @@ class RefusedPassword:
     def refused(self, proxy: ForwardProxy, reason: str, now: float) -> None:
         if proxy != self._proxy:
             self._refusals = 0
-        self._proxy, self._reason = proxy, reason
+        self._proxy = proxy
+        self._reason = reason
         self._retry_at = now + _PASSWORD_PAUSES_S[min(self._refusals, len(_PASSWORD_PAUSES_S) - 1)]
         self._refusals += 1
 
@@ -120,7 +121,8 @@ def read_proxy(text: str) -> ForwardProxy:
         host = (parts.hostname or "").encode("idna").decode()
         port = parts.port
     except ValueError:
-        host, port = "", None
+        host = ""
+        port = None
     if not re.fullmatch(r"[a-z0-9._:%-]+", host) or port == 0 or not text.isprintable():
         raise ValueError("HTTPS_PROXY is invalid: expected http://[USER:PASSWORD@]HOST:PORT")
     user, _, password = credentials.partition(":")

@@ -139,7 +139,8 @@ def packets(node: str, datagrams: list[bytes], limit_bytes: int) -> Iterator[byt
     for at, datagram in enumerate(datagrams):
         if size and size + len(datagram) > limit_bytes:
             yield encode(Packets(node, datagrams[begin:at]))
-            begin, size = at, 0
+            begin = at
+            size = 0
         size += len(datagram)
     yield encode(Packets(node, datagrams[begin:]))
 
@@ -157,7 +158,8 @@ class _TrustInServer:
     def verify_proof(
         self, hello: HelloLink, proof: Proof, transcript: bytes, *, is_dialer: bool, known: Mapping[str, bytes], now_wall_s: float
     ) -> Accepted | Rejected:
-        server, trust = self._server, self._trust
+        server = self._server
+        trust = self._trust
         if server.node_id and hello.node_id != server.node_id:
             return Rejected("wrong_peer", f"check url and peer_id of signaling_server: the server there is {hello.node_id}")
         if key := server.key or dict(server.pins).get(hello.node_id):

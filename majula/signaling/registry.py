@@ -34,7 +34,9 @@ class Registration:
     def __init__(
         self, node: str, key: bytes, address: str, send: Callable[[bytes], bool], now: float, *, issued_at: float = 0.0
     ) -> None:
-        self.node, self.key, self.address = node, key, address
+        self.node = node
+        self.key = key
+        self.address = address
         self.send: Callable[[bytes], bool] | None = send
         """Queues a message for the node; None: it is offline."""
         self.since = now
@@ -123,7 +125,9 @@ class Registry:
         """A connection has ended. False: it had been replaced."""
         if gone.send is None:
             return False
-        gone.send, gone.since, gone.awaited = None, now, {}
+        gone.send = None
+        gone.since = now
+        gone.awaited = {}
         self.offline[gone.node] = self.online.pop(gone.node)
         self._changed.add(gone.node)
         return True
@@ -163,7 +167,10 @@ class Registry:
         """Tell who has come and gone since the last call. Calling it a few times a second keeps a rush of nodes cheap."""
         if not self._changed and not self._unlisted:
             return
-        changed, unlisted, self._changed, self._unlisted = self._changed, self._unlisted, set(), set()
+        changed = self._changed
+        unlisted = self._unlisted
+        self._changed = set()
+        self._unlisted = set()
         come = changed & self.online.keys()
         news = [*_messages(sorted(come), True), *_messages(sorted(changed - come), False)]
         everybody = [*_messages(sorted(self.online), True)] if unlisted else []

@@ -135,7 +135,8 @@ class Attendance:
 
     def _note_other_nodes(self, work: Work, now: float) -> None:
         """Note the work on a stream of JetStream that has not passed through this node."""
-        before, self._work = self._work, work
+        before = self._work
+        self._work = work
         if before is None or work.activity != before.activity:
             self._active_at = now
             self.reset()

@@ -31,7 +31,9 @@ class Copy:
 
     def __init__(self, file: StoreFile, messages: int, now: float) -> None:
         self.number = 1 + secrets.randbits(52)
-        self._file, self._messages, self._read_at = file, messages, now
+        self._file = file
+        self._messages = messages
+        self._read_at = now
         self.size = file.freeze()
 
     def read(self, position: int, now: float) -> BackupAnswer:

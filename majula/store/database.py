@@ -33,7 +33,8 @@ class Database:
     """
 
     def __init__(self, path: Path, settings: StoreSettings, entry: Entry | None = None) -> None:
-        self._file, self._settings = StoreFile(path), settings
+        self._file = StoreFile(path)
+        self._settings = settings
         self._entry = entry
         self._open: tuple[sqlite3.Connection, Tables] | None = None
         self._failure: MajulaError | None = None

@@ -263,7 +263,8 @@ class StoreFile:
 
     def _choose_log(self, header: bytes) -> None:
         """Let SQLite find no log of another file (see `lineage`), and the file's own if that was put aside in its absence."""
-        log, aside = log_of(self.path), foreign_log_of(self.path)
+        log = log_of(self.path)
+        aside = foreign_log_of(self.path)
         if committed_headers(aside) and not is_foreign(aside, header):
             files.replace(aside, log)
         elif is_foreign(log, header):

@@ -165,7 +165,8 @@ class StoreHealth:
         return self._measured_at - self._contents.unread_deleted_ago_s
 
     def _why_full(self, now: float) -> str:
-        settings, contents = self._settings, self._contents
+        settings = self._settings
+        contents = self._contents
         free_bytes = settings.max_bytes - contents.bytes
         # An append that is larger than all that waits says nothing about the queue.
         would_refuse_again = max(free_bytes, 0) < self._refused_bytes <= contents.bytes

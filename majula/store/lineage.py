@@ -14,7 +14,8 @@ from typing import Final
 
 from majula.sqlite_file import committed_headers
 
-_FORMAT, _COUNTER = slice(60, 64), slice(68, 72)
+_FORMAT = slice(60, 64)
+_COUNTER = slice(68, 72)
 _NUMBERS: Final = 1 << 31
 
 

@@ -44,7 +44,8 @@ def headers_of(record: Record) -> dict[str, str]:
     """The NATS headers of a record. `record_of` gives back exactly its id and headers."""
     headers = {_CONTENT_TYPE: _CONTENT_TYPES[record.encoding]}
     if record.repeat_key:
-        headers[_ID], headers[_OWN_ID] = _quoted(record.repeat_key), _quoted(record.id)
+        headers[_ID] = _quoted(record.repeat_key)
+        headers[_OWN_ID] = _quoted(record.id)
     elif record.id:
         headers[_ID] = _quoted(record.id)
     if record.source_node:

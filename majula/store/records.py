@@ -31,8 +31,12 @@ _ERROR_BYTES: Final = 150
 _WORKER_BYTES: Final = 32
 """How much of its worker's label a shortened dead letter keeps."""
 
-CONSUMER, SEQUENCE, ATTEMPTS = "Majula-Consumer", "Majula-Sequence", "Majula-Attempts"
-ID, ERROR, PART = "Majula-Id", "Majula-Error", "Majula-Part"
+CONSUMER = "Majula-Consumer"
+SEQUENCE = "Majula-Sequence"
+ATTEMPTS = "Majula-Attempts"
+ID = "Majula-Id"
+ERROR = "Majula-Error"
+PART = "Majula-Part"
 """The headers of a dead letter."""
 WORKER: Final = "Majula-Worker"
 """The header of a dead letter that names the worker of its last attempt, if the store knows it."""

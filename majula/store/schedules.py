@@ -18,7 +18,8 @@ MAX_SCHEDULES: Final = 50
 PAYLOAD_BYTES: Final = 2 << 10
 """The largest payload of a schedule. Such a job fits the lowest `limits.message_bytes`."""
 
-SCHEDULE, DUE = "Majula-Schedule", "Majula-Due"
+SCHEDULE = "Majula-Schedule"
+DUE = "Majula-Due"
 """The headers of a schedule's job."""
 SHARED_KEY: Final = "Majula-Shared."
 """The start of the `repeat_key` of a shared schedule's job. `forward` passes on no other key."""
@@ -94,7 +95,8 @@ def _latest_due(times: DueTimes, first_due: int, now: int) -> int:
     """It is the first second whose next due time is still to come. Years may have passed, so this does not count them through."""
     if times.next_after(first_due) > now:
         return first_due
-    low, high = first_due, now
+    low = first_due
+    high = now
     while low < high:  # not by `bisect`: on a 32-bit system, its indices span only 68 years
         middle = (low + high) // 2
         if times.next_after(middle) > now:

@@ -65,9 +65,11 @@ from majula.store.workers import Allowance, Workers
 
 # What one transaction deletes at most, as requests wait meanwhile. A purge must also fit into the reserve of a full disk.
 _EXPIRED: Final = 20_000
-_PURGED, _PURGED_BYTES = 1_000, 32 << 20
+_PURGED = 1_000
+_PURGED_BYTES = 32 << 20
 # Dead letters that are refused come again so seldom that a fetch finds other messages too.
-_BURIALS_PER_S, _LONGEST_BURIAL_S = 10, 3_600.0
+_BURIALS_PER_S = 10
+_LONGEST_BURIAL_S = 3_600.0
 # A stopping worker and `RetryLater(0)` send the same verdict. So it keeps a message's place only after so many first deliveries.
 _DELIVERIES_IN_PLACE: Final = {"queue": 1, "log": 8}
 _INDEX_BYTES: Final = 16  # of a message in `UNDELAYED_INDEX`
@@ -95,7 +97,9 @@ class Tables:
     """The SQLite tables of one store, with the methods of `Engine`. A request that raises a MajulaError has changed nothing."""
 
     def __init__(self, file: StoreFile, connection: sqlite3.Connection, settings: StoreSettings) -> None:
-        self._file, self._connection, self._settings = file, connection, settings
+        self._file = file
+        self._connection = connection
+        self._settings = settings
         self._run = connection.execute
         self._waiting = Waiting(connection)
         self._shares: defaultdict[str, Shares] = defaultdict(Shares)
@@ -151,7 +155,9 @@ class Tables:
 
     def append(self, records: Sequence[Record]) -> list[int]:
         self._mark = self._mark or _random()
-        totals, now, mark = self.totals, self._now, self._mark
+        totals = self.totals
+        now = self._now
+        mark = self._mark
         sequences: list[int] = []
         rows: list[tuple[int, float, bytes, int, int | None]] = []
         delayed: list[tuple[int, Lease]] = []
@@ -526,7 +532,8 @@ class Tables:
 
         In a file that was just opened, also after a failure, that is the time since its last write.
         """
-        served_at, self._served_at = self._served_at, self._now
+        served_at = self._served_at
+        self._served_at = self._now
         if served_at is None:
             served_at = self.totals.clock
         elif self._now - served_at < FROZEN_S:
@@ -594,7 +601,8 @@ class Tables:
         return Delivery(row[0], 0, "", record, row[1] + self._offset_s)
 
     def contents(self) -> Contents:
-        totals, first = self.totals, self._first()
+        totals = self.totals
+        first = self._first()
         newest = self._run("SELECT max(sequence) FROM messages").fetchone()[0] or 0  # later ones may have been damaged
         overdue_s = max(round(self._now - self._waiting.next_due_at(DELAYED), 3), 0.0) if totals.delayed else 0.0
         lines = []

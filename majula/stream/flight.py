@@ -83,7 +83,8 @@ class Flight:
         recent_bytes = self._recent.add(0, now)
         self._path_bytes = self.in_round_trip(recent_bytes)
         moment_bytes = min(max(TURN_BYTES, int(recent_bytes), self._path_bytes), _MOMENT_BYTES)
-        self.turn_bytes, self._moment_until = moment_bytes // _TURNS, now + _CURRENT_S
+        self.turn_bytes = moment_bytes // _TURNS
+        self._moment_until = now + _CURRENT_S
         return moment_bytes
 
     def turn(self, lane: int, hop_bytes: int, now: float) -> tuple[int, bool]:
@@ -98,7 +99,8 @@ class Flight:
         elif self._hop.is_congested:
             return 0, True
         else:
-            limit_bytes, hop_bytes = moment_bytes, hop_bytes - hop_bytes // 4
+            limit_bytes = moment_bytes
+            hop_bytes = hop_bytes - hop_bytes // 4
         room = min(limit_bytes - self._waiting_bytes, hop_bytes - self._hop.waiting_bytes)
         turn_bytes = min(moment_bytes, hop_bytes) // _TURNS
         has_room = room >= turn_bytes or self.under_way < self._path_bytes

@@ -82,8 +82,10 @@ class Inbound:
         self._credit = max(self._credit, self.read + window)
         self.limit = max(self.limit, self._credit)
         step = _step(window)
-        self.due_received, self.due_read = self.received + step, self._credit - window + step
-        has_gap, self.has_gap = self.has_gap, False
+        self.due_received = self.received + step
+        self.due_read = self._credit - window + step
+        has_gap = self.has_gap
+        self.has_gap = False
         return self.received, self._credit, has_gap
 
 

@@ -93,13 +93,15 @@ class Outbound:
         self._burst = self.window
         self._recovered_at = 0  # what was sent before the last loss; gaps below it are that loss
         self._backoff = 0
-        self._sampled_to, self._sampled_at = 0, inf
+        self._sampled_to = 0
+        self._sampled_at = inf
         self._rtt = RoundTrip()
         self._sent_at = -inf
 
     def resize(self, limits: StreamLimits) -> None:
         """Follow the limits and `path_bytes`. After a loss, the burst still grows step by step."""
-        self._limits, window = limits, limits.window(self.path_bytes)
+        self._limits = limits
+        window = limits.window(self.path_bytes)
         self._burst = window if self._burst == self.window else min(self._burst, window)
         self.window = window
 
@@ -111,7 +113,8 @@ class Outbound:
     def write(self, data: bytes, flight: Flight, now: float) -> None:
         """Add bytes."""
         if self.acked == self.written and now - self._sent_at > PAUSE_S and not self._limits.is_bulk:
-            self.lane, self._lane_end = INTERACTIVE, self.written + flight.moment_bytes(now)
+            self.lane = INTERACTIVE
+            self._lane_end = self.written + flight.moment_bytes(now)
         self.written += len(data)
         chunks = self._chunks
         if self._at < len(chunks) and len(chunks[-1]) + len(data) <= _JOINED_BYTES:
@@ -142,7 +145,8 @@ class Outbound:
 
     def take(self, room: int, now: float) -> tuple[int, int, list[bytes | memoryview], bool]:
         """The next bytes: offset, length, parts, and whether further ones wait for their ACK, or would."""
-        offset, last = self.cursor, self._last()
+        offset = self.cursor
+        last = self._last()
         size = min(last - offset, room)
         if size <= 0:
             return offset, 0, [], False
@@ -181,7 +185,8 @@ class Outbound:
         if self.cursor > self.sent:
             self.sent = self.cursor
             if self._sampled_at == inf:
-                self._sampled_to, self._sampled_at = self.cursor, now
+                self._sampled_to = self.cursor
+                self._sampled_at = now
         if self.retry_at == inf:
             self.arm(now)
 
@@ -206,11 +211,13 @@ class Outbound:
                 self._at -= 1
             if self.cursor < received:
                 self.cursor = received
-                self._at, self._at_offset = 0, self._first
+                self._at = 0
+                self._at_offset = self._first
             self._burst = min(self._burst * 2, self.window)
             self._backoff = 0
             if received >= self._lane_end:
-                self.lane, self._lane_end = BULK, _ENDLESS
+                self.lane = BULK
+                self._lane_end = _ENDLESS
             self.retry_at = inf
         is_beyond_credit = min(self.cursor, self.written) > self.credit
         if has_gap and (self.acked >= self._recovered_at or is_beyond_credit) and self.cursor > self.acked:
@@ -221,7 +228,8 @@ class Outbound:
         """Send everything that is not acknowledged again: it is lost, or the path is another."""
         self._recovered_at = self.sent
         self.cursor = self.acked
-        self._at, self._at_offset = 0, self._first
+        self._at = 0
+        self._at_offset = self._first
         self._burst = min(TURN_BYTES, self.window)
         self._sampled_at = self.retry_at = inf
 

@@ -49,7 +49,8 @@ class Packing:
 
     def take(self) -> list[Outgoing]:
         """Remove all bodies."""
-        bodies, self.bodies = self.bodies, []
+        bodies = self.bodies
+        self.bodies = []
         self._open.clear()
         return bodies
 

@@ -81,7 +81,8 @@ class Peer:
     )
 
     def __init__(self, node: str, own_epoch: int, now: float) -> None:
-        self.node, self.own_epoch = node, own_epoch
+        self.node = node
+        self.own_epoch = own_epoch
         self.epoch = 0
         """Which start of the role; 0: unknown."""
         self.former_epoch = 0

@@ -47,11 +47,16 @@ class Stream:
     def __init__(
         self, streams: Streams, peer: Peer, number: int, state: State, *, window: int, request: bytes, offered: int, now: float
     ) -> None:
-        self._streams, self.peer, self.number, self.state = streams, peer, number, state
-        self.request, self.began_at = request, now
+        self._streams = streams
+        self.peer = peer
+        self.number = number
+        self.state = state
+        self.request = request
+        self.began_at = now
         self.offered = offered
         """What the other end lets this one send from the start."""
-        self.outbound, self.inbound = Outbound(streams.limits), Inbound(window)
+        self.outbound = Outbound(streams.limits)
+        self.inbound = Inbound(window)
         self.is_waiting = False
         """Whether the program waits for `Writable`."""
         self.waits_long = False

@@ -105,7 +105,8 @@ class Streams:
 
     def take_events(self) -> list[Event]:
         """What has happened since the last call."""
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         return events
 
     # --- called by `Stream`
@@ -116,7 +117,9 @@ class Streams:
 
     def try_send(self, stream: Stream, data: bytes, now: float) -> bool:
         """Pack a short write at once, if no stream waits for its turn and no bound is near. False: nothing was done."""
-        peer, outbound, size = stream.peer, stream.outbound, len(data)
+        peer = stream.peer
+        outbound = stream.outbound
+        size = len(data)
         if size > SHORT_BYTES or peer.hop is None or peer.frames or peer.turns[INTERACTIVE] or peer.turns[BULK]:
             return False
         if stream.is_waiting or self.kept_bytes + size >= self.limits.total_bytes:
@@ -329,7 +332,8 @@ class Streams:
             self._queue(stream, now)
 
     def _queue(self, stream: Stream, now: float) -> None:
-        outbound, peer = stream.outbound, stream.peer
+        outbound = stream.outbound
+        peer = stream.peer
         way_bytes = outbound.cursor - outbound.acked
         if way_bytes != stream.way_bytes:
             peer.flight.count(way_bytes - stream.way_bytes)
@@ -365,7 +369,9 @@ class Streams:
 
     def _give_up(self, peer: Peer, now: float) -> None:
         """Reset the streams that have waited long enough for a path, or for a frame on it."""
-        limits, path, away_s = self.limits, peer.path, peer.away_s(now)
+        limits = self.limits
+        path = peer.path
+        away_s = peer.away_s(now)
         usual_s = limits.without_path_s if path is None else limits.silent_s
         if away_s < usual_s:
             return
@@ -603,7 +609,8 @@ class Streams:
         self._packing.drop(peer.node)  # it is repeated on the new path
         if path is None:
             if peer.hop is not None:
-                peer.hop, peer.lost_at = None, now
+                peer.hop = None
+                peer.lost_at = now
         else:
             peer.hop = self._hop(path.hop)
             peer.flight = Flight(peer.hop)

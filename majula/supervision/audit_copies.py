@@ -37,5 +37,6 @@ class AuditCopies:
             for entry in self._kept.values():
                 self._send(config, entry)
         elif self._kept.pop(message.id, None) is not None and self._lost:
-            lost, self._lost = self._lost, 0
+            lost = self._lost
+            self._lost = 0
             self.keep(Audit("", "audit.lost", {"entries": lost}, f"lost after {message.id}"))

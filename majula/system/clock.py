@@ -50,7 +50,8 @@ class PreciseLoopClock:
         self._offset_s = 0.0
 
     def __call__(self) -> float:
-        precise, coarse = time.perf_counter() + self._offset_s, self._loop_time()
+        precise = time.perf_counter() + self._offset_s
+        coarse = self._loop_time()
         if abs(coarse - precise) < _APART_S:
             return precise
         self._offset_s += coarse - precise  # they have other origins, or only one has counted a sleep

@@ -36,7 +36,9 @@ _SYS_PIDFD_SEND_SIGNAL: Final = 424
 _SYS_PIDFD_OPEN: Final = 434
 _SYS_PIDFD_GETFD: Final = 438
 
-_STATE, _THREADS = 0, 17  # fields 3 and 20 of /proc/PID/stat (proc(5)), counted from the first one after the name
+# Fields 3 and 20 of /proc/PID/stat (proc(5)), counted from the first one after the name.
+_STATE = 0
+_THREADS = 17
 _POLL_S: Final = 0.02
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -75,7 +77,8 @@ class ProcessHandle:
     """
 
     def __init__(self, pid: int) -> None:
-        self._pid, self._has_pidfd = pid, not kernel_problem()
+        self._pid = pid
+        self._has_pidfd = not kernel_problem()
         try:
             self._descriptor = pidfd_open(pid) if self._has_pidfd else os.open(f"/proc/{pid}", os.O_RDONLY | os.O_DIRECTORY)
         except FileNotFoundError:
@@ -198,7 +201,9 @@ def tcp_sockets(pids: list[int]) -> list[tuple[int, int]]:
     for table in filter(Path.exists, (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))):
         for line in table.read_text("ascii").splitlines()[1:]:
             fields = line.split()
-            address, queues, inode = fields[1], fields[4], fields[9]
+            address = fields[1]
+            queues = fields[4]
+            inode = fields[9]
             if f"socket:[{inode}]" in held:
                 found.append((int(address.partition(":")[2], 16), int(queues.partition(":")[0], 16)))
     return found

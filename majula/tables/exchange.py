@@ -90,7 +90,8 @@ class TableExchange:
         self._meshes: dict[str, GatheredTable] = {}
         self._complete: dict[str, CompleteVersion] = {}
         self._recoveries: dict[str, _Recovery] = {}
-        self._begin_at, self._is_begun = now + BEGIN_S, False
+        self._begin_at = now + BEGIN_S
+        self._is_begun = False
         # Requests of actors that the registry has not named yet: each actor gets the registry at a time of its own.
         self._early: dict[Address, dict[str, Ask]] = {}
 
@@ -170,7 +171,8 @@ class TableExchange:
 
     def take_complete(self) -> list[CompleteVersion]:
         """Copies held as a relay that have become complete since the last call. Call it after each step."""
-        found, self._complete = [*self._complete.values()], {}
+        found = [*self._complete.values()]
+        self._complete = {}
         return found
 
     def acknowledge(self, complete: CompleteVersion) -> list[Effect]:
@@ -270,7 +272,8 @@ class TableExchange:
         """The deadline has come. Calls that are early or repeated do no harm."""
         effects: list[Effect] = []
         if now >= self._begin_at:
-            self._begin_at, self._is_begun = inf, True
+            self._begin_at = inf
+            self._is_begun = True
             for gathering, _ in self._gatherings.values():
                 effects += gathering.begin(now)
             for recovery in self._recoveries.values():
@@ -406,7 +409,8 @@ class TableExchange:
     def _receive_held(self, held: _Held, message: Snapshot | Delta, now: float) -> list[Effect]:
         assert held.publisher is not None
         role, sender = held.publisher
-        table, holder = message.table, held.holder
+        table = message.table
+        holder = held.holder
         before = holder.epoch, holder.complete_version
         difference, answers = holder.receive(message, now)
         if holder.epoch != before[0]:
@@ -430,7 +434,8 @@ class TableExchange:
         owner = ""
         for role, (_, holder) in recovery.copies.items():
             if best is None or (holder.epoch, holder.version) > (best.epoch, best.version):
-                best, owner = holder, role
+                best = holder
+                owner = role
         entries = dict(best.entries) if best is not None else {}
         for key, value in entries.items():
             recovery.publisher.put(key, value, now)

@@ -193,7 +193,8 @@ class GatheredTable:
         difference, answers = remote.mesh.holder.receive(message, now)
         effects = self._to(remote.mesh, answers)
         if remote.epoch != remote.mesh.holder.epoch:  # another start of the router wants its own versions acknowledged
-            remote.epoch, remote.mesh.complete_version = remote.mesh.holder.epoch, -1
+            remote.epoch = remote.mesh.holder.epoch
+            remote.mesh.complete_version = -1
             remote.mesh.relayed.clear()
         if difference is not None:
             self._publish(remote.merge.apply_mesh(difference.entries, difference.removed), now, of_node=False)

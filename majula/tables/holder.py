@@ -16,7 +16,8 @@ from majula.tables.effects import Changed
 
 # An answer takes well under a millisecond. Without one, the holder asks again after 0.5 s, then after twice the time and so on,
 # so that holders which all lost their publisher do not overload the next one.
-ASK_S, MAX_ASK_S = 0.5, 8.0
+ASK_S = 0.5
+MAX_ASK_S = 8.0
 
 
 class Difference:
@@ -55,7 +56,8 @@ class TableHolder:
         self._is_current = False
         self._staged: dict[str, bytes] | None = None
         self._staged_epoch = self._staged_version = self._staged_began = 0
-        self._ask_at, self._ask_s = inf, ASK_S
+        self._ask_at = inf
+        self._ask_s = ASK_S
 
     @property
     def entries(self) -> Mapping[str, bytes]:
@@ -68,7 +70,8 @@ class TableHolder:
 
     def publisher_here(self, now: float) -> list[Message]:
         """A publisher has appeared, for the first time or after `publisher_gone`."""
-        self._is_present, self._is_current = True, False
+        self._is_present = True
+        self._is_current = False
         self._ask_s = ASK_S
         return self._ask(now)
 
@@ -111,7 +114,10 @@ class TableHolder:
 
     def _snapshot(self, message: Snapshot, now: float) -> tuple[Difference | None, list[Message]]:
         if message.base == 0:
-            self._staged, self._staged_epoch, self._staged_version, self._staged_began = {}, message.epoch, 0, message.began
+            self._staged = {}
+            self._staged_epoch = message.epoch
+            self._staged_version = 0
+            self._staged_began = message.began
         staged = self._staged
         is_other = message.epoch != self._staged_epoch or message.began != self._staged_began
         if staged is None or is_other or message.base > self._staged_version:
@@ -130,7 +136,8 @@ class TableHolder:
             return None, [self._confirmed()]  # a late answer to an earlier request
         if message.epoch != self.epoch:
             self.complete_version = self._acknowledged = -1
-        old, self._entries = self._entries, staged
+        old = self._entries
+        self._entries = staged
         self.epoch = message.epoch
         changed = {key: value for key, value in staged.items() if old.get(key) != value}
         removed = [key for key in old if key not in staged]
@@ -154,7 +161,8 @@ class TableHolder:
 
     def _applied(self, message: Snapshot | Delta) -> list[Message]:
         self.version = message.version
-        self._ask_at, self._ask_s = inf, ASK_S
+        self._ask_at = inf
+        self._ask_s = ASK_S
         if message.is_last:
             self._is_current = True
             self.complete_version = message.version

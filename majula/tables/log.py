@@ -86,9 +86,13 @@ class ChangeLog:
     def after(self, version: int) -> Iterator[tuple[int, str, bytes | None]]:
         """The changes after `version`, oldest first, as (version, key, value). The value None is a removal. Changing the log
         invalidates the iterator."""
-        entries, removed, keys, versions = self._entries, self._removed, self._keys, self._versions
+        entries = self._entries
+        removed = self._removed
+        keys = self._keys
+        versions = self._versions
         for at in range(bisect_right(versions, version), len(versions)):
-            key, changed = keys[at], versions[at]
+            key = keys[at]
+            changed = versions[at]
             entry = entries.get(key)
             if entry is not None:
                 if entry[0] == changed:

@@ -35,7 +35,8 @@ from majula.tables.log import ChangeLog
 COALESCE_S = 0.005
 # Silence after which a holder that owes an acknowledgement is probed. Between two running actors nothing is lost, so this is a
 # safety net. The pause doubles, so that a stopped holder is not flooded.
-PROBE_S, MAX_PROBE_S = 1.0, 8.0
+PROBE_S = 1.0
+MAX_PROBE_S = 8.0
 # Unanswered messages to one holder, beyond which confirmations share the next message. A few keep the holder busy.
 MAX_UNANSWERED = 4
 
@@ -91,7 +92,8 @@ class _Holder:
         self.snapshot_began = 0
         self.in_flight: deque[tuple[int, int]] = deque()
         self.in_flight_bytes = 0
-        self.probe_at, self.probe_s = inf, PROBE_S
+        self.probe_at = inf
+        self.probe_s = PROBE_S
 
     def rewind(self, version: int, snapshot_from: int | None) -> None:
         self.sent = self.received = version
@@ -202,7 +204,8 @@ class TablePublisher:
         if isinstance(message, Ask):
             holder = self._holders.setdefault(sender, _Holder())
             holder.asked = True
-            holder.probe_at, holder.probe_s = inf, PROBE_S
+            holder.probe_at = inf
+            holder.probe_s = PROBE_S
             # In epoch 0 the holder has nothing. The table itself has epoch 0 if it is a copy that was never filled.
             is_known = message.epoch == self.epoch > 0 and self._log.floor <= message.version <= self.version
             if is_known:

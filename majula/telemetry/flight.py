@@ -43,7 +43,8 @@ class EventRing:
 
     def __init__(self, *, first: int, each: int = 512, limit_bytes: int = 4 << 20) -> None:
         self._next = first
-        self._each, self._limit_bytes = each, limit_bytes
+        self._each = each
+        self._limit_bytes = limit_bytes
         self._by_name: dict[str, deque[tuple[EventLine, int]]] = {}
         self._bytes = 0
         self._bytes_by_name: Counter[str] = Counter()
@@ -104,7 +105,8 @@ class StatisticsHistory:
     """
 
     def __init__(self, *, seconds: int = 300, limit_bytes: int = 2 << 20) -> None:
-        self._seconds, self._limit_bytes = seconds, limit_bytes
+        self._seconds = seconds
+        self._limit_bytes = limit_bytes
         self._base: dict[Role, dict[str, int | float]] = {}
         self._last: dict[Role, dict[str, int | float]] = {}
         self._listed_in: dict[Role, dict[str, int]] = {}  # of each figure, the number of the last sample at which it existed

@@ -52,7 +52,8 @@ class LogLevels:
 
     def configure(self, default: Level, configured: Mapping[Role, Level]) -> None:
         """Apply a new configuration. Changes at run time stay."""
-        self._default, self._configured = default, dict(configured)
+        self._default = default
+        self._configured = dict(configured)
 
     def next_deadline(self) -> float:
         """When to call `expire`."""

@@ -75,7 +75,8 @@ class LineLimit:
     """Different lines that are remembered. Beyond it the oldest is forgotten."""
 
     def __init__(self, now: float, *, per_s: float = 60.0, burst: int = 40, same: int = 5, window_s: float = 10.0) -> None:
-        self._same, self._window_s = same, window_s
+        self._same = same
+        self._window_s = window_s
         self._bucket = Bucket(per_s, burst)
         self._seen: OrderedDict[str, list[float]] = OrderedDict()  # [start of its window, count]
         self._omitted = 0
@@ -108,5 +109,6 @@ class LineLimit:
             return None
         self._summed_at = now
         found: dict[str, int | str] = {"lines": self._omitted, "first": self._first_omitted[:_CUT]}
-        self._omitted, self._first_omitted = 0, ""
+        self._omitted = 0
+        self._first_omitted = ""
         return found

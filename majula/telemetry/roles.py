@@ -23,7 +23,8 @@ _FULL_LAG_MS = 100.0
 _LAGS = 3
 # A gateway that uses less than this share of a processor, and lags by less than this, only waits for its turn on a small machine.
 # That varies each second, and every change of the load is reported to all nodes.
-_IDLE_SHARE, _IDLE_LAG_MS = 0.1, 50.0
+_IDLE_SHARE = 0.1
+_IDLE_LAG_MS = 50.0
 
 
 def insecure_paths(lines: Iterable[RoleLine]) -> tuple[str, ...]:
@@ -155,7 +156,8 @@ class LoadMeter:
 
     def measure(self, lines: Sequence[RoleLine], cpu_s: Mapping[Role, float], *, clients: int, now: float) -> Busy | None:
         """The load since the last call; None: this is the first. cpu_s: processor seconds of each role's process."""
-        before, self._before = self._before, (now, cpu_s)
+        before = self._before
+        self._before = (now, cpu_s)
         if before is None or now <= before[0]:
             return None
         passed_s = now - before[0]

@@ -59,7 +59,11 @@ class Mesh:
             raise InvalidRequest("a mesh has at least two nodes, each with a name of its own")
         if shape not in get_args(Shape):
             raise InvalidRequest(f"a mesh is one of {', '.join(get_args(Shape))}, not {shape!r}")
-        self._shape, self._folder, self._tls, self._extra, self._options = shape, folder, tls, extra, options
+        self._shape = shape
+        self._folder = folder
+        self._tls = tls
+        self._extra = extra
+        self._options = options
         self._token = secrets.token_hex(32)
         self._exit_stack = AsyncExitStack()
         self.nodes: dict[str, Node] = {}

@@ -86,7 +86,10 @@ class Node:
         run_dir = self.folder / "run"
         self.run_dir = run_dir if _is_short(run_dir) else self._make_temporary() / "run"
         self.config = self.folder / "node.yaml"
-        self._gateways, self._extra, self._entry, self._module = gateways, extra, entry, module
+        self._gateways = gateways
+        self._extra = extra
+        self._entry = entry
+        self._module = module
         self._prefix = prefix
         # The node must import the same package as this process, installed or not.
         paths = [os.environ.get("PYTHONPATH", ""), str(Path(majula.__file__).parents[1])]
@@ -270,7 +273,9 @@ class Node:
 
     async def resume(self, role: str) -> None:
         """Resume a paused role."""
-        pid, self._paused_whole = self._paused_whole, None  # a node that is paused as a whole cannot be asked
+        # A node that is paused as a whole cannot be asked.
+        pid = self._paused_whole
+        self._paused_whole = None
         if pid is None or pid not in descendants(self.process.pid):
             pid, _ = await self._target(role)
         send(pid, signal.Signals["SIGCONT"])

@@ -31,7 +31,8 @@ COMPARED = 8
 
 # A node is hardly farther than the nearest one if its cost is at most a quarter and a millisecond higher. Measurements vary by
 # less than that, and would otherwise move all messages of a group back and forth.
-_HARDLY_FARTHER, _HARDLY_FARTHER_MS = 1.25, 1.0
+_HARDLY_FARTHER = 1.25
+_HARDLY_FARTHER_MS = 1.0
 
 
 class QueueGroups[S: Hashable]:
@@ -127,7 +128,8 @@ class QueueGroups[S: Hashable]:
                 at = at + 1 if at + 1 < count else 0
                 here = load(members[at])
                 if here < least:
-                    best, least = at, here
+                    best = at
+                    least = here
         self._turns[name] = best
         return members[best]
 

@@ -225,8 +225,10 @@ class Retaining:
         window: int = 256,
         window_bytes: int = 4 * 1024 * 1024,
     ) -> None:
-        self._limit, self._limit_bytes = limit, limit_bytes
-        self._window, self._window_bytes = window, window_bytes
+        self._limit = limit
+        self._limit_bytes = limit_bytes
+        self._window = window
+        self._window_bytes = window_bytes
         self._open: dict[int, tuple[str, bytes, bool]] = {}  # number -> topic, frame, is removal; in order of their numbers
         self._bytes = 0
         self._next = 1
@@ -236,7 +238,8 @@ class Retaining:
         """Accept a message. Returns its number for `settled`; None: a limit is reached."""
         if len(self._open) >= self._limit or (self._open and self._bytes + len(frame) > self._limit_bytes):
             return None
-        number, self._next = self._next, self._next + 1
+        number = self._next
+        self._next = self._next + 1
         self._open[number] = (topic, b"" if is_removal else frame, is_removal)
         self._bytes += len(self._open[number][1])
         return number

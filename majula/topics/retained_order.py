@@ -92,7 +92,8 @@ _FULL_SHARE = 0.9
 _FRAME_BYTES = 1 << 30
 
 # These stand for the value of an `Unopened` record, and sort before any real one.
-_AWAITED, _REFUSED = b"", b"\0"
+_AWAITED = b""
+_REFUSED = b"\0"
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -201,7 +202,8 @@ class RetainedOrder:
 
     def begin(self, now: float) -> RetainedChanges:
         """The records of all reachable nodes are known. From now on, adopt records that no node announces."""
-        self._is_begun, self._begun_at = True, now
+        self._is_begun = True
+        self._begun_at = now
         self._told[HERE] = b""
         self._orphans.clear()
         for topic in [topic for topic, record in self._records.items() if not record.is_kept or topic in self._others]:
@@ -379,7 +381,8 @@ class RetainedOrder:
         record = self._records.get(topic)
         if record is None or not proposal.is_informed:
             return False
-        place, present = (proposal.sequence, self._node), (record.proposed, record.order[1])
+        place = (proposal.sequence, self._node)
+        present = (record.proposed, record.order[1])
         return place < present or (place == present and _value(record.order[3]).frame == frame)
 
     def _choose_sequence(self, topic: str, proposal: Proposal, wall_us: int) -> int:
@@ -399,7 +402,8 @@ class RetainedOrder:
 
     def _take(self) -> RetainedChanges:
         changes = RetainedChanges(self._here, self._told)
-        self._here, self._told = {}, {}
+        self._here = {}
+        self._told = {}
         return changes
 
     def _done(self, now: float, wall_us: int) -> RetainedChanges:

@@ -75,7 +75,8 @@ def serve_page(pipe: Pipe, path: str, node: str, settings: TransferSettings, res
 
 def _fill(lines: _Lines, limit: int) -> FilesAnswer:
     files: list[FileLine] = []
-    size, last = 0, b""
+    size = 0
+    last = b""
     for name, line in lines:
         if len(files) == limit or size >= _PAGE_BYTES:
             return FilesAnswer(tuple(files), last.hex())
@@ -143,7 +144,8 @@ def _line(place: Place, folder: int, names: Names) -> FileLine | None:
         return None if is_own(place, names, None) else FileLine(_text(name), "other", 0, 0, "")
     if found is None or is_own(place, names, found):
         return None
-    mode, modified = stat.S_IMODE(found.st_mode), _modified(found)
+    mode = stat.S_IMODE(found.st_mode)
+    modified = _modified(found)
     if stat.S_ISDIR(found.st_mode):
         return FileLine(_text(name), "folder", 0, mode, modified)
     if is_plain(found, may_be_linked=place.hard_links):

@@ -16,7 +16,8 @@ class ComparedFile:
     """
 
     def __init__(self, existing: int, names: Names) -> None:
-        self._existing, self._names = existing, names
+        self._existing = existing
+        self._names = names
         self._offset = 0
 
     def append(self, piece: bytes) -> None:

@@ -184,7 +184,8 @@ def shared_place(place: Place, *private: str, own_paths: Sequence[str] = (), sha
     root = os.path.realpath(place.root)
     if any(_names_below(root, os.path.realpath(folder)) is not None for folder in private):
         raise InvalidRequest("this entry of `files` contains the node's data_dir or run_dir: share a folder that does not")
-    paths, inodes = set(), set()
+    paths = set()
+    inodes = set()
     for path in own_paths:
         if _names_below(path, root) is not None:
             raise InvalidRequest("this entry of `files` lies in the node's data_dir, run_dir or a dbpath: share another folder")
@@ -195,13 +196,15 @@ def shared_place(place: Place, *private: str, own_paths: Sequence[str] = (), sha
                 paths.add(names)
         if inode := _inode(path):
             inodes.add(inode)
-    ways, share_ways = _ways_below(root, own_paths), _ways_below(root, [share.path for share in shares])
+    ways = _ways_below(root, own_paths)
+    share_ways = _ways_below(root, [share.path for share in shares])
     return replace(place, root=root, own=OwnFiles(frozenset(paths), frozenset(inodes), ways, share_ways))
 
 
 def _ways_below(root: str, paths: Sequence[str]) -> frozenset[Names]:
     """Each name below the root that the system looks up when it opens one of the paths, also within the links on the way."""
-    waiting, steps = list(paths), set()
+    waiting = list(paths)
+    steps = set()
     while waiting:
         folder = "/"
         for name in waiting.pop().split("/"):

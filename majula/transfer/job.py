@@ -74,7 +74,8 @@ class Job(Struct):
     @property
     def destination(self) -> tuple[str, str, str]:
         """Node, path and the source's name. If they are equal, two transfers have one target, be the path a folder or not."""
-        local, remote = normpath(with_slashes(self.request.local_path)), normpath(self.request.remote_path)
+        local = normpath(with_slashes(self.request.local_path))
+        remote = normpath(self.request.remote_path)
         if self.request.direction == "upload":
             return self.request.peer, remote, basename(local)
         return "", local, basename(remote)
@@ -148,7 +149,8 @@ class Job(Struct):
 
         has_names: include the omissions and changes, once it has ended. A list of all transfers would be too long with them.
         """
-        request, progress = self.request, self.progress
+        request = self.request
+        progress = self.progress
         named = progress if has_names and self.has_ended else Progress()
         return TransferLine(
             id=self.id,

@@ -33,7 +33,9 @@ class Listing:
     """Reads a source's names at once. Raises MajulaError and OSError if the source itself cannot be copied."""
 
     def __init__(self, tree: Tree, source: Place, request: Request, progress: Progress) -> None:
-        self._tree, self._source, self._progress = tree, source, progress
+        self._tree = tree
+        self._source = source
+        self._progress = progress
         self._options = request.options or Options()
         self._can_report = request.options is not None
         self.may_be_linked = source.is_trusted or source.hard_links
@@ -132,7 +134,8 @@ class Listing:
         check_not_database(names[-1:], found)
         if self._options.dry_run:  # a real copy learns it when it sends the file
             close_file(open_plain(self._tree.folder(names[:-1]), names[-1], os.O_RDONLY, may_be_linked=self.may_be_linked))
-        mode, holes = stat.S_IMODE(found.st_mode), max(0, found.st_size - stored_bytes(found))
+        mode = stat.S_IMODE(found.st_mode)
+        holes = max(0, found.st_size - stored_bytes(found))
         self.files.append(
             Entry(self._path(names), found.st_size, found.st_mtime_ns, bool(mode & stat.S_IXUSR), mode, hole_bytes=holes)
         )

@@ -43,7 +43,8 @@ from majula.transfer.protocol import BLOCK_BYTES, PIECE_BYTES, Entry, Pipe, Wron
 from majula.transfer.settings import JOURNAL, PARTIAL, shown
 
 _FORMAT: Final = 1
-_SYNC_BYTES, _SYNC_S = 64 << 20, 1.0
+_SYNC_BYTES = 64 << 20
+_SYNC_S = 1.0
 _CACHED_BYTES: Final = 32 << 20
 _RESET_S: Final = 0.1  # how soon a wait for the check notices that its stream was reset
 _PAGE_BYTES: Final = 4_096
@@ -98,7 +99,9 @@ def _read_journal(journal: int, head: list[object]) -> tuple[int, int, list[tupl
     unsynced: list[tuple[bytes, int]] = []
     for digest, record_end in _records(journal, head):
         if digest is None:
-            blocks, end, unsynced = blocks + len(unsynced), record_end, []
+            blocks = blocks + len(unsynced)
+            end = record_end
+            unsynced = []
         else:
             unsynced.append((digest, record_end))
     return blocks, end, unsynced
@@ -120,7 +123,8 @@ def _records(journal: int, head: list[object]) -> Iterator[tuple[bytes | None, i
 
 def _digest_at(data: int, offset: int, size: int) -> bytes:
     """The digest of the block at this offset, in a file that is to have this size."""
-    digest, end = blake3(), min(offset + BLOCK_BYTES, size)
+    digest = blake3()
+    end = min(offset + BLOCK_BYTES, size)
     for at in range(offset, end, PIECE_BYTES):
         digest.update(read_at(data, min(PIECE_BYTES, end - at), at))
     return digest.digest()
@@ -132,7 +136,10 @@ class _ResumedBlocks(threading.Thread):
 
     def __init__(self, data: int, journal: int, head: list[object], resumed_bytes: int) -> None:
         super().__init__(name="transfer.check", daemon=True)  # it may hang on a disk
-        self._data, self._journal, self._head, self._resumed_bytes = data, journal, head, resumed_bytes
+        self._data = data
+        self._journal = journal
+        self._head = head
+        self._resumed_bytes = resumed_bytes
         self._is_wanted = True
         self.good_bytes = self.journal_end = 0
 
@@ -166,9 +173,13 @@ class PartialFile:
     """
 
     def __init__(self, folder: int, name: bytes, origin: bytes, entry: Entry, offset: int) -> None:
-        self._folder, self.name, self._entry, self._offset = folder, name, entry, offset
+        self._folder = folder
+        self.name = name
+        self._entry = entry
+        self._offset = offset
         self._names = data, journal = hidden_names(name)
-        self._synced, self._synced_at = offset, time.monotonic()
+        self._synced = offset
+        self._synced_at = time.monotonic()
         self._journal: int | None = None
         self._resumed: _ResumedBlocks | None = None
         self.close: Callable[[], object]
@@ -237,7 +248,8 @@ class PartialFile:
             sync_data(self._data)
             _write(self._journal, msgpack.packb(True))
             sync_data(self._journal)
-            self._synced, self._synced_at = self._offset, time.monotonic()
+            self._synced = self._offset
+            self._synced_at = time.monotonic()
 
     def verify(self, pipe: Pipe) -> None:
         """Wait until the blocks of earlier attempts are checked, or the pipe is reset. Call it before `complete`.
@@ -299,7 +311,9 @@ class BackgroundSync(threading.Thread):
 
     def __init__(self, files: list[PartialFile], folders: list[int], bulk: BulkSync) -> None:
         super().__init__(name="transfer.sync", daemon=True)  # it may hang on a disk
-        self._files, self._folders, self._bulk = files, folders, bulk
+        self._files = files
+        self._folders = folders
+        self._bulk = bulk
         self._error: Exception | None = None
 
     def run(self) -> None:

@@ -69,7 +69,12 @@ class Plan:
     """The steps of one attempt. A folder comes before all that is in it."""
 
     def __init__(self, tree: Tree, place: Place, top: Names, offer: Offer, *, request: Request, progress: Progress) -> None:
-        self.tree, self.place, self.top, self.offer, self.request, self.progress = tree, place, top, offer, request, progress
+        self.tree = tree
+        self.place = place
+        self.top = top
+        self.offer = offer
+        self.request = request
+        self.progress = progress
         self.options = request.options or Options()
         self.is_exact = self.options.perms and offer.version >= VERSION
         """Modes are copied exactly."""
@@ -183,7 +188,8 @@ class Plan:
 
     def changes(self) -> Iterator[Change]:
         for step in (*self.folders, *self.files, *self.links):
-            entry, path = step.entry, self.offer.path_of(step.entry)
+            entry = step.entry
+            path = self.offer.path_of(step.entry)
             if step.found is None or (step.offset != SKIP and not step.is_compared):
                 yield Change(path, entry.kind, "create" if step.found is None else "replace", entry.size)
             elif self.needs_mode(step) or (self.offer.version >= VERSION and not has_time(step.found, entry)):
@@ -192,7 +198,8 @@ class Plan:
     def batches(self, max_files: int) -> list[list[Step]]:
         """The wanted files, in groups that are synced together. A break loses such a group of small files."""
         batches: list[list[Step]] = []
-        size, folders = 0, set[Names]()
+        size = 0
+        folders = set[Names]()
         for step in self.files:
             if step.offset == SKIP:
                 continue
@@ -200,7 +207,8 @@ class Plan:
             folders.add(step.names[:-1])
             if not batches or len(batches[-1]) == max_files or size > _BATCH_BYTES or len(folders) > _BATCH_FOLDERS:
                 batches.append([])
-                size, folders = step.entry.size, {step.names[:-1]}
+                size = step.entry.size
+                folders = {step.names[:-1]}
             batches[-1].append(step)
         return batches
 
@@ -296,7 +304,8 @@ class Plan:
             return
         elif not self._may_replace(step):
             return
-        parent, name = step.names[:-1], step.names[-1]
+        parent = step.names[:-1]
+        name = step.names[-1]
         may_have_begun = (entry.size > BLOCK_BYTES or request.is_resumed) and parent not in self._missing
         if step.offset != SKIP and may_have_begun and not self.options.dry_run and self.tree.status(parent):
             try:

@@ -274,7 +274,8 @@ class Progress(Struct):
     change_characters: int = 0
 
     def agree(self, offer: Offer, entries: list[Entry], offsets: list[int]) -> None:
-        self.total_bytes, self.total_files = sum(entry.size for entry in entries), len(entries)
+        self.total_bytes = sum(entry.size for entry in entries)
+        self.total_files = len(entries)
         self.bytes = sum(entry.size if offset == SKIP else offset for entry, offset in zip(entries, offsets, strict=True))
         self.files = self.skipped = offsets.count(SKIP)
         self.is_agreed = True
@@ -291,7 +292,8 @@ class Progress(Struct):
         """Count an omission, and name it if there is room. An error takes the room of omissions that are none."""
         self.left_out += 1
         self.errors += is_error
-        named, size = self.omissions, len(path) + len(reason)
+        named = self.omissions
+        size = len(path) + len(reason)
         while len(named) >= MAX_NAMED or self.omission_characters + size > MAX_NAMED_CHARACTERS:
             if not is_error or not named or named[-1].is_error:
                 break
@@ -315,10 +317,12 @@ class Progress(Struct):
 
     def add_omissions(self, report: Report) -> None:
         """Take over what the other end has left out."""
-        left_out, errors = self.left_out + report.left_out, self.errors + report.errors
+        left_out = self.left_out + report.left_out
+        errors = self.errors + report.errors
         for one in report.omissions:
             self.leave_out(one.path, one.reason, is_error=one.is_error)
-        self.left_out, self.errors = max(left_out, self.left_out), max(errors, self.errors)
+        self.left_out = max(left_out, self.left_out)
+        self.errors = max(errors, self.errors)
 
     def adopt(self, report: Report) -> None:
         """Take over the result of the receiver, which knows all that the sender has said."""

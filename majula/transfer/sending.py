@@ -115,7 +115,8 @@ def _offer(pipe: Pipe, listing: Listing, progress: Progress) -> Wanted:
         put(pipe, progress.report())
         progress.count(listing.others)
         answer = expect(pipe, Wanted)
-    files, offsets = listing.files, answer.offsets
+    files = listing.files
+    offsets = answer.offsets
     if len(offsets) != len(files) or any(offset > entry.size for entry, offset in zip(files, offsets, strict=True)):
         raise ProtocolError("the other node wants what was not offered")
     return answer

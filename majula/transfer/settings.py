@@ -15,7 +15,8 @@ from majula.system.folders import HAS_SHARES, spelling
 from majula.system.terminal import command_line
 from majula.transfer.own_files import OwnFiles
 
-PARTIAL, JOURNAL = b".majula-part", b".majula-journal"
+PARTIAL = b".majula-part"
+JOURNAL = b".majula-journal"
 """Endings of the hidden files beside a target. No transfer may name them."""
 
 MAX_LEVELS: Final = 64

@@ -137,7 +137,8 @@ class Targets:
             room = max(0, measure_room() - reserved)
             if needed_bytes > room:
                 raise DiskFull(f"{needed_bytes:,} bytes are needed, and limit_bytes of the target leaves {room:,}")
-            claim.peak_bytes, claim.total_bytes = needed_bytes, max(needed_bytes, total_bytes)
+            claim.peak_bytes = needed_bytes
+            claim.total_bytes = max(needed_bytes, total_bytes)
 
     @contextlib.contextmanager
     def noted(self, owner: str, target: Target) -> Iterator[None]:

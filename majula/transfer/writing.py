@@ -66,8 +66,11 @@ class Writer:
     """
 
     def __init__(self, plan: Plan) -> None:
-        self._plan, self._tree, self._progress = plan, plan.tree, plan.progress
-        self._umask, self._bulk = read_umask(), BulkSync()
+        self._plan = plan
+        self._tree = plan.tree
+        self._progress = plan.progress
+        self._umask = read_umask()
+        self._bulk = BulkSync()
         self._folders: list[Step] = []
         self._unsynced: set[Names] = {plan.top[:-1]}
         self._unnamed: _Batch | None = None
@@ -111,7 +114,9 @@ class Writer:
         self._sync_folders()
 
     def _make_folder(self, step: Step) -> None:
-        plan, entry, name = self._plan, step.entry, step.names[-1]
+        plan = self._plan
+        entry = step.entry
+        name = step.names[-1]
         parent = self._tree.folder(step.names[:-1])
         if step.found is None:
             plan.check_spelling(step.names, status_of(parent, name))
@@ -165,7 +170,8 @@ class Writer:
         with contextlib.ExitStack() as stack:
             file = None
             with self._plan.trying(step):
-                folder, name = self._tree.folder(step.names[:-1]), step.names[-1]
+                folder = self._tree.folder(step.names[:-1])
+                name = step.names[-1]
                 existing = open_plain(folder, name, os.O_RDONLY, may_be_linked=self._plan.place.is_trusted)
                 file = ComparedFile(stack.enter_context(closing(existing)), step.names)
             if self._receive_file(pipe, step, file):
@@ -175,7 +181,8 @@ class Writer:
 
     def _name_batch(self, pipe: Pipe) -> None:
         """If a batch has no names yet, wait for its sync and give them."""
-        batch, self._unnamed = self._unnamed, None
+        batch = self._unnamed
+        self._unnamed = None
         if batch is None:
             return
         with batch.opened:
@@ -244,7 +251,8 @@ class Writer:
         return False
 
     def _put_in_place(self, step: Step, file: PartialFile, folder: int) -> None:
-        plan, entry = self._plan, step.entry
+        plan = self._plan
+        entry = step.entry
         found = status_of(folder, step.names[-1])  # it may have appeared meanwhile
         plan.check_spelling(step.names, found)
         plan.check_replaceable(step, found)
@@ -260,7 +268,8 @@ class Writer:
         self._progress.files += 1
 
     def _make_link(self, step: Step) -> None:
-        folder, name = self._tree.folder(step.names[:-1]), step.names[-1]
+        folder = self._tree.folder(step.names[:-1])
+        name = step.names[-1]
         if step.offset == SKIP and step.found is not None:
             if has_time(step.found, step.entry):
                 return
@@ -285,7 +294,8 @@ class Writer:
         self._unsynced.add(step.names[:-1])
 
     def _finish_folder(self, step: Step) -> None:
-        plan, entry = self._plan, step.entry
+        plan = self._plan
+        entry = step.entry
         if entry.mode < 0:  # the sender has not described it
             return
         try:

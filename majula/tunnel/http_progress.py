@@ -79,7 +79,8 @@ class HttpProgress:
     def sent(self, data: bytes) -> None:
         """Follow bytes that the proxy has sent."""
         if (self._unread_response or self.phase is Phase.IDLE) and _is_plain_get(data):
-            self._unread_get, self._unread_response = data, b""
+            self._unread_get = data
+            self._unread_response = b""
         else:
             self._catch_up()
             self._read_sent(data)

@@ -9,7 +9,8 @@ from ipaddress import IPv6Address, ip_address
 
 _SIGNATURE = b"\r\n\r\n\x00\r\nQUIT\n"
 _PROXY = b"\x21"
-_TCP4, _TCP6 = b"\x11", b"\x21"
+_TCP4 = b"\x11"
+_TCP6 = b"\x21"
 
 
 def proxy_header(program: tuple[str, int], listener: tuple[str, int]) -> bytes:
@@ -19,7 +20,8 @@ def proxy_header(program: tuple[str, int], listener: tuple[str, int]) -> bytes:
         program: IP address and port of the program that has connected.
         listener: where it has connected to; both addresses of one socket.
     """
-    source, destination = _packed(program[0]), _packed(listener[0])
+    source = _packed(program[0])
+    destination = _packed(listener[0])
     addresses = source + destination + program[1].to_bytes(2, "big") + listener[1].to_bytes(2, "big")
     return _SIGNATURE + _PROXY + (_TCP4 if len(source) == 4 else _TCP6) + len(addresses).to_bytes(2, "big") + addresses
 

@@ -68,14 +68,16 @@ class RemoteListeners:
             if listener is None:
                 self._listeners[port] = RemoteListener(rule, next(self._numbers), now)
             elif listener.rule != rule:
-                listener.rule, listener.due_at = rule, now
+                listener.rule = rule
+                listener.due_at = now
 
     def paths_changed(self, boot_epoch: Callable[[str], int], now: float) -> None:
         """Nodes may have become reachable, have restarted or be gone. boot_epoch: gives a node's epoch, or 0 without a path."""
         for listener in self._listeners.values():
             present = boot_epoch(listener.rule.at)
             if present != listener.boot_epoch:
-                listener.boot_epoch, listener.due_at = present, now
+                listener.boot_epoch = present
+                listener.due_at = now
 
     def forget(self) -> None:
         """This node stops: the ports stay open for `LEASE_S`, in case it starts again."""
@@ -88,7 +90,9 @@ class RemoteListeners:
 
     def take(self, now: float) -> list[NodeRequest]:
         """The requests to send now."""
-        found, self._closing = self._closing, []  # first, as a renamed rule has the same port
+        # These come first, because a renamed rule has the same port.
+        found = self._closing
+        self._closing = []
         for listener in self._listeners.values():
             if listener.due_at <= now:
                 listener.due_at = now + REPEAT_S
@@ -106,11 +110,13 @@ class RemoteListeners:
             return None  # its rule is gone
         before = listener.is_open, listener.error
         if not response.code:
-            listener.is_open, listener.error = True, ""
+            listener.is_open = True
+            listener.error = ""
         else:
             error = from_code(response.code, response.message, response.detail)
             is_away = isinstance(error, NoSuchNode)
-            listener.is_open, listener.error = False, error.message if is_away else f"node {listener.rule.at}: {error.message}"
+            listener.is_open = False
+            listener.error = error.message if is_away else f"node {listener.rule.at}: {error.message}"
             if is_away or isinstance(error, NotNow):
                 listener.due_at = now + AWAY_S
                 return None

@@ -35,7 +35,8 @@ class Flow(Struct, eq=False):
     def lane(self, size: int, now: float) -> int:
         """The lane for a datagram of this size."""
         if now >= self.second_at + 1.0:
-            self.second_at, self.second_bytes = now, 0
+            self.second_at = now
+            self.second_bytes = 0
         self.second_bytes += size
         return INTERACTIVE if self.second_bytes <= INTERACTIVE_BYTES else BULK
 

@@ -151,7 +151,9 @@ def pack_message(head: bytes, message: bytes) -> bytes:
 def pack_runs(heads: list[bytes], starts: list[int], messages: list[bytes]) -> list[bytes]:
     """A frame for each encoded header. The run of `heads[n]` begins at `messages[starts[n]]`; no run is empty."""
     if len(heads) == len(messages):  # as where topics alternate: no call of a Python function for each frame
-        join, prefix, length = b"".join, _PREFIX.pack, _LENGTH.pack
+        join = b"".join
+        prefix = _PREFIX.pack
+        length = _LENGTH.pack
         return [
             join((prefix(2 + len(head) + 4 + len(message), len(head)), head, length(len(message)), message))
             for head, message in zip(heads, messages, strict=True)
@@ -167,7 +169,8 @@ def split_run(data: bytes | memoryview, start: int = 0, end: int | None = None) 
         ProtocolError: the lengths do not add up to the body.
     """
     data = bytes(data)
-    at, end = start, len(data) if end is None else end
+    at = start
+    end = len(data) if end is None else end
     if end - at < MESSAGE_PREFIX_BYTES:
         if at == end:
             return []
@@ -209,7 +212,8 @@ def count_run(data: bytes | memoryview, start: int = 0, end: int | None = None) 
     stride = _stride(data, start, end)
     if stride:
         return (end - start) // stride
-    count, at = 0, start
+    count = 0
+    at = start
     unpack = _LENGTH.unpack_from
     while at < end:
         if end - at < 4:
@@ -229,7 +233,8 @@ def cut_run(data: bytes | memoryview, parts: int) -> list[bytes]:
     """
     body = bytes(data)
     starts: list[int] = []
-    at, end = 0, len(body)
+    at = 0
+    end = len(body)
     unpack = _LENGTH.unpack_from
     while at < end:
         if end - at < 4:
@@ -309,7 +314,9 @@ class FrameReader:
             self._parts.clear()
             self.held_bytes = 0
         spans: list[Span] = []
-        at, end, limit = 0, len(data), self.limit_bytes
+        at = 0
+        end = len(data)
+        limit = self.limit_bytes
         unpack = _PREFIX.unpack_from
         wanted = PREFIX_BYTES
         while end - at >= PREFIX_BYTES:

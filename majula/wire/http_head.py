@@ -175,7 +175,9 @@ class RequestReader:
 
     def take_rest(self) -> bytes:
         """The bytes after the last head. The connection is no longer HTTP."""
-        rest, self._held, self._at = self._held[self._at :], b"", 0
+        rest = self._held[self._at :]
+        self._held = b""
+        self._at = 0
         return rest
 
     def feed(self, data: bytes) -> None:
@@ -191,12 +193,15 @@ class RequestReader:
             return self._read()
         except MajulaError as error:
             self._failed = True
-            self._held, self._at = b"", 0
+            self._held = b""
+            self._at = 0
             return error
 
     def _read_head(self) -> Piece | None:
         # Only new bytes are searched. Otherwise a head of 32 KiB that comes a byte at a time would take seconds.
-        held, at, seen = self._held, self._at, self._at + self._seen
+        held = self._held
+        at = self._at
+        seen = self._at + self._seen
         self._beginning = held[at : at + _BEGINNING_BYTES]
         until = at + self._head_limit
         end = held.find(b"\r\n\r\n", max(at, seen - 3), until)
@@ -252,7 +257,8 @@ class RequestReader:
         return cut
 
     def _read_chunk_head(self) -> Piece | None:
-        held, at = self._held, self._at
+        held = self._held
+        at = self._at
         end = held.find(b"\r\n", at, at + 10)
         if end < 0:
             if len(held) - at >= 10 or b"\n" in held[at:]:

@@ -162,7 +162,8 @@ def _without_long_values(text: bytes) -> bytes:
         return text
     find = _hide_escaped_quotes(text).find
     kept: list[bytes] = []
-    kept_from, end = 0, -1
+    kept_from = 0
+    end = -1
     for _ in range(_STRINGS_OF_PACKAGE + len(text) // _BYTES_PER_SEARCH):
         start = find(b'"', end + 1)
         end = find(b'"', start + 1)

@@ -133,7 +133,8 @@ def refusal_detail(fault: Fault, encoding: Encoding, body: bytes) -> dict[str, o
         return {}
 
 
-BASE64, WRAPPED_MSGPACK = b'{"base64":"', b'{"msgpack":"'
+BASE64 = b'{"base64":"'
+WRAPPED_MSGPACK = b'{"msgpack":"'
 """The beginnings of the two wrappings, as Majula spells them. Other writers of JSON add white space and escapes."""
 
 _WRAPPED: dict[str, Encoding] = {"base64": RAW, "msgpack": MSGPACK}

@@ -208,10 +208,12 @@ class WebSocketReader:
             self._parts.clear()
             self._parts_bytes = 0
         events: list[Event] = []
-        at, end = 0, len(data)
+        at = 0
+        end = len(data)
         self._wanted = 2
         while end - at >= 2:
-            first, second = data[at], data[at + 1]
+            first = data[at]
+            second = data[at + 1]
             head = 6  # two bytes, and the mask, which a client's frame must have
             size = second & 0x7F
             if size == 126:

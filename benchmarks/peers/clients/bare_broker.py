@@ -47,7 +47,10 @@ class Wire(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._unread:
             data = self._unread + data
-        begin, size, on_frame, number = 0, len(data), self._on_frame, int.from_bytes
+        begin = 0
+        size = len(data)
+        on_frame = self._on_frame
+        number = int.from_bytes
         while size - begin >= 4:
             end = begin + 4 + number(data[begin : begin + 4], "little")
             if end > size:
@@ -92,12 +95,14 @@ class Connection(Client):
             self._wire.send(_frame(b"S" + topic.encode()))
 
     async def publish(self, payload: bytes, count: int) -> None:
-        send, length = self._wire.send, (self._payload_at - 4 + len(payload)).to_bytes(4, "little")
+        send = self._wire.send
+        length = (self._payload_at - 4 + len(payload)).to_bytes(4, "little")
         for head in islice(self._heads, count):
             send(length + head + payload)
 
     async def serve(self) -> None:
-        offset, head = self._payload_at, _publish_head(_REPLIES)
+        offset = self._payload_at
+        head = _publish_head(_REPLIES)
         self._on_payload = lambda wire, data, begin, end: wire.send(_frame(head + data[begin + offset : end]))
         self._wire.send(_frame(b"S" + self._topic))
 

@@ -85,7 +85,9 @@ class Connection(Client):
         return payload if answer == value else b""
 
     async def _send(self, payload: bytes, count: int) -> None:
-        send, value, sent = self._client.send_nowait, self._value(payload), self._sent
+        send = self._client.send_nowait
+        value = self._value(payload)
+        sent = self._sent
         for receiver in islice(self._receivers, count):
             while True:
                 try:

@@ -82,7 +82,8 @@ class Connection(Client):
 
             self._querier.get(handler=Callback(finish, indirect=False), payload=payload)
 
-        end_at, outstanding = clock() + seconds, in_flight
+        end_at = clock() + seconds
+        outstanding = in_flight
         for _ in range(in_flight):
             begin()
         while outstanding:

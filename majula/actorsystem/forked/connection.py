@@ -134,7 +134,8 @@ class Connection:
         self.dirty = False
 
     def _write_outbox(self) -> None:
-        sock, outbox = self.sock, self.outbox
+        sock = self.sock
+        outbox = self.outbox
         if sock is None or self.blocked:
             return
         turn_bytes = 0
@@ -168,7 +169,8 @@ class Connection:
         """Close the socket. The outbox keeps its unsent frames for the endpoint."""
         self.closed = True
         self.blocked = True
-        sock, self.sock = self.sock, None
+        sock = self.sock
+        self.sock = None
         if sock is not None:
             self._loop.remove_reader(sock.fileno())
             self._loop.remove_writer(sock.fileno())

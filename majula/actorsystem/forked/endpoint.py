@@ -247,7 +247,8 @@ class Endpoint(LocalEndpoint):
     def _flush(self) -> None:
         self._flush_scheduled = False
         while self._dirty:
-            dirty, self._dirty = self._dirty, []
+            dirty = self._dirty
+            self._dirty = []
             for connection in dirty:
                 connection.flush()
         if self._idle_waiters and not self.busy():
@@ -261,7 +262,8 @@ class Endpoint(LocalEndpoint):
             if type(frame) is TrackedFrame:
                 frame.settle(True)
         if connection.refused and connection.outbox.writable_again():
-            refused, connection.refused = connection.refused, set()
+            refused = connection.refused
+            connection.refused = set()
             self._tell_writable(refused)
         if self._idle_waiters and not connection.outbox.pending_bytes:
             self.loop.call_soon(self._flush)

@@ -31,7 +31,8 @@ from majula.actorsystem.process import set_title
 from majula.actorsystem.thespian.transport import ThespianEndpoint, UnixTransport
 from majula.messages.base import Address
 
-_main_root, _main_manager = logging.root, logging.Logger.manager
+_main_root = logging.root
+_main_manager = logging.Logger.manager
 """The logging of the main process. A plain actor replaces both by a forwarder to the admin."""
 
 
@@ -175,7 +176,9 @@ def run_plain_actor(prepared: ThespianEndpoint, creator: Any, what: tuple[Any, .
 
 def _run_typed_actor(cls: type[MajulaActor], prepared: ThespianEndpoint, parent: tuple[Address, int]) -> None:
     # Use the log handlers of the main process again; a parent that is a plain actor has replaced them.
-    logging.root, logging.Logger.root, logging.Logger.manager = _main_root, _main_root, _main_manager
+    logging.root = _main_root
+    logging.Logger.root = _main_root
+    logging.Logger.manager = _main_manager
     run_actor(cls, prepared.run_dir, prepared.name, prepared.listener, parent)
 
 

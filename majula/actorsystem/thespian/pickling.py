@@ -60,7 +60,9 @@ def _plain_record(record: logging.LogRecord) -> logging.LogRecord:
             if name not in {"args", "exc_info", "msg"}
         }
     )
-    plain.msg, plain.args, plain.exc_info = text, None, None
+    plain.msg = text
+    plain.args = None
+    plain.exc_info = None
     return plain
 
 

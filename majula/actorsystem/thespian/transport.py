@@ -119,19 +119,25 @@ class UnixTransport:
 
     def __init__(self, place: object, *args: Any) -> None:
         if isinstance(place, ThespianEndpoint):
-            self.run_dir, self.admin, self.plain_messages = place.run_dir, place.admin, place.plain_messages
-            name, listener = place.name, place.listener
+            self.run_dir = place.run_dir
+            self.admin = place.admin
+            self.plain_messages = place.plain_messages
+            name = place.name
+            listener = place.listener
             epoch = place.epoch
         else:
             if isinstance(place, _Clone):
-                self.run_dir, self.admin, self.plain_messages = place.of.run_dir, place.of.admin, place.of.plain_messages
+                self.run_dir = place.of.run_dir
+                self.admin = place.of.admin
+                self.plain_messages = place.of.plain_messages
             else:
                 assert isinstance(place, ExternalInterfaceTransportInit)
                 capabilities: dict[str, Any] = args[0]
                 self.run_dir = str(capabilities[RUN_DIRECTORY])
                 self.admin = admin_name(capabilities.get(ADMIN_PORT))
                 self.plain_messages = bool(capabilities.get(PLAIN_MESSAGES))
-            name, epoch = outside_name(), 1
+            name = outside_name()
+            epoch = 1
             listener = listen(self.run_dir, name)
         self.myAddress = ActorAddress(name)
         self.names = NameSource(name, epoch)
@@ -329,12 +335,15 @@ class UnixTransport:
         limit_s = None if maximumDuration is None else max(0.0, maximumDuration.total_seconds())
         if incomingHandler is TransmitOnly or isinstance(incomingHandler, TransmitOnly):
             return self._run_until_settled(limit_s)
-        self._result, self._handler, self._aborted = None, incomingHandler, False
+        self._result = None
+        self._handler = incomingHandler
+        self._aborted = False
         self._pump()
         if self._result is None and not self._aborted and self._error is None:
             self._run_loop(limit_s)
         if self._error is not None:
-            error, self._error = self._error, None
+            error = self._error
+            self._error = None
             raise error
         if self._aborted:
             self._aborted = False
@@ -352,7 +361,8 @@ class UnixTransport:
         if self._unsettled:
             self._run_loop(limit_s)
         if self._error is not None:
-            error, self._error = self._error, None
+            error = self._error
+            self._error = None
             raise error
         self._aborted = False
         return self._unsettled

@@ -111,7 +111,8 @@ def secret_variables(given: Mapping[str, Any]) -> list[str]:
 
 def stand_ins(given: Mapping[str, Any]) -> dict[str, str]:
     """A value for each `env:NAME`, with which the configuration can be read outside the node's environment."""
-    nats, issuers = given.get("nats"), given.get("token_issuers")
+    nats = given.get("nats")
+    issuers = given.get("token_issuers")
     values: list[tuple[object, str]] = []
     if isinstance(issuers, list):
         values += [(entry.get("key"), "") for entry in issuers if isinstance(entry, dict)]  # no text fits all algorithms
@@ -127,7 +128,8 @@ class ArchiveWriter:
     """Writes an archive to a stream. Without `finish` it has no manifest, and is refused as cut."""
 
     def __init__(self, out: IO[bytes], manifest: Manifest) -> None:
-        self._out, self._manifest = out, manifest
+        self._out = out
+        self._manifest = manifest
         self._written = 0
         self._write(_FORMAT_ENTRY, io.BytesIO(b"majula backup %d\n" % FORMAT))
 
@@ -144,7 +146,9 @@ class ArchiveWriter:
     def _write(self, name: str, content: IO[bytes]) -> str:
         # Not by a TarFile: after a failure, its finalizer would write to the stream again.
         header = tarfile.TarInfo(name)
-        header.size, header.mode, header.mtime = content.seek(0, os.SEEK_END), 0o600, self._manifest.made_at
+        header.size = content.seek(0, os.SEEK_END)
+        header.mode = 0o600
+        header.mtime = self._manifest.made_at
         self._put(header.tobuf())
         digest = hashlib.sha256()
         content.seek(0)

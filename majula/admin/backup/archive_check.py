@@ -93,7 +93,8 @@ def _temporary_stage() -> Iterator[Path]:
 
 def _examine(stage: Path, contents: Contents) -> tuple[list[_Line], list[str], list[str]]:
     """The list of the contents, the reasons why the node would not start, and the keys without which it would."""
-    manifest, data = contents.manifest, stage / archive.DATA
+    manifest = contents.manifest
+    data = stage / archive.DATA
     text = (stage / archive.NODE_FILE).read_bytes()
     lines = [*_origin(manifest), *_databases(contents)]
     obstacles = list(damaged_files(data, manifest.node_id, only_fatal=True))

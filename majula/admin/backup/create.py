@@ -172,7 +172,8 @@ def _load(file: Path, directory: Path) -> LoadedConfig:
     # The node has its environment, and this command may have another one.
     stand_ins = archive.stand_ins(given_values(text))
     loaded = read_node_config(text, shown(file), replace(Surroundings.own(directory=directory), secrets=stand_ins))
-    data_dir, in_use = Path(loaded.config.data_dir), background.data_dir_in_use(file)
+    data_dir = Path(loaded.config.data_dir)
+    in_use = background.data_dir_in_use(file)
     if isinstance(loaded.config, ServerNode):
         raise NodeExit(USAGE, f"{shown(file)} is of a stand-alone signaling server: copy it and {shown(data_dir)} with tar")
     if in_use is not None and os.path.realpath(in_use) != os.path.realpath(data_dir):
@@ -191,7 +192,11 @@ class _Collector:
     """Puts the parts of a node into an archive, and what it cannot read into `Manifest.missing`."""
 
     def __init__(self, loaded: LoadedConfig, file: Path, manifest: Manifest, writer: ArchiveWriter, scratch: Path) -> None:
-        self._loaded, self._file, self._manifest, self._writer, self._scratch = loaded, file, manifest, writer, scratch
+        self._loaded = loaded
+        self._file = file
+        self._manifest = manifest
+        self._writer = writer
+        self._scratch = scratch
         self._config = loaded.config
         self._data_dir = Path(loaded.config.data_dir)
 
@@ -241,7 +246,8 @@ class _Collector:
             self._manifest.missing.append(f"{shown(folder)}: {error.strerror}")
             return
         for name in names:
-            path, relative = folder / name, prefix + name
+            path = folder / name
+            relative = prefix + name
             if any(fnmatchcase(relative, pattern) for pattern in LEFT_OUT) or os.path.realpath(path) in skipped:
                 continue
             if os.path.isdir(path):

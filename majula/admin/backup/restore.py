@@ -98,7 +98,8 @@ def place_files(options: RestoreOptions) -> tuple[Manifest, NodeConfig, dict[str
 
     Returns the manifest, the configuration, and the new place of each file that it names, by the old one.
     """
-    file, data_dir = folders.node_file(), folders.data_dir()
+    file = folders.node_file()
+    data_dir = folders.data_dir()
     _refuse_a_node(file, data_dir)
     try:
         # Windows removes no folder with an open file, so the folders go after the lock.

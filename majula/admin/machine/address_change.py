@@ -66,7 +66,8 @@ def checked(node: OwnNode, text: bytes) -> NodeConfig:
 def moved_text(node: OwnNode, text: bytes, address: str) -> bytes:
     """The file of an authority with this address. It keeps the present one if a member or an invite may have that."""
     assert node.authority is not None and node.config.public is not None
-    last, public = _last_config(node), node.config.public
+    last = _last_config(node)
+    public = node.config.public
     present = (last.public or public).address
     dialed = _dialed_address(node, last, present)
     if {canonical(one) for one in (present, public.address, dialed or present)} == {canonical(address)}:
@@ -91,7 +92,8 @@ def _dialed_address(node: OwnNode, last: NodeConfig, present: str) -> str:
 
     It is a former one if the node has started with an edit of `public.address`, as at a boot.
     """
-    channel, notice = public_channel(last), load_address_book(node.data_dir).notice
+    channel = public_channel(last)
+    notice = load_address_book(node.data_dir).notice
     if channel is None:
         return present
     port = split_address(channel.listen_addr)[1]

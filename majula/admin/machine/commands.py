@@ -302,7 +302,8 @@ def down(options: Options) -> None:
     service = Service(file)
     pid = background.pid_of(data_dir)
     if pid is None and (in_use := background.data_dir_in_use(file)) is not None:
-        data_dir, pid = in_use, background.pid_of(in_use)
+        data_dir = in_use
+        pid = background.pid_of(in_use)
     if options.disable:
         _disable(service, is_running=pid is not None)  # first: the node may end this login
     stop(service, data_dir)

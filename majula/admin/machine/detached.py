@@ -31,13 +31,16 @@ def run_detached(work: Callable[[], None], log: Path) -> None:
 
 
 def _outcome(work: Callable[[], None], log: Path) -> bytes:
-    code, reason = OK, ""
+    code = OK
+    reason = ""
     try:
         work()
     except NodeExit as error:
-        code, reason = error.code, error.reason
+        code = error.code
+        reason = error.reason
     except Exception as error:
-        code, reason = CRASHED, describe(error)
+        code = CRASHED
+        reason = describe(error)
     if reason:
         with suppress(OSError), open(programs.open_log(log), "ab") as file:
             file.write(f"majula: {rfc3339(time.time())}: {reason}\n".encode(errors="replace"))

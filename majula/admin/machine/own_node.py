@@ -182,7 +182,8 @@ class OwnNode:
                 stop(service, self.data_dir)
                 store()
             if self._options.foreground:
-                self.stored, self.config = text, self.read(text)
+                self.config = self.read(text)
+                self.stored = text
                 return
             if self._options.service:
                 service.install()
@@ -192,7 +193,8 @@ class OwnNode:
             raise NodeExit(ALREADY_RUNNING, f"{self.config.node_id} runs already (pid {pid}): `majula down` stops it")
         else:
             words = "is up" if self._change(pid, text, store, restarts=restarts, is_final=is_final) else "is up already"
-        self.stored, self.config = text, self.read(text)
+        self.config = self.read(text)
+        self.stored = text
         self._say(words, background.until_groups_settle(self.config, background.until_ready(self.config)))
 
     def _need_valid_file(self) -> None:

@@ -86,7 +86,8 @@ def stop(service: Service, data_dir: Path, *, kill_after_s: float | None = None)
 
 def check_restart(pid: int, file: Path, status: NodeStatus | None, former: LaunchSpec, config: NodeConfig) -> None:
     """Refuse if it is known already that the node would not come back, or would lose a revocation."""
-    name, data_dir = former.config.node_id, Path(former.config.data_dir)
+    name = former.config.node_id
+    data_dir = Path(former.config.data_dir)
     if not former.by_unit and programs.is_run_by_init(pid):
         raise NodeExit(USAGE, f"{name} is the command of a container or another service (pid {pid}): restart it there")
     if status is not None and status.unstored:
@@ -109,7 +110,8 @@ def _unusable_paths(former: LaunchSpec) -> Iterator[str]:
 
     The running node has opened its files long ago. A start needs them anew.
     """
-    config, data_dir = former.config, Path(former.config.data_dir)
+    config = former.config
+    data_dir = Path(former.config.data_dir)
     if has_links(config):
         certificates = [NODE_CERTIFICATE] if config.mesh.auth == "authority" else []
         keys = ["identity.key", *(["authority/authority.key"] if (data_dir / "authority/authority.key").exists() else [])]
@@ -142,7 +144,10 @@ class Restart:
     """One restart. keeps_edits: the file has edits by hand that `former` lacks; the way back puts them aside."""
 
     def __init__(self, file: Path, service: Service, former: LaunchSpec, new: LaunchSpec, *, keeps_edits: bool) -> None:
-        self._file, self._service, self._former, self._new = file, service, former, new
+        self._file = file
+        self._service = service
+        self._former = former
+        self._new = new
         self._data_dir = Path(former.config.data_dir)
         self._target = Path(os.path.realpath(file))
         self._spare = Path(f"{self._target}.former") if keeps_edits or former.text != new.text else None
@@ -163,7 +168,8 @@ class Restart:
         run_detached(partial(self._work, store), log)
 
     def _work(self, store: Callable[[], None] | None) -> None:
-        former, new = self._former, self._new
+        former = self._former
+        new = self._new
         if new.by_unit:
             self._service.job.leave_login()
         try:
@@ -179,7 +185,8 @@ class Restart:
                     self._spare.unlink()
 
     def _replace(self, store: Callable[[], None] | None) -> None:
-        former, new = self._former, self._new
+        former = self._former
+        new = self._new
         # While the public node is away, a link to another member may be the owner's only way to this machine.
         uplink = background.uplink_name(former.config)
         takes_any = dialing_channel(former.config) is not None and not _is_linked(former.config, uplink, 0)

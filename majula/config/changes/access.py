@@ -87,7 +87,8 @@ def shared(entries: Sequence[SharedFolder], request: ShareRequest) -> list[Share
         NotFound: the folder to withdraw is not shared with these nodes.
         Conflict: a pattern would leave a node with the access that it is to lose.
     """
-    path, nodes = os.path.normpath(request.path), _names(request.to)
+    path = os.path.normpath(request.path)
+    nodes = _names(request.to)
     same = [entry for entry in entries if os.path.normcase(os.path.normpath(entry.path)) == os.path.normcase(path)]
     found: list[SharedFolder] = []
     missing = () if request.remove else nodes

@@ -129,7 +129,8 @@ def _walk(path: str, place: Place, key: str, old: Any, new: Any) -> list[Differe
             found += _walk(f"{path}.{name}" if path else name, (*place, name), name, old.get(name), new.get(name))
         return found
     if not is_payload and isinstance(old, list) and isinstance(new, list) and _is_of_entries(old) and _is_of_entries(new):
-        before, after = _named(key, old), _named(key, new)
+        before = _named(key, old)
+        after = _named(key, new)
         found = []
         for name, (at, entry) in after.items():
             found += _walk(f"{path}[{at}]", (*place, name), key, before[name][1] if name in before else None, entry)

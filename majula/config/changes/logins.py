@@ -52,7 +52,8 @@ def risky_changes(items: Iterable[ConfigItem]) -> list[ConfigItem]:
 def losses(login: Login, before: Document, changes: Sequence[ConfigItem]) -> Iterator[str]:
     """What the login needs and would lose, for people. changes: the result of `risky_changes`."""
     after = with_changes(before, changes)
-    changed, origin = before["node_id"], login.origin
+    changed = before["node_id"]
+    origin = login.origin
     if changed == login.node and not _is_exposed(origin, after):
         yield f"{origin.node} loses access to {origin.target}"
     if changed == origin.node != login.node and _may_listen(login.node, before) and not _may_listen(login.node, after):

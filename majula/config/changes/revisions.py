@@ -45,7 +45,8 @@ class RevisionStore:
     """
 
     def __init__(self, directory: Path, *, keep: int = KEPT) -> None:
-        self._directory, self._keep = directory, keep
+        self._directory = directory
+        self._keep = keep
 
     def numbers(self) -> list[int]:
         """The numbers of all revisions, ascending."""

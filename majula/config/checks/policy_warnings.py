@@ -87,7 +87,8 @@ def _intersection(one: str, other: str) -> str:
     elif "*" not in other or one == other:
         both = other
     else:
-        ones, others = one.split("*"), other.split("*")
+        ones = one.split("*")
+        others = other.split("*")
         both = "*".join([max(ones[0], others[0], key=len), *ones[1:-1], *others[1:-1], max(ones[-1], others[-1], key=len)])
     return both if fnmatchcase(both, one) and fnmatchcase(both, other) else ""
 

@@ -145,7 +145,8 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
     """Check that the channels' names and addresses are unique, and a peer is lost only after two heartbeats."""
     names: dict[str, int] = {}
     for at, channel in enumerate(config.channels):
-        name, mark = channel_name(channel), places.mark("channels", at, "name")
+        name = channel_name(channel)
+        mark = places.mark("channels", at, "name")
         if name == AUTO:
             problems.add(mark, f"the name {quote(AUTO)} is reserved for links by mesh.auto_connect")
         if name == SIGNALING and config.signaling_server.enabled:
@@ -161,7 +162,8 @@ def _check_channels(config: NodeConfig, listeners_of: _Listeners, places: Places
                 places.mark("channels", at, "dead_after_s"),
                 f"a peer would be lost after {silence_s:g} s, less than two heartbeats of {heartbeat_s:g} s: raise {key}",
             )
-        address, listeners = listens_at(channel), listeners_of[channel.transport]
+        address = listens_at(channel)
+        listeners = listeners_of[channel.transport]
         if address is not None:
             if address in listeners:
                 where = places.mark("channels", at, "listen_addr")
@@ -173,7 +175,8 @@ def _check_proxy(config: NodeConfig, listeners: dict[tuple[str, int], str], plac
     """Check that the proxy's addresses are unique, and not host names: nginx recognises the sockets that it inherits by their IP
     address."""
     for key, given in config.proxy.addresses.items():
-        mark, (host, port) = places.mark("proxy", key), split_address(given)
+        mark = places.mark("proxy", key)
+        (host, port) = split_address(given)
         try:
             ip_address(host.replace("%", "!"))  # nginx knows no zones
         except ValueError:
@@ -236,7 +239,8 @@ def _check_tunnel(config: NodeConfig, listeners_of: _Listeners, places: Places, 
             if other != rule.name:
                 problems.add(places.mark(*here, "listen"), f"the tunnel {quote(other)} listens there too")
             continue
-        address, others = split_address(rule.listen), listeners_of[rule.protocol]
+        address = split_address(rule.listen)
+        others = listeners_of[rule.protocol]
         if address in others:
             problems.add(places.mark(*here, "listen"), f"{others[address]} listens on {address[0]}:{address[1]} too")
         others.setdefault(address, f"the tunnel {quote(rule.name)}")
@@ -268,7 +272,8 @@ def _overlap(host: str, other: str) -> bool:
 
 def _check_mesh(config: NodeConfig, places: Places, problems: Problems) -> None:
     """Check that each peer is listed once, and has a key if `mesh.auth` is `pinned`. A file of replicas lists this node too."""
-    mesh, seen = config.mesh, set[str]()
+    mesh = config.mesh
+    seen = set[str]()
     for at, peer in enumerate(mesh.peers):
         mark = places.mark("mesh", "peers", at, "id")
         if peer.id in seen:
@@ -420,7 +425,8 @@ def exposed_hosts(gateway: Gateway, path: Path, places: Places) -> list[tuple[st
 
 def is_unfilled(token: str) -> bool:
     """Whether the token is a placeholder that nobody replaced: `${TOKEN}`, `<token>`, `YOUR_TOKEN_HERE`."""
-    words, requests = set(re.findall(r"[a-z]+", token.lower())), set(_REQUESTS.split())
+    words = set(re.findall(r"[a-z]+", token.lower()))
+    requests = set(_REQUESTS.split())
     return bool(_UNFILLED.fullmatch(token)) or (bool(words & requests) and words <= requests.union(_OTHER_WORDS.split()))
 
 
@@ -464,7 +470,8 @@ def warn(config: NodeConfig, places: Places, found: Problems) -> None:
                 f"the gateway on {gateway.bind}:{gateway.port} is insecure: tokens and messages are not encrypted",
             )
     for at, channel in enumerate(config.channels):
-        limit_s, dead_after_s = channel.options.inactive_seconds, channel.silence_s(config.mesh)
+        limit_s = channel.options.inactive_seconds
+        dead_after_s = channel.silence_s(config.mesh)
         if 0 < limit_s < dead_after_s:
             found.add(
                 places.mark("channels", at, channel.protocol, "inactive_seconds"),

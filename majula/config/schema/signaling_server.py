@@ -246,7 +246,8 @@ def server_settings(
     server: SignalingServerConfig, identity: IdentitySettings, *, public: Public | None = None
 ) -> SignalingSettings:
     """The settings of its actor. public: the section of a public node."""
-    websocket, nodes = server.websocket, server.node_management
+    websocket = server.websocket
+    nodes = server.node_management
     return SignalingSettings(
         identity=identity,
         has_joining_port=public is not None,

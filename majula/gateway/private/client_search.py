@@ -33,7 +33,8 @@ from majula.wire.headers import MSGPACK, Ack, Error, Reply, Request
 _RETURN_S = 3.0
 # Nodes without an answer count as not having the client: several round trips around the world.
 _WAIT_S = 0.5
-_PAUSE_FIRST_S, _MAX_PAUSE_S = 1.0, 8.0
+_PAUSE_FIRST_S = 1.0
+_MAX_PAUSE_S = 8.0
 # Shorter than the pause between the probes of a flow.
 _PAUSE_RETURNING_S = 0.2
 # Clients whose search, or whose end, is remembered, some 300 bytes each. The oldest is forgotten.

@@ -137,7 +137,8 @@ class Inboxes:
 
     def receipts(self) -> list[Receipt]:
         """The receipts for messages that were written since the last call, one for each flow."""
-        listed, self._listed = self._listed, []
+        listed = self._listed
+        self._listed = []
         due: dict[tuple[str, str, str, int, str], Receipt] = {}
         for inbox in listed:
             inbox.is_listed = False

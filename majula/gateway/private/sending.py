@@ -359,7 +359,8 @@ class Sending:
         if encoding == JSON:
             data = (bytes(_body_of_json(body).message) if body else b"") or b"null"
         else:
-            encoding, data = MSGPACK, bytes(_body_of_msgpack(body).message) if body else b"\xc0"
+            encoding = MSGPACK
+            data = bytes(_body_of_msgpack(body).message) if body else b"\xc0"
             data = data or b"\xc0"
         if len(data) > self._limits.message_bytes:
             raise too_large("the message", len(data), self._limits.message_bytes)
@@ -407,7 +408,8 @@ class Sending:
         return waiting.answer
 
     def _settled(self, ticket: _Ticket, verdict: Verdict, now: float) -> None:
-        broadcast, waiting = ticket.broadcast, ticket.waiting
+        broadcast = ticket.broadcast
+        waiting = ticket.waiting
         if broadcast is not None:
             broadcast.under_way -= 1
             self._count(broadcast, verdict.state)

@@ -105,5 +105,6 @@ class LocalMembers:
 
     def take(self) -> list[tuple[Role, OperationRequest]]:
         """The requests since the last call, each with its receiver."""
-        requests, self._to_send = self._to_send, []
+        requests = self._to_send
+        self._to_send = []
         return requests

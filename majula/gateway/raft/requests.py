@@ -545,7 +545,8 @@ class GroupRequests:
         asked.tried = asked.sent_to
         if isinstance(revision := error.detail.get("unchanged_until"), int):
             asked.unchanged_until = max(asked.unchanged_until, revision)
-        term, leader = error.detail.get("term"), error.detail.get("leader")
+        term = error.detail.get("term")
+        leader = error.detail.get("leader")
         if isinstance(term, int) and isinstance(leader, str) and leader:
             self.groups.view(pending.target).learn((term, leader))
         if asked.is_any:

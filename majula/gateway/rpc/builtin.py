@@ -126,7 +126,8 @@ class Builtins:
         return {"data": "HelloWorld " * 100}
 
     def _randint(self, arguments: Arguments) -> dict[str, Any]:
-        low, high = _whole(arguments, "min"), _whole(arguments, "max")
+        low = _whole(arguments, "min")
+        high = _whole(arguments, "max")
         if low > high:
             raise InvalidRequest("`min` is greater than `max`", parameter="min")
         return {"value": self._random.randint(low, high)}

@@ -104,7 +104,8 @@ class CallPlan:
 
     def add_attempt(self, service: Service, source: str) -> Attempt:
         """Prepare calls to this provider. source: the caller, which is the same for all calls of a plan."""
-        asked, provider = self.header, service.provider
+        asked = self.header
+        provider = service.provider
         node = MAY_DECLINE if self.only is None and not asked.provider else ""
         header = Call(
             0, asked.function, asked.encoding, asked.timeout_ms, provider, node, asked.idempotent, source, asked.headers

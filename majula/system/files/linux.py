@@ -77,7 +77,8 @@ def is_opened_by_volume(path: Path) -> bool:
     folder has mode 2770. A symbolic link never counts.
     """
     try:
-        found, folder = os.lstat(path), os.stat(path.parent)
+        found = os.lstat(path)
+        folder = os.stat(path.parent)
     except OSError:
         return False
     if found.st_mode == stat.S_IFREG | 0o660:

@@ -78,7 +78,9 @@ def set_mode(descriptor: int, mode: int) -> None:
 
 def copy_access(source: Path, target: Path, descriptor: int) -> None:
     """Let the same users use `target`, which is open as `descriptor`, as `source`."""
-    old, new = source.stat(), os.fstat(descriptor)  # on macOS a new file has the group of its folder, not that of the user
+    # On macOS a new file has the group of its folder, not that of the user.
+    old = source.stat()
+    new = os.fstat(descriptor)
     os.fchmod(descriptor, stat.S_IMODE(old.st_mode))
     if (old.st_uid, old.st_gid) != (new.st_uid, new.st_gid):
         os.fchown(descriptor, old.st_uid, old.st_gid)

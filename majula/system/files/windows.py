@@ -32,14 +32,25 @@ AND_THEN: Final = "\n  "  # the PowerShell that Windows comes with has no &&
 PRIVATE_DISK_ADVICE: Final = "use a disk with NTFS"
 SPARE_AUTHORITIES: Final[str] = ""
 
-_READ, _WRITE, _READ_ATTRIBUTES, _READ_CONTROL = 0x80000000, 0x40000000, 0x80, 0x20000
+_READ = 0x80000000
+_WRITE = 0x40000000
+_READ_ATTRIBUTES = 0x80
+_READ_CONTROL = 0x20000
 _SHARE_ALL: Final = 0x7
-_CREATE_NEW, _OPEN_EXISTING, _OPEN_ALWAYS = 1, 3, 4
-_NO_FOLLOW, _ALSO_FOLDERS = 0x00200000, 0x02000000
+_CREATE_NEW = 1
+_OPEN_EXISTING = 3
+_OPEN_ALWAYS = 4
+_NO_FOLLOW = 0x00200000
+_ALSO_FOLDERS = 0x02000000
 _NAME_SURROGATE: Final = 0x20000000  # in the tag of a reparse point: it is a link or a junction
-LOCK_AT_ONCE, LOCK_EXCLUSIVE = 0x1, 0x2
-_MOVE_REPLACING, _MOVE_SYNCED = 0x1, 0x8
-_ACCESS_DENIED, _SHARING_VIOLATION, LOCK_VIOLATION, _END_OF_FILE = 5, 32, 33, 38
+LOCK_AT_ONCE = 0x1
+LOCK_EXCLUSIVE = 0x2
+_MOVE_REPLACING = 0x1
+_MOVE_SYNCED = 0x8
+_ACCESS_DENIED = 5
+_SHARING_VIOLATION = 32
+LOCK_VIOLATION = 33
+_END_OF_FILE = 38
 
 # A lock keeps others from reading its bytes, so it is on one that no file has.
 _LOCKED_BYTE: Final = 1 << 62
@@ -231,7 +242,8 @@ def lock(descriptor: int, *, waits: bool = False) -> None:
 
 def read_at(descriptor: int, size: int, position: int) -> bytes:
     """Read at a position in one call, so that threads may share the descriptor."""
-    buffer, count = ctypes.create_string_buffer(size), DWORD()
+    buffer = ctypes.create_string_buffer(size)
+    count = DWORD()
     is_read = _read_file(msvcrt.get_osfhandle(descriptor), buffer, size, byref(count), byref(Overlapped(position=position)))
     if not is_read and ctypes.get_last_error() != _END_OF_FILE:
         raise last_error()

@@ -24,7 +24,8 @@ _APP_PREFIX: Final = "S-1-15-"
 _ACCESS: Final = ~(0x80 | 0x8 | 0x20000 | 0x20 | 0x100000)
 _READING: Final = 0x1 | 0x80000000 | 0x20000000  # FILE_READ_DATA, GENERIC_READ, GENERIC_EXECUTE
 _ALLOWING: Final = (0, 9)  # ACCESS_ALLOWED_ACE_TYPE, and the same with a condition
-_OWNER, _DACL = 0x1, 0x4
+_OWNER = 0x1
+_DACL = 0x4
 _SE_FILE_OBJECT: Final = 1
 _TOKEN_QUERY: Final = 0x8
 _TOKEN_USER: Final = 1
@@ -37,7 +38,8 @@ _advapi32: Final = ctypes.WinDLL("advapi32", use_last_error=True)
 
 def declared(function: Any, result: Any, *arguments: Any) -> Any:
     """A function of a DLL with its types. Without them ctypes cuts handles to 32 bits."""
-    function.restype, function.argtypes = result, arguments
+    function.restype = result
+    function.argtypes = arguments
     return function
 
 
@@ -109,7 +111,9 @@ def private_attributes(*, is_folder: bool) -> ctypes.Structure:
 
 def access_of(handle: int, *, allows_reading: bool = False) -> Access:
     """Who has access to an open file. Entries that deny are ignored, so this may name too many, but never too few."""
-    owner, entries, descriptor = c_void_p(), POINTER(_List)(), c_void_p()
+    owner = c_void_p()
+    entries = POINTER(_List)()
+    descriptor = c_void_p()
     if code := _get_security(
         handle, _SE_FILE_OBJECT, _OWNER | _DACL, byref(owner), None, byref(entries), None, byref(descriptor)
     ):

@@ -31,7 +31,8 @@ ROOT_ALIASES: Final[tuple[str, ...]] = ()
 
 _NAME_SURROGATE: Final = 0x20000000  # in the tag of a reparse point: it leads to another name
 _ALSO_FOLDERS: Final = 0x02000000
-_ACCESS_DENIED, _SHARING_VIOLATION = 5, 32
+_ACCESS_DENIED = 5
+_SHARING_VIOLATION = 32
 _NO_LINKS: Final = "links and junctions are not copied on Windows"
 _READ_ONLY: Final = stat.FILE_ATTRIBUTE_READONLY
 _EXTENDED: Final = re.compile(r"^\\\\\?\\(?:(?=[A-Za-z]:\\)|UNC(\\))")  # `\\?\C:\` and `\\?\UNC\`

@@ -25,23 +25,40 @@ from majula.system.files.windows import descriptor_of
 from majula.system.files.windows_acl import declared, last_error, private_attributes
 
 # Rights.
-READ, WRITE, DELETE, READ_ACL = 0x120089, 0x120116, 0x10000, 0x20000
-LIST, ADD_FILE, TRAVERSE, WRITE_ATTRIBUTES = 0x1, 0x2, 0x20, 0x100
-_READ_ATTRIBUTES, _WAIT = 0x80, 0x100000
+READ = 0x120089
+WRITE = 0x120116
+DELETE = 0x10000
+READ_ACL = 0x20000
+LIST = 0x1
+ADD_FILE = 0x2
+TRAVERSE = 0x20
+WRITE_ATTRIBUTES = 0x100
+_READ_ATTRIBUTES = 0x80
+_WAIT = 0x100000
 ALWAYS: Final = _READ_ATTRIBUTES | _WAIT
 # Options.
-FOLDER, NO_FOLDER, NO_FOLLOW = 0x1, 0x40, 0x200000
+FOLDER = 0x1
+NO_FOLDER = 0x40
+NO_FOLLOW = 0x200000
 _BLOCKING: Final = 0x20
 
-_OPEN, _CREATE = 1, 2
+_OPEN = 1
+_CREATE = 2
 _SHARE_ALL: Final = 0x7
 _IGNORE_CASE: Final = 0x40  # as all programs do; a folder that is marked as case-sensitive stays so
 _DACL: Final = 0x4
 _SET_SPARSE: Final = 0x900C4
 # Classes of information.
-_BASIC, _RENAME, _NAMES, _DISPOSITION, _END_OF_FILE, _ATTRIBUTE_TAG = 4, 10, 12, 13, 20, 35
+_BASIC = 4
+_RENAME = 10
+_NAMES = 12
+_DISPOSITION = 13
+_END_OF_FILE = 20
+_ATTRIBUTE_TAG = 35
 _VOLUME_SIZE: Final = 3
-_NO_MORE_FILES, _NO_SUCH_FILE, _DELETE_PENDING = 0x80000006, 0xC000000F, 0xC0000056
+_NO_MORE_FILES = 0x80000006
+_NO_SUCH_FILE = 0xC000000F
+_DELETE_PENDING = 0xC0000056
 _NOT_OFFERED: Final = (
     0xC0000002,
     0xC000000D,
@@ -105,7 +122,8 @@ def create_at(folder: int, name: bytes, rights: int, options: int, *, security: 
 
 
 def _open(folder: int, name: bytes, rights: int, options: int, *, flags: int, action: int, security: bytes | None) -> int:
-    utf16, handle = _utf16(name), HANDLE()
+    utf16 = _utf16(name)
+    handle = HANDLE()
     text = ctypes.pointer(_Text(len(utf16), len(utf16), utf16))
     target = _Object(ctypes.sizeof(_Object), msvcrt.get_osfhandle(folder), text, _IGNORE_CASE, security, None)
     _check(_create(byref(handle), rights, byref(target), _result(), None, 0, _SHARE_ALL, action, options, None, 0), name)
@@ -125,13 +143,16 @@ def _utf16(name: bytes) -> bytes:
 
 def names_in(folder: int) -> Iterator[bytes]:
     """The names in a folder. folder: opened with `LIST`, and not listed before."""
-    buffer, handle = ctypes.create_string_buffer(_BUFFER_BYTES), msvcrt.get_osfhandle(folder)
+    buffer = ctypes.create_string_buffer(_BUFFER_BYTES)
+    handle = msvcrt.get_osfhandle(folder)
     while True:
         status = _query_folder(handle, None, None, None, _result(), buffer, len(buffer), _NAMES, False, None, False)
         if status in (_NO_MORE_FILES, _NO_SUCH_FILE):  # the latter: an empty drive, which has no `.` either
             return
         _check(status)
-        entries, at, step = buffer.raw, 0, 1
+        entries = buffer.raw
+        at = 0
+        step = 1
         while step:
             step, _, size = _NAME_ENTRY.unpack_from(entries, at)
             start = at + _NAME_ENTRY.size
@@ -192,7 +213,9 @@ def free_bytes(descriptor: int) -> int | None:
 
 def security_of(descriptor: int) -> bytes | None:
     """The ACL of a file, for `create_at`. None: its disk has no ACLs. descriptor: opened with `READ_ACL`."""
-    answer, size = ctypes.create_string_buffer(2 * _BUFFER_BYTES), ULONG()  # an ACL has at most 64 KiB
+    # An ACL has at most 64 KiB.
+    answer = ctypes.create_string_buffer(2 * _BUFFER_BYTES)
+    size = ULONG()
     status = _query_security(msvcrt.get_osfhandle(descriptor), _DACL, answer, len(answer), byref(size))
     if status in _NOT_OFFERED:
         return None

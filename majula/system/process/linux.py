@@ -82,7 +82,9 @@ class LogDescriptor:
         if self._pid == os.getpid():  # a forked child closes descriptors that it does not know
             return
         self._pid = os.getpid()
-        self._descriptor, self._socket, self._poll = self._given, None, None
+        self._descriptor = self._given
+        self._socket = None
+        self._poll = None
         try:
             mode = os.fstat(self._given).st_mode
             if stat.S_ISSOCK(mode):
@@ -100,7 +102,9 @@ class LogDescriptor:
             self._socket.close()
         elif self._descriptor >= 0 and self._descriptor != self._given:
             os.close(self._descriptor)
-        self._descriptor, self._socket, self._pid = -1, None, 0
+        self._descriptor = -1
+        self._socket = None
+        self._pid = 0
 
 
 def trim_memory() -> None:
@@ -174,7 +178,8 @@ def wipe_variables(names: Collection[str]) -> None:
     """
     wanted = set(map(os.fsencode, names))
     fields = _stat()
-    start, end = int(fields[_ENVIRONMENT_START]), int(fields[_ENVIRONMENT_END])
+    start = int(fields[_ENVIRONMENT_START])
+    end = int(fields[_ENVIRONMENT_END])
     if not start:
         return
     at = start

@@ -18,7 +18,8 @@ O_NONBLOCK: Final[int] = 0
 STOP_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGINT, signal.SIGBREAK)
 RELOAD_SIGNALS: Final[tuple[signal.Signals, ...]] = ()
 
-_EXTENDED_LIMITS, _KILL_ON_CLOSE = 9, 0x2000
+_EXTENDED_LIMITS = 9
+_KILL_ON_CLOSE = 0x2000
 
 
 class _JobLimits(ctypes.Structure):
@@ -47,7 +48,8 @@ def join_job_of_parent(parent: int) -> None:
     create = declared(kernel32.CreateJobObjectW, HANDLE, ctypes.c_void_p, ctypes.c_void_p)
     limit = declared(kernel32.SetInformationJobObject, BOOL, HANDLE, ctypes.c_int, ctypes.c_void_p, DWORD)
     enter = declared(kernel32.AssignProcessToJobObject, BOOL, HANDLE, HANDLE)
-    own, limits = _winapi.GetCurrentProcess(), _JobLimits(flags=_KILL_ON_CLOSE)
+    own = _winapi.GetCurrentProcess()
+    limits = _JobLimits(flags=_KILL_ON_CLOSE)
     with ExitStack() as handles:
         holder = _winapi.OpenProcess(_winapi.PROCESS_DUP_HANDLE, False, parent)
         handles.callback(_winapi.CloseHandle, holder)

@@ -25,10 +25,15 @@ HAS_SIGNALS: Final[bool] = False
 OWN_GROUP: Final[dict[str, Any]] = {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
 KILL: Final[int] = signal.SIGTERM
 
-_SYNCHRONIZE, _TERMINATE = 0x100000, 0x1
-_APPEND, _READ_ATTRIBUTES = 0x4, 0x80
-_SHARE_READING, _OPEN_ALWAYS = 0x1, 4
-_ACCESS_DENIED, _SHARING_VIOLATION, _NO_SUCH_PROCESS = 5, 32, 87
+_SYNCHRONIZE = 0x100000
+_TERMINATE = 0x1
+_APPEND = 0x4
+_READ_ATTRIBUTES = 0x80
+_SHARE_READING = 0x1
+_OPEN_ALWAYS = 4
+_ACCESS_DENIED = 5
+_SHARING_VIOLATION = 32
+_NO_SUCH_PROCESS = 87
 _ENDED_BY_CONSOLE: Final = 0xC000013A  # STATUS_CONTROL_C_EXIT
 _SLICE_MS: Final = 100  # a wait for a handle does not hear Ctrl-C
 
@@ -70,7 +75,8 @@ def open_log(path: Path) -> int:
 
     O_APPEND is known only to the process that has opened a file. But a handle without other rights can only append.
     """
-    descriptor, process = files.open_private(path, os.O_WRONLY | os.O_CREAT), _winapi.GetCurrentProcess()
+    descriptor = files.open_private(path, os.O_WRONLY | os.O_CREAT)
+    process = _winapi.GetCurrentProcess()
     try:
         rights = _APPEND | _READ_ATTRIBUTES | _SYNCHRONIZE
         handle = _winapi.DuplicateHandle(process, msvcrt.get_osfhandle(descriptor), process, rights, False)

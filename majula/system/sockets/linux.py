@@ -28,15 +28,21 @@ PORT_DENIED: Final[str] = ""
 _TCP_RTO_MAX_MS = 44
 _UCRED = struct.Struct("iII")
 _TCP_INFO = struct.Struct("=68xI28xI40xII4xI")  # of `struct tcp_info`: rtt, total_retrans, notsent_bytes, min_rtt, data_segs_out
-_IP_PKTINFO, _UDP_GRO = 8, 104  # Python's `socket` does not name them
+# Python's `socket` does not name these two.
+_IP_PKTINFO = 8
+_UDP_GRO = 104
 _TCP_NOTSENT_LOWAT = 25  # a Python that was built for old systems, as conda's is, does not name it
-_INFO4, _INFO6 = struct.Struct("=I4s4s"), struct.Struct("=16sI")
+_INFO4 = struct.Struct("=I4s4s")
+_INFO6 = struct.Struct("=16sI")
 
 # sock_diag(7)
-_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST = 4, 20, 1
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_NLM_F_REQUEST = 1
 _REQUEST = struct.Struct("=IHHII BBxxI 4s16s16sI8s")  # nlmsghdr, inet_diag_req_v2
 _ANSWER = struct.Struct("=4xH10x xBxx48x 4xI4xII")  # of nlmsghdr the type; of inet_diag_msg state, rqueue, uid and inode
-_ALL_STATES, _NO_COOKIE = 0xFFFF_FFFF, b"\xff" * 8
+_ALL_STATES = 0xFFFF_FFFF
+_NO_COOKIE = b"\xff" * 8
 
 
 def peer_uid(connection: socket.socket) -> int:

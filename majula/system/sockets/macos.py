@@ -25,9 +25,11 @@ if TYPE_CHECKING:
 PORT_DENIED: Final = "below port 1024, macOS lets a user listen only on all addresses: take 0.0.0.0, or a higher port"
 
 _SO_NWRITE = 0x1024
-_TCP_KEEPALIVE, _TCP_RXT_CONNDROPTIME = 0x10, 0x80
+_TCP_KEEPALIVE = 0x10
+_TCP_RXT_CONNDROPTIME = 0x80
 _IP_PKTINFO = 26
-_INFO4, _INFO6 = struct.Struct("=I4s4s"), struct.Struct("=16sI")
+_INFO4 = struct.Struct("=I4s4s")
+_INFO6 = struct.Struct("=16sI")
 _LEAST_BUFFER_BYTES = 128 << 10
 _SOL_LOCAL = 0
 _LOCAL_PEERCRED = 1

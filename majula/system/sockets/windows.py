@@ -28,7 +28,8 @@ PORT_DENIED: Final = (
 RESET_DELAY_S: Final = 1.0
 
 _TCP_MAXRT = 5
-_POLLERR, _POLLRDNORM = 0x1, 0x100
+_POLLERR = 0x1
+_POLLRDNORM = 0x100
 _UNIX_TEXTS = {
     errno.EADDRINUSE: "Address already in use",
     errno.EADDRNOTAVAIL: "Cannot assign requested address",

@@ -44,7 +44,8 @@ _SECRET_BYTES = 32
 _MARK = b"majula local socket 1\n"
 _CONTENT = struct.Struct(f"!{len(_MARK)}sH{_SECRET_BYTES}s{_SECRET_BYTES}s")
 
-_SHARE_READ, _SHARE_DELETE = 1, 4
+_SHARE_READ = 1
+_SHARE_DELETE = 4
 _SHARING_VIOLATION = 32
 
 
@@ -118,7 +119,10 @@ class _Gate:
 
     def __init__(self, loop: asyncio.AbstractEventLoop, make: Callable[[], asyncio.BaseProtocol], bound: socket.socket) -> None:
         assert isinstance(bound, _Listening) and bound.file is not None, "an open socket of bind_local, or its dup()"
-        self._loop, self._make, self._bound, self._content = loop, make, bound, bound.file.content
+        self._loop = loop
+        self._make = make
+        self._bound = bound
+        self._content = bound.file.content
         self._unproven: dict[asyncio.Task[bool], float] = {}  # with the times of their accepts, oldest first
         self._accepting = loop.create_task(self._accept(bound))
         self._accepting.add_done_callback(lambda _: bound.close())

@@ -25,12 +25,16 @@ from majula.system.sockets.results import ANCILLARY_BYTES, DATAGRAM_BYTES, Ancil
 from majula.system.sockets.windows import winsock
 
 _PKTINFO = 19  # of both levels
-_SIO_UDP_CONNRESET, _SIO_UDP_NETRESET, _SIO_GET_FUNCTION = 0x9800000C, 0x9800000F, 0xC8000006
+_SIO_UDP_CONNRESET = 0x9800000C
+_SIO_UDP_NETRESET = 0x9800000F
+_SIO_GET_FUNCTION = 0xC8000006
 _GUID_OF_RECVMSG = bytes.fromhex("c8d789f61f6f6b438a53e54fe351c322")
 _WORD = ctypes.sizeof(c_size_t)
 _HEADER = struct.Struct("Nii")  # of ancillary data: its length, level and kind
 _INTERFACE_BYTES = 4  # they follow the address
-_ADDRESS4, _ADDRESS6 = struct.Struct("<H2s4s8x"), struct.Struct("<H2s4x16sI")  # family, port, address, scope
+# Their fields are the family, the port, the address and, for IPv6, the scope.
+_ADDRESS4 = struct.Struct("<H2s4s8x")
+_ADDRESS6 = struct.Struct("<H2s4x16sI")
 
 _RecvMsg = ctypes.WINFUNCTYPE(c_int, c_size_t, c_void_p, c_void_p, c_void_p, c_void_p, use_last_error=True)
 
@@ -62,8 +66,11 @@ class _Receiver:
         self._message = _Message(addressof(self._sender), 0, data, 1, _Buffer(0, addressof(self._control)))
 
     def receive(self, sock: socket.socket) -> tuple[bytes, Any, Ancillary]:
-        message, size = self._message, c_ulong()
-        message.address_size, message.control.size, message.flags = _ADDRESS6.size, ANCILLARY_BYTES, 0
+        message = self._message
+        size = c_ulong()
+        message.address_size = _ADDRESS6.size
+        message.control.size = ANCILLARY_BYTES
+        message.flags = 0
         if self._call(sock.fileno(), byref(message), byref(size), None, None):
             raise ctypes.WinError(ctypes.get_last_error())
         sender = _unpacked(sock.family, self._sender.raw)
@@ -145,7 +152,8 @@ def _reply_from(control: bytes) -> Ancillary:
 
 
 def _packed(family: int, to: Any) -> bytes:
-    host, port = socket.inet_pton(family, to[0].partition("%")[0]), to[1].to_bytes(2)
+    host = socket.inet_pton(family, to[0].partition("%")[0])
+    port = to[1].to_bytes(2)
     if family == socket.AF_INET:
         return _ADDRESS4.pack(family, port, host)
     return _ADDRESS6.pack(family, port, host, to[3] if to[3:] else 0)
