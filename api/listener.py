@@ -159,7 +159,8 @@ class TcpListener:
     def ended(self, connection: _NewConnection, *, failed: bool) -> None:
         """The handshake of this connection is over."""
         self._handshakes.discard(connection)
-        self._failed += failed
+        if failed:
+            self._failed += 1
 
     def turned_away(self) -> None:
         """Count an address that may not connect."""

@@ -179,7 +179,8 @@ class StockPartner(Actor):
     def receiveMessage(self, message: Any, sender: ActorAddress) -> None:
         if isinstance(message, tuple) and message[0] == "ball":
             if self.expected:
-                self.reordered += message[1] != self.seen
+                if message[1] != self.seen:
+                    self.reordered += 1
                 self.seen += 1
                 if self.seen == self.expected:
                     self.send(self.report_to, ("counted", self.reordered))

@@ -85,17 +85,18 @@ def run(arguments: argparse.Namespace) -> None:
     with Scope(pinned_cores=arguments.pin) as scope:
         measuring = _hand_overs(raft.start_nodes(scope), arguments.secs)
         record.hand_overs = majula.run(asyncio.wait_for(measuring, 2 * arguments.secs + _TIMEOUT_S))
-    for fault, rounds in _ROUNDS_PER_FAULT.items() if arguments.rounds else ():
-        with Scope(pinned_cores=arguments.pin) as scope:
-            times = range(math.ceil(arguments.rounds / rounds))
-            if fault == ETCD:
-                ports = raft.SYSTEMS["etcd"](scope)
-                found = [asyncio.run(asyncio.wait_for(_etcd(scope, ports, number), _TIMEOUT_S)) for number in times]
-            else:
-                nodes = linked_nodes.start(scope, _NODES, linked_nodes.ring(_NODES))
-                found = [majula.run(asyncio.wait_for(_majula(scope, nodes, fault, number), _TIMEOUT_S)) for number in times]
-        record.seconds[fault] = found
-        print(f"{fault}, ms:", *(f"{seconds * 1e3:.0f}" for seconds in found), flush=True)
+    if arguments.rounds:
+        for fault, rounds in _ROUNDS_PER_FAULT.items():
+            with Scope(pinned_cores=arguments.pin) as scope:
+                times = range(math.ceil(arguments.rounds / rounds))
+                if fault == ETCD:
+                    ports = raft.SYSTEMS["etcd"](scope)
+                    found = [asyncio.run(asyncio.wait_for(_etcd(scope, ports, number), _TIMEOUT_S)) for number in times]
+                else:
+                    nodes = linked_nodes.start(scope, _NODES, linked_nodes.ring(_NODES))
+                    found = [majula.run(asyncio.wait_for(_majula(scope, nodes, fault, number), _TIMEOUT_S)) for number in times]
+            record.seconds[fault] = found
+            print(f"{fault}, ms:", *(f"{seconds * 1e3:.0f}" for seconds in found), flush=True)
     path = arguments.out or report.RESULTS / f"election-{record.began}.json"
     report.write(record, path)
     print(f"\n{render(record)}\nRecord: {path}")

@@ -246,7 +246,8 @@ async def loaded(port: int, clients: int, *, keeps: bool = False, method: str = 
                 await use_connection(source)
             except (OSError, EOFError) as error:
                 load.failed += 1
-                load.refused += isinstance(error, ConnectionRefusedError)
+                if isinstance(error, ConnectionRefusedError):
+                    load.refused += 1
 
     running = asyncio.gather(*(client(f"127.0.0.{number + 1}") for number in range(clients)))
     try:
@@ -274,7 +275,8 @@ async def _changes(rig: Rig, changes: int) -> Figures:
                         began = time.monotonic()
                         await rig.publish({services[number % 2]: 1})
                         took_s.append(time.monotonic() - began)
-                        stale += await (await session.get(url)).text() != f"{services[number % 2]}\n"
+                        if await (await session.get(url)).text() != f"{services[number % 2]}\n":
+                            stale += 1
                     else:
                         os.kill(plain_pid, signal.SIGHUP)
                         await asyncio.sleep(took_s[number])

@@ -106,9 +106,10 @@ def run(arguments: argparse.Namespace) -> None:
             with Scope() as scope, path as places:
                 loads = itertools.product(arguments.loads, arguments.sources)
                 record.slow += asyncio.run(_on_slow_path(scope, places, (congestion, way, mbit_per_s), loads, arguments.secs))
-        for congestion in arguments.congestion if arguments.mb else ():
-            with Scope() as scope, far_nodes.long_path(_ROUND_TRIP_MS, congestion) as places:
-                record.long.append(asyncio.run(_on_long_path(scope, places, congestion, arguments.mb)))
+        if arguments.mb:
+            for congestion in arguments.congestion:
+                with Scope() as scope, far_nodes.long_path(_ROUND_TRIP_MS, congestion) as places:
+                    record.long.append(asyncio.run(_on_long_path(scope, places, congestion, arguments.mb)))
     except CommandFailed as failure:  # a kernel without BBR, for example
         raise StartFailed(str(failure)) from failure
     finally:

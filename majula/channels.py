@@ -279,7 +279,10 @@ class _Session:
     def _put(self, channel: str, data: bytes) -> bool:
         buffer = self._buffer(channel)
         buffer.drop_expired()
-        if len(buffer.messages) + buffer.is_offering >= self._layer.get_capacity(channel):
+        held = len(buffer.messages)
+        if buffer.is_offering:
+            held += 1
+        if held >= self._layer.get_capacity(channel):
             return False
         buffer.messages.append((monotonic() + self._layer.expiry, data))
         if not (buffer.forwarding or self._reads(channel)):

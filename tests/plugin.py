@@ -34,9 +34,10 @@ pytest.register_assert_rewrite("tests.actors", "tests.cluster", "tests.installed
 # tests that send these would wait for ever. Handlers are not inherited by other programs, so theirs is the default again.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
-for _ignored in () if sys.platform == "win32" else (signal.SIGHUP, signal.SIGQUIT):
-    if signal.getsignal(_ignored) == signal.SIG_IGN:
-        signal.signal(_ignored, lambda *_: None)
+if sys.platform != "win32":
+    for _ignored in (signal.SIGHUP, signal.SIGQUIT):
+        if signal.getsignal(_ignored) == signal.SIG_IGN:
+            signal.signal(_ignored, lambda *_: None)
 
 # Hundreds of processes are started. Without bytecode files each would compile the package anew, which takes longer than its test.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

@@ -405,7 +405,8 @@ class TokenWriter:
             self._answer(request.answer, Overloaded("too many changes wait for the disk", retry_after_s=1.0))
 
     def _answer(self, answer: asyncio.Future[_Result] | None, result: _Result) -> None:
-        self._refused += isinstance(result, MajulaError)
+        if isinstance(result, MajulaError):
+            self._refused += 1
         if answer is not None and not answer.done():
             answer.set_result(result)
 

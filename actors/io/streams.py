@@ -169,7 +169,10 @@ class LinkedStreams:
         elif isinstance(message, link.Congested):
             if sender in self._links and message.lane == BULK:
                 peers = self._congested.setdefault(self._links[sender], set())
-                (peers.add if message.is_congested else peers.discard)(message.peer)
+                if message.is_congested:
+                    peers.add(message.peer)
+                else:
+                    peers.discard(message.peer)
                 self.core.congestion_changed(message.peer, message.is_congested, self.now)
         else:
             return False
@@ -320,7 +323,8 @@ class LinkedStreams:
             if len(self._origins) >= _ORIGINS:
                 self._origins.clear()
             found = self._origins[rest] = "" if is_foreign else header.origin
-        self._counts["foreign_frames_total"] += not found
+        if not found:
+            self._counts["foreign_frames_total"] += 1
         return found
 
     def _arm(self) -> None:

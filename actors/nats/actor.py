@@ -230,6 +230,6 @@ class NatsActor(MajulaActor):
 
 async def _has_other_candidate(client: Client) -> bool:
     try:
-        return sum(line.group == NATS for line in (await client.elections()).candidates) > 1
+        return sum(1 for line in (await client.elections()).candidates if line.group == NATS) > 1
     except MajulaError:
         return False  # asked again in a second

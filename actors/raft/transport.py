@@ -77,7 +77,9 @@ class RaftTransport(LinkedStreams):
             return  # the leader forgets a learner only after a long silence
         if len(message) <= _FRAME_BYTES:
             self.send_now(node, BULK if is_bulk else INTERACTIVE, pack_frame(_HEADS[kind], message))
-        elif sum(one.node == node for one in self._outgoing) < _LARGE_MESSAGES and self.core.count < self.core.limits.streams:
+            return
+        under_way = sum(1 for stream in self._outgoing if stream.node == node)
+        if under_way < _LARGE_MESSAGES and self.core.count < self.core.limits.streams:
             stream = self.core.open(node, _HEADS[kind], self.now)
             self._outgoing.add(stream)
             stream.write(message, self.now)
@@ -103,7 +105,7 @@ class RaftTransport(LinkedStreams):
                 kind = head[_TYPE_AT] if len(head) > _TYPE_AT else 0
                 if kind not in _HEADS or not self._is_voter(stream.node):
                     stream.reset("only messages of voting members are accepted", now)
-                elif sum(other.node == stream.node for other in self._incoming) >= _LARGE_MESSAGES:
+                elif sum(1 for other in self._incoming if other.node == stream.node) >= _LARGE_MESSAGES:
                     stream.reset("too many messages are on their way", now)
                 else:
                     self._incoming[stream] = kind, bytearray()

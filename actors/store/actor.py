@@ -195,7 +195,9 @@ class StoreActor(MajulaActor):
             if arguments.encoding == RAW:
                 raise InvalidRequest("the argument is a map, not bytes")
             try:
-                return (from_json if arguments.encoding == JSON else from_msgpack)(arguments.data)
+                if arguments.encoding == JSON:
+                    return from_json(arguments.data)
+                return from_msgpack(arguments.data)
             except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
                 reason = explain_error(error, arguments.data, kind, is_json=arguments.encoding == JSON)
                 raise InvalidRequest(f"{current_call().function}: {reason}") from None

@@ -136,7 +136,8 @@ class MeshTarget:
                     self._limit_bytes = size_bytes // 2
                     continue
                 self._failures += 1
-                self._timeouts += isinstance(error, DeadlineExceeded)
+                if isinstance(error, DeadlineExceeded):
+                    self._timeouts += 1
                 self._failed_bytes = size_bytes
                 if count == 1 and isinstance(error, InvalidRequest) and _TOO_DEEP.search(error.message):
                     return [TooLarge(f"its payload is nested too deeply: {error.message}")]

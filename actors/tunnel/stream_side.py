@@ -84,7 +84,10 @@ class StreamSide:
 
     def _unacknowledged_bytes(self) -> int:
         outbound = self.stream.outbound
-        return outbound.written + outbound.is_ended - outbound.acked
+        unacknowledged = outbound.written - outbound.acked
+        if outbound.is_ended:
+            unacknowledged += 1  # The end of a stream is acknowledged like a byte.
+        return unacknowledged
 
     def resume(self) -> None:
         unread = self._unread

@@ -77,7 +77,7 @@ def headline(nodes: Sequence[routing.NodeLine], links: Iterable[routing.LinkLine
     up = [line for line in links if line.state == "up"]
     sent = sum(line.sent_bytes_per_s for line in up)
     received = sum(line.received_bytes_per_s for line in up)
-    reachable = sum(line.is_reachable and line.health != "silent" for line in nodes)
+    reachable = sum(1 for line in nodes if line.is_reachable and line.health != "silent")
     return f"{own}: {reachable} of {len(nodes)} nodes, {len(up)} links up, out {size(sent)}/s, in {size(received)}/s"
 
 

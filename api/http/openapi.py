@@ -104,11 +104,9 @@ _LABEL = {"type": "string", "maxLength": 128, "pattern": PRINTABLE, "description
 
 _NODE = _LABEL | {"description": "The node of the mesh that answers. By default, this node."}
 
-_SECRETS = (
-    "The secret of the session, from the response that opened it.",
-    "The secret of the session that has this client id now.",
-)
-"""Descriptions of the session header: for an open session, and for one to take over."""
+# These describe the header of a session.
+_OWN_SECRET = "The secret of the session, from the response that opened it."  # noqa: S105
+_SECRET_TO_TAKE_OVER = "The secret of the session that has this client id now."  # noqa: S105
 
 
 def build(*, version: str, auth: str, placed: Iterable[str], short_paths: Mapping[str, str]) -> dict[str, Any]:
@@ -201,8 +199,9 @@ class _Document:
             found["description"] += " " + _raw_description(RAW_FORMS[operation.name].request, in_path)
         parameters = [_parameter(name, "path", fields.pop(name)) for name in in_path]
         if operation.name.startswith("sessions."):
-            secret = {"type": "string", "description": _SECRETS[operation.name == "sessions.open"]}
-            parameters.append(_parameter(_SESSION_HEADER, "header", secret, required=operation.name != "sessions.open"))
+            is_opening = operation.name == "sessions.open"
+            secret = {"type": "string", "description": _SECRET_TO_TAKE_OVER if is_opening else _OWN_SECRET}
+            parameters.append(_parameter(_SESSION_HEADER, "header", secret, required=not is_opening))
         if operation.name == "sessions.events":
             last = {
                 "type": "integer",
@@ -255,9 +254,11 @@ class _Document:
 
     def _links(self, made: str) -> dict[str, Any]:
         """The operations on a created object, whose name is in the response."""
+        if not made:
+            return {}
         start, _, field = made.removesuffix("}").partition("{")
         found: dict[str, Any] = {}
-        for operation in self._operations if made else ():
+        for operation in self._operations:
             name = re.match(rf"{re.escape(start)}\{{(\w+)\}}", operation.path)
             if name is not None:
                 value = f"$response.body#/{field.replace('.', '/')}"

@@ -122,8 +122,9 @@ def _error_event(error: MajulaError) -> bytes:
 def _render(part: Part) -> bytes:
     encoding = part.payload.encoding
     data = part.payload.data
+    split = _split_json if encoding == JSON else _split_msgpack
     try:
-        items = map(bytes, (_split_json if encoding == JSON else _split_msgpack)(data)) if part.is_array else [data]
+        items = map(bytes, split(data)) if part.is_array else [data]
     except msgspec.DecodeError, RecursionError:
         raise RemoteError("the items of a batch are no array", type="ValidationError") from None
     return b"".join([b"data: %b\n\n" % _as_json(encoding, item) for item in items])

@@ -112,8 +112,10 @@ class _Watch:
             loop = one.loop()
             with contextlib.suppress(RuntimeError):  # closed
                 if loop is not None:
-                    is_own = one.thread == threading.get_ident()
-                    (loop.call_soon if is_own else loop.call_soon_threadsafe)(self.start)
+                    if one.thread == threading.get_ident():
+                        loop.call_soon(self.start)
+                    else:
+                        loop.call_soon_threadsafe(self.start)
 
     def _run(self, pausing: threading.Event) -> None:
         while not pausing.wait(_INTERVAL_S):

@@ -156,7 +156,9 @@ def check_handler(handler: Callable[..., object]) -> None:
 
 
 def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Callable[[StoredMessage], Awaitable[None]]:
-    """An async handler that returns only when the work of `handler` has succeeded. type: the type of the payload; None: any.
+    """Return an async handler that returns only when the work of `handler` has succeeded.
+
+    It converts each payload to `type`, unless that is None.
 
     Raises:
         InvalidRequest: the handler or the type cannot be used.
@@ -168,8 +170,11 @@ def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Call
         if wanted is not None:
             message = msgspec.structs.replace(message, payload=wanted.convert(message.payload))
         result = handler(message)
+        # A handler may return work that is still running, and so may that work.
         while result is not None:
-            pending = asyncio.wrap_future(result) if isinstance(result, concurrent.futures.Future) else result
+            pending = result
+            if isinstance(result, concurrent.futures.Future):
+                pending = asyncio.wrap_future(result)
             if not inspect.isawaitable(pending):
                 check_result(pending)
                 return
@@ -178,8 +183,10 @@ def to_completion(handler: Callable[[StoredMessage], object], type: Any) -> Call
             except (SystemExit, KeyboardInterrupt) as error:
                 if not asyncio.isfuture(pending):
                     raise
-                raise RuntimeError(f"the work has ended with {error!r}") from error  # of another thread or process
-            if result is pending:  # as with connections and records of some libraries
+                # It comes from another thread or process, so it must not end this program.
+                raise RuntimeError(f"the work has ended with {error!r}") from error
+            # The connections and records of some libraries return themselves when they are awaited.
+            if result is pending:
                 return
 
     return run

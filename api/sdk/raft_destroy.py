@@ -148,7 +148,9 @@ class GroupDestruction(GroupSteps):
         for node, folders in aside.items():
             text += f". The files of {node} are now in {', '.join(folders)}"
         commands = {node: self._command_at(node) for node in sorted(failed)}
-        return (PermissionDenied if is_denied else Unavailable)(text, nodes=sorted(failed), commands=commands, aside=aside)
+        if is_denied:
+            return PermissionDenied(text, nodes=sorted(failed), commands=commands, aside=aside)
+        return Unavailable(text, nodes=sorted(failed), commands=commands, aside=aside)
 
 
 def _members_by_files(outcomes: Mapping[str, DestroyAnswer | MajulaError]) -> set[str]:

@@ -238,7 +238,7 @@ class TokenRegistry:
 
     def is_full(self, wall: float) -> bool:
         """Whether a new token would be refused. Revoked, expired and used tokens make room for one."""
-        return len(self) >= self._max_tokens and sum(record.state(wall) == "active" for record in self) >= self._max_tokens
+        return len(self) >= self._max_tokens and sum(1 for record in self if record.state(wall) == "active") >= self._max_tokens
 
     # --- changes
 

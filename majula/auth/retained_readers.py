@@ -246,7 +246,10 @@ class RetainedReaders:
         audience = self._audience_of(node)
         nodes = self._older.pop(audience, set())
         had_older = bool(nodes)
-        (nodes.add if is_older else nodes.discard)(node)
+        if is_older:
+            nodes.add(node)
+        else:
+            nodes.discard(node)
         if nodes:
             self._older[audience] = nodes
         else:

@@ -320,7 +320,10 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             if app.configured and app.connection_for_write().as_uri() == self.client.hostname:
                 for queue in list(app.amqp.queues.values()):
                     is_broadcast = queue.exchange is not None and queue.exchange.type == "fanout"
-                    (queue.exchange if is_broadcast else queue)(channel).declare()
+                    if is_broadcast:
+                        queue.exchange(channel).declare()
+                    else:
+                        queue(channel).declare()
         self._has_configured_queues = True
 
     def wake(self) -> None:

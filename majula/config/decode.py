@@ -91,7 +91,9 @@ def _inherit_limits(tree: Located) -> None:
     if not isinstance(tree.value, dict) or "limits" not in tree.value:
         return
     servers = tree.value.get("majula_servers")
-    for entry in servers.value if servers is not None and isinstance(servers.value, list) else []:
+    if servers is None or not isinstance(servers.value, list):
+        return
+    for entry in servers.value:
         if isinstance(entry.value, dict):
             entry.value["limits"] = _overlay(tree.value["limits"], entry.value.get("limits"))
 

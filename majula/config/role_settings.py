@@ -106,7 +106,7 @@ def telemetry(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
         data_dir=config.data_dir,
         level=config.log.level,
         levels=config.log.levels,
-        dialed=len(peers) + sum(channel.type == "client" for channel in config.channels),
+        dialed=len(peers) + sum(1 for channel in config.channels if channel.type == "client"),
     )
     yield Instance(roles.TELEMETRY, settings)
 

@@ -499,7 +499,7 @@ class Followers:
         outbox = session.outbox
         due = follower.due
         if outbox.backlog + len(topics) > _BACKLOG:
-            outbox.count_dropped(sum(topic not in due for topic in topics))
+            outbox.count_dropped(sum(1 for topic in topics if topic not in due))
         elif due.is_in_use:
             outbox.backlog += due.add(topics)  # The outbox has an iterator of `due` already, which finds these too.
         else:

@@ -201,8 +201,10 @@ class ClientIngress:
             return
         self.frames += 1
         session.received_frames += 1
-        is_message = isinstance(header, Call | Result | Receipt)
-        wait_s = session.meter.charge(messages=is_message, size=len(body), controls=not is_message, now=now)
+        if isinstance(header, Call | Result | Receipt):
+            wait_s = session.meter.charge(messages=1, size=len(body), controls=0, now=now)
+        else:
+            wait_s = session.meter.charge(messages=0, size=len(body), controls=1, now=now)
         session.ready_at = now + wait_s
         try:
             self._dispatch(session, header, body, now)
@@ -244,9 +246,11 @@ class ClientIngress:
 
     def _serve(
         self, session: Session, serve: Callable[[Session, bytes, Span, float], None], chunk: bytes, span: Span, now: float
-    ) -> bool:
-        """Serve one frame; the client gets any error. Returns whether the frame was refused. That counts as a control frame, as a
-        refusal costs more than the frame."""
+    ) -> int:
+        """Serve one frame, and send any error to the client.
+
+        Returns the number of control frames to charge for it. A refusal counts as one, because it costs more than the frame.
+        """
         try:
             serve(session, chunk, span, now)
         except ProtocolError as error:
@@ -255,8 +259,8 @@ class ClientIngress:
         except MajulaError as error:
             self._refuse(session, read_header(chunk, span), error, now)
         else:
-            return False
-        return True
+            return 0
+        return 1
 
     def _refuse(self, session: Session, header: AnyHeader, error: MajulaError, now: float) -> None:
         self.refused += 1

@@ -126,8 +126,12 @@ class Outbox:
 
     def __len__(self) -> int:
         """Frames in the queue, a due SLOW frame, those of `put_later` and those in the overflow."""
-        queued = len(self._frames) + (self._dropped_messages > 0) + self.backlog
-        return queued if self.overflow is None else queued + len(self.overflow)
+        queued = len(self._frames) + self.backlog
+        if self._dropped_messages > 0:
+            queued += 1
+        if self.overflow is not None:
+            queued += len(self.overflow)
+        return queued
 
     def try_put(self, frame: bytes, messages: int, now: float) -> bool:
         """Put in a publication of so many messages. False: it was dropped and counted."""

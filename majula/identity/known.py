@@ -86,7 +86,7 @@ class KnownKeys:
 
     def __len__(self) -> int:
         # A thread calls this while keys are added, so it must not iterate over `_kept`.
-        return len(self._kept) + sum(name not in self._kept for name in self._pins)
+        return len(self._kept) + sum(1 for name in self._pins if name not in self._kept)
 
     def get(self, node_id: str) -> bytes | None:
         """The key of this id; None: it is unknown."""

@@ -117,7 +117,12 @@ class SendQueue:
         lane = flags & LANE_MASK
         if lane == CONTROL:
             return self.try_put_control(frame, is_routine=first in _GREETERS)
-        number = _PUBLICATIONS if flags & TOPIC else first + (lane == BULK)
+        if flags & TOPIC:
+            number = _PUBLICATIONS
+        elif lane == BULK:
+            number = first + 1
+        else:
+            number = first
         line = self._lines.get(number) or self._line(number)
         frames = line.frames
         if line.bytes >= self._mark_bytes or len(frames) >= self._mark_frames:

@@ -167,7 +167,7 @@ class Netcheck:
     @property
     def loss(self) -> float:
         """The share of requests without an answer, to the ports that answer at all."""
-        return 1 - len(self._seen) / max(1, sum(server in self._seen for server, _ in self._sent_at))
+        return 1 - len(self._seen) / max(1, sum(1 for server, _ in self._sent_at if server in self._seen))
 
     def result(self, local: tuple[Endpoint, ...]) -> Reachability:
         by_family = list(filter(None, map(self._answers, self._best())))

@@ -50,7 +50,7 @@ def check_claim(entries: Entries, host: str, who: str) -> None:
                 f" or let the operator of that node run `majula proxies remove {other.name}`",
                 name=other.name,
             )
-    if sum(site.who == who for site in entries.sites.values()) >= MAX_OF_OWNER:
+    if sum(1 for site in entries.sites.values() if site.who == who) >= MAX_OF_OWNER:
         raise LimitReached(f"one caller serves at most {MAX_OF_OWNER} hosts at a node", limit="sites")
 
 

@@ -90,7 +90,7 @@ def direct_address(service: Service, tunnel: TunnelSettings, is_own_address: Cal
             target=service.address,
             port=service.port,
             addresses=[host],
-            own_addresses=[host] * is_own,
+            own_addresses=[host] if is_own else [],
         )
     except PermissionDenied:
         return None

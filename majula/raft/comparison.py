@@ -52,7 +52,7 @@ class Comparison:
     def is_outvoted(self, me: str, leader: str, voters: Collection[str], *, was_outvoted: bool = False) -> bool:
         """Whether this member's state is the wrong one. A majority decides; without one, the leader; else it stays as it was."""
         differing = self.differing(voters)
-        equal = sum(node == me or self._differences.get(node) == 0 for node in voters)
+        equal = sum(1 for node in voters if node == me or self._differences.get(node) == 0)
         # The leader may be the wrong one. Between two of its hashes, each other voter has told its own.
         leader_insists = leader in differing and self._differences[leader] > 1
         is_suspect = leader_insists or (was_outvoted and self._differences.get(leader) != 0)

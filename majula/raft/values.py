@@ -20,7 +20,10 @@ def answer_to_json(answer: bytes) -> bytes:
     """The answer of an operation as JSON. Bytes become `{"base64": "..."}`, as in messages."""
     found = decode_value(MSGPACK, answer)
     for lines in ([found], found.get("keys"), found.get("changes")):
-        for line in lines if isinstance(lines, list) else ():  # `keys` of `raft.status` is a number
+        # In the answer of `raft.status`, `keys` is a number.
+        if not isinstance(lines, list):
+            continue
+        for line in lines:
             if "value" in line:
                 line["value"] = _to_json(line["value"])
     return _encode_json(found)

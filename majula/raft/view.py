@@ -148,7 +148,7 @@ class Groups:
         """Whether enough voting members can be reached for an election."""
         voters = self.view(group).voters
         members = self.members(group)
-        return 2 * sum(voter in members for voter in voters) > len(voters)
+        return 2 * sum(1 for voter in voters if voter in members) > len(voters)
 
     def has_full_disks(self, group: str) -> bool:
         """Whether the other disks are too few for a write."""

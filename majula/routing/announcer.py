@@ -249,7 +249,7 @@ class Announcer:
             return []  # the announcement of the present epoch is on its way
         alarms: list[ReportEvent] = []
         allowed = EARLIER_RAISES if self._settings.boot_epoch < position[0] >> LIFE_BITS else RAISES
-        if sum(now - at < RAISES_S for at in self._raised) >= allowed:
+        if sum(1 for at in self._raised if now - at < RAISES_S) >= allowed:
             self.overtaken_at = now
             alarms = self._alarm((), "has the same key: a copy of the data directory", now)
             if now - self._raised[-1] < RAISES_S / RAISES:

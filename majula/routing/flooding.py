@@ -127,8 +127,10 @@ class Flooding:
         """Read a neighbour's message. If it returns a batch, process its `blobs`, then call `batch_processed`."""
         session = self._sessions.get(peer)
         message = decode(body)
-        if session is None or message is None:
-            self.unreadable += message is None
+        if message is None:
+            self.unreadable += 1
+            return None
+        if session is None:
             return None
         session.received += 1
         batch = None

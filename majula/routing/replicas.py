@@ -123,7 +123,8 @@ class StateLog:
                 self._cut(at, b"")
             return
         fits = sum(self._long.values()) - self._long.get(at, 0) + len(value) <= SHARED_BYTES and len(key) <= _KEY_CHARACTERS
-        self.too_large += not fits
+        if not fits:
+            self.too_large += 1
         self._cut(at, value if fits else b"")
         self._set(at, None)
 

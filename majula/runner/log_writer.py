@@ -26,7 +26,9 @@ class LineWriter:
         """Write a line. line: without its line break. lost: lines that were dropped before it."""
         line, dropped = _without_count(line)
         self._dropped += dropped + lost
-        data = b"\n" * self._is_torn + _with_count(line, self._dropped) + b"\n"
+        data = _with_count(line, self._dropped) + b"\n"
+        if self._is_torn:
+            data = b"\n" + data
         try:
             while data:
                 written = os.write(self._descriptor, data)

@@ -72,7 +72,8 @@ class SocketPassing:
         """Answer the one packet of a connection. An invalid one only ends the connection."""
         try:
             answer, opened = answer_to(_obstacles.decode(connection.recv(PACKET_BYTES)), self._sockets, self._prepare)
-            self.refused += bool(answer.refusal)
+            if answer.refusal:
+                self.refused += 1
             socket.send_fds(connection, [msgspec.msgpack.encode(answer)], [one.fileno() for one in opened])
         except OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             self.refused += 1

@@ -111,7 +111,8 @@ def _make_private(paths: Iterable[Path]) -> int:
     count = 0
     for path in paths:
         with suppress(OSError):  # a key that stays open has a finding
-            count += files.make_private_again(path)
+            if files.make_private_again(path):
+                count += 1
     return count
 
 

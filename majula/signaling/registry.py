@@ -219,7 +219,8 @@ class Registry:
 
     def _send(self, to: Registration, *messages: bytes) -> bool:
         is_sent = to.send is not None and all(map(to.send, messages))
-        self.counts["dropped_total"] += not is_sent
+        if not is_sent:
+            self.counts["dropped_total"] += 1
         return is_sent
 
 

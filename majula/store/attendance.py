@@ -53,7 +53,7 @@ class _Redeliveries:
                 self._due_at[receipt] = (sequence, now + pause_s)
 
     def count_due(self, now: float) -> int:
-        return sum(self.outdated_until < due_at <= now for _, due_at in self._due_at.values())
+        return sum(1 for _, due_at in self._due_at.values() if self.outdated_until < due_at <= now)
 
     def _drop(self, sequence: int) -> None:
         self._due_at.pop(self._receipts.pop(sequence, ""), None)

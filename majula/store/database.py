@@ -208,7 +208,8 @@ class Database:
             self._file.commit()
             self._takes_writes |= has_written
             self._saved_at = tables.totals.file_id, tables.totals.clock
-        self.writes += has_written
+        if has_written:
+            self.writes += 1
         self._messages = tables.totals.messages
         self._lost = tables.totals.lost
         return results

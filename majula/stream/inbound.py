@@ -30,7 +30,10 @@ class Inbound:
     @property
     def unread(self) -> int:
         """Bytes that the program has not taken yet."""
-        return self.received - self.is_ended - self.read
+        unread = self.received - self.read
+        if self.is_ended:
+            unread -= 1  # `received` counts the end of the stream like a byte.
+        return unread
 
     def receive(self, offset: int, size: int) -> int:
         """DATA with these bytes has come. Returns where the new ones begin; -1: there are none, or some before them are missing.

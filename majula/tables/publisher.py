@@ -329,7 +329,7 @@ class TablePublisher:
             "bytes": self._log.size_bytes,
             "version": self.version,
             "holders": len(self._holders),
-            "behind": sum(holder.received < self.version for holder in self._holders.values()),
+            "behind": sum(1 for holder in self._holders.values() if holder.received < self.version),
             "tokens": len(self._tokens),
         }
 

@@ -49,7 +49,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     """Add the log of the node to the report of a failed test."""
     report = yield
     given: dict[str, Any] = getattr(item, "funcargs", {})
-    for name in ("majula_node", "majula_node_sync") if report.failed and report.when == "call" else ():
-        if name in given:
-            report.sections.append((f"log of {name}", given[name].log_text()))
+    if report.failed and report.when == "call":
+        for name in ("majula_node", "majula_node_sync"):
+            if name in given:
+                report.sections.append((f"log of {name}", given[name].log_text()))
     return report

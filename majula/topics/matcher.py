@@ -67,7 +67,8 @@ class Matcher[T: Hashable]:
         if value in values:
             return False
         values[value] = None
-        self._patterns += pattern
+        if pattern:
+            self._patterns += 1
         return True
 
     def remove(self, subject: str, pattern: bool, value: T) -> bool:

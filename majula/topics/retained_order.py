@@ -472,7 +472,7 @@ class RetainedOrder:
         return _is_old(order, wall_us) and now >= max(self._records[topic].stored_at, self._begun_at) + REMOVAL_S
 
     def _timeout_s(self) -> float:
-        return ADOPT_S * (1 + sum(node < self._node for node in self._nodes))
+        return ADOPT_S * (1 + sum(1 for node in self._nodes if node < self._node))
 
     def _adopt_at(self) -> float:
         return next(iter(self._orphans.values())) + self._timeout_s() if self._orphans else inf
@@ -506,7 +506,10 @@ class RetainedOrder:
                 self._here[_key(topic, old.order[2])] = None
                 self._announce(_key(topic, old.order[2]), None, is_due=old.is_kept)
         self._count(topic, order, 1)
-        self._kept += is_kept - (old is not None and old.is_kept)
+        if old is not None and old.is_kept:
+            self._kept -= 1
+        if is_kept:
+            self._kept += 1
         if is_kept or (old is not None and old.is_kept and old.order[2] == is_removal):
             self._announce(key, value if is_kept else None, is_due=True)
         self._records[topic] = _Record(order, old.stored_at if old is not None and old.order == order else now, is_kept=is_kept)
@@ -551,7 +554,8 @@ class RetainedOrder:
         """Drop the record of this topic."""
         record = self._records.pop(topic)
         self._count(topic, record.order, -1)
-        self._kept -= record.is_kept
+        if record.is_kept:
+            self._kept -= 1
         self._orphans.pop(topic, None)
         self._here[_key(topic, record.order[2])] = None
         self._announce(_key(topic, record.order[2]), None, is_due=record.is_kept)

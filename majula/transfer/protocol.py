@@ -285,13 +285,14 @@ class Progress(Struct):
         self.moved_bytes += count
 
     def count(self, others: list[Entry]) -> None:
-        self.links = sum(entry.kind == "link" for entry in others)
+        self.links = sum(1 for entry in others if entry.kind == "link")
         self.folders = len(others) - self.links
 
     def leave_out(self, path: str, reason: str, *, is_error: bool = True) -> None:
         """Count an omission, and name it if there is room. An error takes the room of omissions that are none."""
         self.left_out += 1
-        self.errors += is_error
+        if is_error:
+            self.errors += 1
         named = self.omissions
         size = len(path) + len(reason)
         while len(named) >= MAX_NAMED or self.omission_characters + size > MAX_NAMED_CHARACTERS:
@@ -300,7 +301,9 @@ class Progress(Struct):
             self.omission_characters -= len(named[-1].path) + len(named[-1].reason)
             named = named[:-1]
         else:
-            at = sum(one.is_error for one in named) if is_error else len(named)
+            at = len(named)
+            if is_error:
+                at = sum(1 for omission in named if omission.is_error)  # Errors stand before the other omissions.
             named = (*named[:at], Omission(path, reason, is_error), *named[at:])
             self.omission_characters += size
         self.omissions = named

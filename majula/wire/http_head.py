@@ -207,7 +207,12 @@ class RequestReader:
         end = held.find(b"\r\n\r\n", max(at, seen - 3), until)
         # A line feed or carriage return alone ends a line for some programs only. A carriage return at the end of the bytes is
         # checked again with the next byte.
-        start = seen - (held[seen - 1 : seen] == b"\r") if self._seen else at
+        if not self._seen:
+            start = at
+        elif held[seen - 1 : seen] == b"\r":
+            start = seen - 1
+        else:
+            start = seen
         looked_at = held[start:end] if end >= 0 else held[start:until].removesuffix(b"\r")
         bare = looked_at.replace(b"\r\n", b"")
         if b"\n" in bare or b"\r" in bare or b"\0" in bare:

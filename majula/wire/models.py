@@ -457,7 +457,8 @@ class ModelConverter:
             expected = self._innermost(field).get("expected")
             if given and expected and given[0] not in _builtins(expected):
                 return -1
-            known += bool(given)
+            if given:
+                known += 1
         return known
 
     def _inner(self, schema: Schema) -> Schema | None:

@@ -188,10 +188,11 @@ def _compare(pattern: str, topic: str) -> None:
     except InvalidRequest:
         return
     assert covers(levels, names, pattern=False) == matches(pattern, topic)
-    for grants in (grants_of((f"publish:{pattern}",)), grants_of((f"*:{pattern}",))) if len(pattern) < 200 else ():
-        for verb in VERBS:
-            grants.allows(verb, topic)
-            grants.allows(verb, topic, pattern=True)
+    if len(pattern) < 200:
+        for grants in (grants_of((f"publish:{pattern}",)), grants_of((f"*:{pattern}",))):
+            for verb in VERBS:
+                grants.allows(verb, topic)
+                grants.allows(verb, topic, pattern=True)
     try:
         check_pattern(topic)
     except InvalidRequest:

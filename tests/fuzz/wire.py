@@ -74,7 +74,10 @@ def _grow_request(random: Random) -> bytes:
     operation = random.choice(all_operations())
     encoding = random.choice((MSGPACK, JSON))
     head = shapes.packed([11, random.choice((0, 1, 7)), operation.name, encoding])
-    body = (shapes.packed if encoding == MSGPACK else shapes.as_json)(shapes.struct(operation.request, random))
+    if encoding == MSGPACK:
+        body = shapes.packed(shapes.struct(operation.request, random))
+    else:
+        body = shapes.as_json(shapes.struct(operation.request, random))
     return struct.pack("<IH", 2 + len(head) + len(body), len(head)) + head + body
 
 

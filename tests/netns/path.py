@@ -80,8 +80,9 @@ class Path:
             due_at += it.reorder_ms / 1e3
         else:
             due_at = self._last_due_at = max(due_at, self._last_due_at)
-        counts.duplicated += is_doubled
-        for _ in range(1 + is_doubled):
+        if is_doubled:
+            counts.duplicated += 1
+        for _ in range(2 if is_doubled else 1):
             heapq.heappush(self._travelling, (due_at, counts.offered, packet))
 
     def due(self, now: float) -> list[bytes]:

@@ -58,7 +58,8 @@ async def test_partition_puts_two_on_duty_and_the_higher_token_stays(network, me
             cut_at = time.monotonic()
             new = await successor
             takeover_s = time.monotonic() - cut_at
-            doubled += old.is_valid and new.is_valid
+            if old.is_valid and new.is_valid:
+                doubled += 1
             assert resource.accepts(new) and not resource.accepts(old)
 
             network.merge()

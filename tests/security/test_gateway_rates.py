@@ -21,7 +21,8 @@ async def answered(peer: Peer, wanted: type[object], count: int) -> None:
     """So many frames of this type have come."""
     while count:
         header, _ = await peer.read()
-        count -= isinstance(header, wanted)
+        if isinstance(header, wanted):
+            count -= 1
 
 
 async def test_a17_client_that_toggles_patterns_is_slowed_and_loses_nothing(tmp_path: Path) -> None:

@@ -48,15 +48,17 @@ BESIDE = re.compile(rf"({'|'.join(WORDS)})\w*[\s)]*[!=]=|[!=]=[\s\w.()\[\]]*({'|
 
 def compared(text: str) -> Iterator[str]:
     """Every `==` and `!=` with a side that is named like a secret, unless the other is a constant in capitals or a literal."""
-    for node in ast.walk(ast.parse(text)) if BESIDE.search(text) else ():
-        if isinstance(node, ast.Compare) and any(isinstance(operator, ast.Eq | ast.NotEq) for operator in node.ops):
-            sides = [node.left, *node.comparators]
-            names = [
-                side.id if isinstance(side, ast.Name) else side.attr if isinstance(side, ast.Attribute) else "" for side in sides
-            ]
-            is_harmless = any(isinstance(side, ast.Constant) for side in sides) or any(name.isupper() for name in names)
-            if not is_harmless and any(word in name.lower() for name in names for word in WORDS):
-                yield ast.unparse(node)
+    if BESIDE.search(text):
+        for node in ast.walk(ast.parse(text)):
+            if isinstance(node, ast.Compare) and any(isinstance(operator, ast.Eq | ast.NotEq) for operator in node.ops):
+                sides = [node.left, *node.comparators]
+                names = [
+                    side.id if isinstance(side, ast.Name) else side.attr if isinstance(side, ast.Attribute) else ""
+                    for side in sides
+                ]
+                is_harmless = any(isinstance(side, ast.Constant) for side in sides) or any(name.isupper() for name in names)
+                if not is_harmless and any(word in name.lower() for name in names for word in WORDS):
+                    yield ast.unparse(node)
 
 
 def test_a05_no_secret_is_compared_by_equality() -> None:

@@ -161,7 +161,7 @@ async def test_gateway_answers_while_a_crowd_of_strangers_sends_small_chunks(pub
 async def test_signaling_server_outlasts_floods_of_nodes_with_a_proof(tmp_path: Path, unit: bytes) -> None:
     async with SignalingRig(tmp_path / "server") as server, aiohttp.ClientSession() as web:
         websockets = [await server.register(web, server.trust(f"node-{number}")) for number in range(16)]
-        flood = client_frame(0x2, b"", fin=False) * (unit != PING) + 15 * many(unit)
+        flood = (client_frame(0x2, b"", fin=False) if unit != PING else b"") + 15 * many(unit)
         transports = [websocket._writer.transport for websocket in websockets]  # aiohttp cannot send such frames
         for transport in transports:
             transport.write(flood)

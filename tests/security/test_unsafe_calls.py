@@ -67,12 +67,12 @@ ARGUED = {
     ("actors/io/nats.py", "B311"): "the order of the configured servers, and jitter",
     ("actors/link/actor.py", "B311"): "jitter of dialing",
     ("actors/raft/member.py", "B311"): "jitter of elections, and the identity of a group, which it shows to all",
-    ("actors/router.py", "B311"): "numbers of sessions between routers, and jitter: they only have to differ",
+    ("actors/router/actor.py", "B311"): "numbers of sessions between routers, and jitter: they only have to differ",
     ("actors/signaling/client.py", "B311"): "jitter",
     ("actors/transfer/actor.py", "B311"): "jitter",
-    ("api/sdk/calls.py", "B311"): "jitter",
     ("api/sdk/raft_group.py", "B311"): "jitter",
     ("api/sdk/renewal.py", "B311"): "jitter",
+    ("api/sdk/retries.py", "B311"): "jitter",
     ("api/sdk/session.py", "B311"): "jitter, and numbers of flows as below",
     ("majula/gateway/raft/requests.py", "B311"): "its argument `random`, which in a node is the system's",
     ("majula/gateway/switch.py", "B311"): "numbers of flows: they have to differ, whoever knows one can do nothing with it (A15)",
@@ -211,8 +211,9 @@ def test_random_numbers_of_secrets_come_from_the_system() -> None:
     words = ("secret", "token", "password", "nonce", "salt", "key")
     for path in product_sources():
         text = path.read_text()
-        for node in ast.walk(ast.parse(text)) if "random." in text else ():
-            if isinstance(node, ast.Assign) and "random." in (drawn := ast.unparse(node.value)):
-                targets = " ".join(map(ast.unparse, node.targets)).lower()
-                is_secret = any(word in targets for word in words)
-                assert not is_secret, f"{path}: {targets} = {drawn}"
+        if "random." in text:
+            for node in ast.walk(ast.parse(text)):
+                if isinstance(node, ast.Assign) and "random." in (drawn := ast.unparse(node.value)):
+                    targets = " ".join(map(ast.unparse, node.targets)).lower()
+                    is_secret = any(word in targets for word in words)
+                    assert not is_secret, f"{path}: {targets} = {drawn}"

@@ -202,7 +202,9 @@ class _World(World):
         super().__init__(plan, net, name="claims", control=ROUTER, cast=self._make)
 
     def _make(self, role: str, incarnation: int) -> _Router | _Gateway:
-        return (_Router if role == ROUTER else _Gateway)(self, role, incarnation)
+        if role == ROUTER:
+            return _Router(self, role, incarnation)
+        return _Gateway(self, role, incarnation)
 
     def check_often(self) -> None:
         super().check_often()

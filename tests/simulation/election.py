@@ -284,9 +284,10 @@ class World:
             case "give up" | "leave":
                 if token := random.choice(["", line.token]):
                     self.duties[token] = self.net.now  # the holder says that its work has stopped
-                (partial(node.core.leave, caller=CALLER) if kind == "leave" else node.core.give_up)(
-                    ElectionEndRequest(GROUP, name, token)
-                )
+                if kind == "leave":
+                    partial(node.core.leave, caller=CALLER)(ElectionEndRequest(GROUP, name, token))
+                else:
+                    node.core.give_up(ElectionEndRequest(GROUP, name, token))
                 node.step()
 
     def won(self, token):

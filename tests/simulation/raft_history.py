@@ -185,7 +185,8 @@ class History:
             holders = [peer for peer, member in lists[0].items() if member in synced]
             self.fail(f"{name} applies entry {index}, which only the disks of {holders or 'nobody'} have")
         if entry.kind == MEMBERS:
-            self.changes += bool(self.members) and self.members.keys() != _ids(entry).keys()
+            if bool(self.members) and self.members.keys() != _ids(entry).keys():
+                self.changes += 1
             self.members = self._lists[index] = _ids(entry)
             self.members_index = index
         self.proposed = [(at, listed) for at, listed in self.proposed if at > index]

@@ -296,7 +296,9 @@ class _World(World):
     def _make(self, role: str, incarnation: int) -> _TopicManager | _Gateway | _Router:
         if role == ROUTER:
             return _Router(self, role, incarnation)
-        return (_TopicManager if role == TOPIC_MANAGER else _Gateway)(self, role, incarnation)
+        if role == TOPIC_MANAGER:
+            return _TopicManager(self, role, incarnation)
+        return _Gateway(self, role, incarnation)
 
     def start(self, role: str) -> None:
         super().start(role)

@@ -53,7 +53,7 @@ def changes(before: Item, after: Item) -> Iterator[str]:
 
 def field_changes(before: Field, after: Field) -> Iterator[str]:
     """What is incompatible in one field."""
-    if (is_wider if before.is_answer else is_narrower)(before.types, after.types):
+    if is_wider(before.types, after.types) if before.is_answer else is_narrower(before.types, after.types):
         yield f"was {' or '.join(sorted(before.types))}, is {' or '.join(sorted(after.types))}"
     if before.default != after.default and not before.is_required:
         yield f"had the default {before.default or 'none'}, has {after.default or 'none'}"

@@ -199,7 +199,7 @@ def signature(function: Callable[..., Any]) -> Item:
             continue
         match one.kind:
             case one.VAR_POSITIONAL | one.VAR_KEYWORD:
-                found["*" * (1 + (one.kind is one.VAR_KEYWORD)) + one.name] = Field()
+                found["*" * (2 if one.kind is one.VAR_KEYWORD else 1) + one.name] = Field()
             case _:
                 found[one.name] = Field(
                     default="" if one.default is one.empty else re.sub(r" at 0x\w+", "", repr(one.default)),

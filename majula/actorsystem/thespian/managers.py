@@ -134,10 +134,11 @@ class Admin(Replicator, ThespianAdmin):  # type: ignore[misc]  # Thespian has no
         return True
 
     def _never_came_up(self, instance: int, reason: str) -> None:
-        for request in self._pendingChildren.pop(instance, []) if isinstance(self._pendingChildren, dict) else []:
-            self._sendPendingActorResponse(
-                request, None, errorCode=PendingActorResponse.ERROR_Invalid_ActorClass, errorStr=f"did not come up: {reason}"
-            )
+        if isinstance(self._pendingChildren, dict):
+            for request in self._pendingChildren.pop(instance, []):
+                self._sendPendingActorResponse(
+                    request, None, errorCode=PendingActorResponse.ERROR_Invalid_ActorClass, errorStr=f"did not come up: {reason}"
+                )
         super()._never_came_up(instance, reason)
 
 

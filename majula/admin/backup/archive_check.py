@@ -191,7 +191,7 @@ def _identity(data: Path) -> Iterator[_Line]:
 
 def _tokens_and_sites(data: Path, node_id: str) -> Iterator[_Line]:
     if tokens := load_file(data / "auth/tokens.json", decode_registry):
-        active = sum(token.state(time.time()) == "active" for token in tokens)
+        active = sum(1 for token in tokens if token.state(time.time()) == "active")
         yield "tokens", f"{active} active of {len(tokens)}"
     entries = load_file(data / "proxies.json", lambda content: decode_entries(content, node_id))
     if entries is not None and entries.proxies:

@@ -113,12 +113,14 @@ class FollowedLog:
     def add(self, reader: Reader) -> None:
         """Add a reader. It begins at the store, because the kept pages may have messages that were purged or erased since."""
         self.readers[reader] = None
-        self._followers += reader.is_follower
+        if reader.is_follower:
+            self._followers += 1
         self._enqueue(reader)
 
     def remove(self, reader: Reader) -> None:
         del self.readers[reader]
-        self._followers -= reader.is_follower
+        if reader.is_follower:
+            self._followers -= 1
         self._parked.pop(reader, None)
         self._leave_blocked(reader)
         self._leave_feed(reader)

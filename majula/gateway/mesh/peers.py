@@ -27,6 +27,10 @@ from majula.routing.forwarding import Hop
 from majula.tables.mesh import far_role
 from majula.wire.mesh import BULK, INTERACTIVE, TOPIC
 
+# These are the indexes of `RemoteOutbox.windows`. The last bit of a PING's number is the index of its window.
+INTERACTIVE_WINDOW = 0
+BULK_WINDOW = 1
+
 RUN_BYTES = 1 << 16
 """The size of a FORWARD's body. A larger one would delay urgent frames on a slow link, and a smaller one costs more headers."""
 # A gateway stands for many clients, and reads as fast as it can. So its queue has four times the size of a client's.
@@ -118,8 +122,8 @@ class RemoteOutbox(Outbox):
             return False
 
         # The queued frames will be sent first, so they count against the window too.
-        is_bulk = size > BULK_BYTES
-        return self.windows[is_bulk].accepts(self.bytes) and super().fits(size)
+        index = BULK_WINDOW if size > BULK_BYTES else INTERACTIVE_WINDOW
+        return self.windows[index].accepts(self.bytes) and super().fits(size)
 
     def take(self, limit_bytes: int, now: float) -> list[bytes]:
         taken = super().take(limit_bytes, now)
@@ -129,12 +133,13 @@ class RemoteOutbox(Outbox):
 
     def _may_leave(self, size: int) -> bool:
         """Return whether the lane for a frame of this size takes another frame now."""
-        is_bulk = size > BULK_BYTES
-        if is_bulk:
+        if size > BULK_BYTES:
             is_congested = self._is_bulk_congested
+            window = self.windows[BULK_WINDOW]
         else:
             is_congested = self._is_congested
-        return not is_congested and not self.is_paused and self.windows[is_bulk].accepts()
+            window = self.windows[INTERACTIVE_WINDOW]
+        return not is_congested and not self.is_paused and window.accepts()
 
 
 class RemoteGateway(Peer):

@@ -574,7 +574,10 @@ class GroupRequests:
             self._refuse(pending, errors.malformed_answer(pending.target, node), now)
             return
         if asked.number:
-            frame = encode_frame((Result if asked.is_call else Reply)(asked.number, asked.encoding), body)
+            if asked.is_call:
+                frame = encode_frame(Result(asked.number, asked.encoding), body)
+            else:
+                frame = encode_frame(Reply(asked.number, asked.encoding), body)
             if not self._egress.try_now(pending.origin, frame):
                 self._egress.answer(pending.origin, frame, now)
         self._end(pending)

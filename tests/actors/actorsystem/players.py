@@ -115,7 +115,8 @@ class Player(MajulaActor):
             getattr(self, f"do_{message.what}")(message, sender)
         elif isinstance(message, Parcel):
             self.heard += 1
-            self.out_of_order += message.number != self.next
+            if message.number != self.next:
+                self.out_of_order += 1
             self.next = message.number + 1
             if self.heard == self.expected:
                 self.send(self.asked, Say("counted", self.out_of_order))
@@ -224,7 +225,8 @@ class Player(MajulaActor):
             self.sent += 1
         while self.send_frames(order.partner, piece) and self.sent < 1000:
             self.sent += 1
-        self.refused += not self.send(order.partner, Parcel(0, piece))
+        if not self.send(order.partner, Parcel(0, piece)):
+            self.refused += 1
         self.loop.call_soon(self.loop.call_soon, lambda: self.send(sender, Say("filled", self.outbox_bytes(order.partner))))
 
     def do_undelivered(self, order: Do, sender: ActorAddress) -> None:

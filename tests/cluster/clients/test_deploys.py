@@ -203,8 +203,14 @@ async def test_running_work_keeps_its_subscription_and_the_functions_of_its_clie
         await store.consume("workers", work)
         starting = store.append("job", 1)
     else:
-        await (worker.register if kind == "function" else worker.subscribe)("work", work)
-        starting = (web.call if kind == "function" else web.publish)("work", 1)
+        if kind == "function":
+            await worker.register("work", work)
+        else:
+            await worker.subscribe("work", work)
+        if kind == "function":
+            starting = web.call("work", 1)
+        else:
+            starting = web.publish("work", 1)
     started = asyncio.ensure_future(starting)
     await has_begun.wait()
     draining = await begin_drain(worker, web)

@@ -331,7 +331,7 @@ async def test_the_largest_messages_pass_plain_http_and_the_blocking_client(limi
 @pytest.mark.parametrize("way", ["gateway", "gateways", "nodes", "three", "compact"])
 @pytest.mark.parametrize("limit", [MIB, 20_000_000, 64 * MIB])
 async def test_the_largest_messages_pass_every_way(tmp_path, limit, way, transport):
-    more = {"*": limit_of(limit) + COMPACT * (way == "compact"), "a": STORE}
+    more = {"*": limit_of(limit) + (COMPACT if way == "compact" else ""), "a": STORE}
     async with AsyncExitStack() as stack:
         if way.startswith("gateway"):
             nodes = [await stack.enter_async_context(Node(gateways=2, extra=limit_of(limit) + STORE))]

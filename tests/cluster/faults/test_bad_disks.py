@@ -101,9 +101,15 @@ def audited(node):
 
 @contextmanager
 def full(disk, lack="blocks"):
-    (small_disk.fill if lack == "blocks" else small_disk.use_up_inodes)(disk / "filler")
+    if lack == "blocks":
+        small_disk.fill(disk / "filler")
+    else:
+        small_disk.use_up_inodes(disk / "filler")
     yield
-    (os.unlink if lack == "blocks" else shutil.rmtree)(disk / "filler")
+    if lack == "blocks":
+        os.unlink(disk / "filler")
+    else:
+        shutil.rmtree(disk / "filler")
 
 
 @pytest.mark.parametrize("lack", ["blocks", pytest.param("inodes", marks=pytest.mark.long)])

@@ -79,7 +79,8 @@ async def test_killing_an_actor_at_any_moment_of_a_handshake_leaves_a_mesh_that_
 
         def count(chunk: bytes, direction: str, frames: int = frames) -> bytes:
             nonlocal passed
-            passed += direction == "there"
+            if direction == "there":
+                passed += 1
             if passed >= frames:
                 relay.freeze("there")
             return chunk

@@ -314,7 +314,7 @@ def test_census_counts_each_object_of_the_planted_leak(tmp_path):
     [
         (lambda at: 9_000 + 30 * at, lambda at: 20, ["KiB"]),
         (lambda at: 9_000, lambda at: 20 + at // 20, ["descriptors"]),
-        (lambda at: 9_000 + 30_000 * (at > 300), lambda at: 20 + 99 * (at % 100 == 0), []),
+        (lambda at: 9_000 + (30_000 if at > 300 else 0), lambda at: 20 + (99 if at % 100 == 0 else 0), []),
     ],
     ids=["memory", "descriptors", "a step and peaks"],
 )

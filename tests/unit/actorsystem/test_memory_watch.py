@@ -94,7 +94,7 @@ async def test_other_processes_are_measured_at_each_look_from_half_of_the_mark_o
     await role.look()
     role.other_mib = 21
     await role.look()
-    assert role.shedding.used_bytes == (own_mib + 20 + is_measured) * MIB
+    assert role.shedding.used_bytes == (own_mib + 20 + (1 if is_measured else 0)) * MIB
 
 
 @pytest.mark.parametrize(("own_mib", "pause_s"), [(156, 0.5), (924, 0.125), (2_000, 0.02)])

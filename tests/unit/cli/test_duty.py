@@ -38,7 +38,9 @@ class ScriptedCheck:
         result, self.left = self.left[0], self.left[1:]
         self.now += 3 if result == "~" else 0.5
         if result != "+":
-            raise (NoChild if result == "!" else CommandFailed)(result)
+            if result == "!":
+                raise NoChild(result)
+            raise CommandFailed(result)
 
     async def follow(self, script, *, start_timeout_s=0):
         self.left = script

@@ -61,7 +61,7 @@ def test_long_and_wide_texts_fit_and_lose_nothing(shown, name: str, columns: int
     reason = f"the folder /{'写' * 60} and /{'x' * 90} \x1b[2J"
     odd = NodeLine(name, False, "", 0, health="degraded", reason=reason)
     lines = shown(odd, GARAGE, LAPTOP, columns=columns)
-    assert max(sum(1 + (east_asian_width(char) == "W") for char in line) for line in lines) <= columns
+    assert max(sum((2 if east_asian_width(char) == "W" else 1) for char in line) for line in lines) <= columns
     text = "".join(lines)
     assert (text.count(name[0]), text.count("写"), text.count("x")) == (len(name), 60, 91)
     assert "\\x1b[2J" in text

@@ -73,7 +73,10 @@ def test_the_removal_of_a_value_of_this_connection_needs_no_name(way, pause_s, r
     monkeypatch.setattr("majula.gateway.followers._RECENT_TOPICS", recent_topics)
     gateway = Gateway()
     client = gateway.follower(removals=True, held=())
-    (gateway.live if way == "live" else gateway.store)(1, b"1")
+    if way == "live":
+        gateway.live(1, b"1")
+    else:
+        gateway.store(1, b"1")
     if way == "withdrawn":
         gateway.followers.table_changed({}, ["a"], gateway.node.now)
     gateway.wait(pause_s)

@@ -167,7 +167,8 @@ def test_a_peer_cannot_have_us_wait_or_beat_without_bounds() -> None:
     for number in range(1_000):  # each time another interval, all within a second
         now = number / 1e3
         heartbeat.receive(Beat(number, 1, interval_ms=number % 2), now, 0)
-        beats += heartbeat.beat(now, 0) is not None
+        if heartbeat.beat(now, 0) is not None:
+            beats += 1
     assert beats <= 4
     heartbeat.receive(Beat(1_000, 1, interval_ms=1 << 62, dead_after_ms=1 << 62), 1.0, 0)
     assert (heartbeat.statistics().interval_s, heartbeat.statistics().dead_after_s) == (60.0, 600.0)

@@ -57,8 +57,8 @@ async def test_long_pause_is_obeyed_at_each_step_across_a_restart_and_the_order_
     assert len(authority.heard) == heard
     assert (await manager.look(15)).state == "valid"
     assert (authority.count("new"), authority.count("finalize")) == (
-        1 + (step == "new"),
-        1 + (step == "finalize" and status != 200),
+        (2 if step == "new" else 1),
+        (2 if step == "finalize" and status != 200 else 1),
     )
 
 

@@ -46,7 +46,7 @@ def test_target_that_is_down_changes_the_routes_when_it_becomes_late():
 )
 def test_without_a_healthy_target_those_that_may_work_are_tried(check, states, tried):
     proxy = replace(SHOP, check=check)
-    targets = {one: Health(proxy, TARGET, failures=2 * (one != "up"), is_late=one == "late") for one in states.split()}
+    targets = {one: Health(proxy, TARGET, failures=(2 if one != "up" else 0), is_late=one == "late") for one in states.split()}
     assert tried_targets(targets | {"other": Health(replace(SHOP, name="other"), TARGET)}) == {"other", *tried.split()}
 
 

@@ -215,10 +215,11 @@ def test_the_state_is_that_of_a_plain_dict_and_what_is_saved_makes_the_same_one(
         present = {change.key: model[change.key].revision if change.key in model else 0 for change in changes}
         fits = all(change.expected in (None, present[change.key]) for change in changes)
         assert (write(state, *changes).result == APPLIED) == fits
-        for change in changes if fits else ():
-            model.pop(change.key, None)
-            if isinstance(change, Put):
-                model[change.key] = Row(change.key, change.value, change.encoding, revision)
+        if fits:
+            for change in changes:
+                model.pop(change.key, None)
+                if isinstance(change, Put):
+                    model[change.key] = Row(change.key, change.value, change.encoding, revision)
         assert state.scan() == sorted(model.values(), key=lambda row: row.key)
         assert state.hash == sum(map(row_crc, model.values()))
         assert state.size_bytes == sum(len(row.key) + len(row.value) for row in model.values())

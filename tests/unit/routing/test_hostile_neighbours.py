@@ -90,7 +90,10 @@ class Liar:
                 if isinstance(effect, ReportEvent):
                     self.happened.append(effect)
                 if isinstance(effect, Put) and effect.table == "mesh.interest":
-                    (self.interest.discard if effect.value is None else self.interest.add)(effect.key)
+                    if effect.value is None:
+                        self.interest.discard(effect.key)
+                    else:
+                        self.interest.add(effect.key)
                 if isinstance(effect, SendToRole) and isinstance(effect.message, link.Close):
                     self.closed.append(effect.message)
                 if isinstance(effect, SendToRole) and isinstance(effect.message, link.Transmit):

@@ -70,7 +70,7 @@ def test_key_is_named_if_others_have_access(tmp_path, name, mode, is_named):
     key.touch()
     key.chmod(mode)
     paths = WatchedPaths(keys=(str(tmp_path / "gateway.key"),), group_keys=(str(tmp_path / "proxy.key"),))
-    assert [one.subject for one in checks.keys(tmp_path, paths)] == [str(key)] * is_named
+    assert [one.subject for one in checks.keys(tmp_path, paths)] == ([str(key)] if is_named else [])
 
 
 def test_data_directory_on_a_dead_mount_is_named_and_no_check_raises(tmp_path, monkeypatch):

@@ -39,7 +39,10 @@ class Scripted:
         """Answer the next call of a verb, and return its request."""
         while (asked := await self.asked[verb].get()).answer.cancelled():
             pass
-        (asked.answer.set_exception if isinstance(answer, Exception) else asked.answer.set_result)(answer)
+        if isinstance(answer, Exception):
+            asked.answer.set_exception(answer)
+        else:
+            asked.answer.set_result(answer)
         return asked.request
 
     async def consume(self, handler, first, **more):

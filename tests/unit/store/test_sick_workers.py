@@ -74,7 +74,7 @@ def test_healthy_workers_bury_a_run_of_bad_jobs_without_delay(open_store, count)
     workers = [Worker(store, f"w{number}") for number in range(count)]
     store.append(*[BAD] * 20)
     assert finish(workers) < 20  # the pauses of five attempts take 15 s
-    assert max(sum(worker.runs[sequence] for worker in workers) for sequence in range(1, 21)) <= 5 + (count > 1)
+    assert max(sum(worker.runs[sequence] for worker in workers) for sequence in range(1, 21)) <= (6 if count > 1 else 5)
 
 
 def test_good_job_behind_bad_ones_does_not_wait_for_a_busy_worker(open_store):

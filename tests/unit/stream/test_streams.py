@@ -101,7 +101,8 @@ def test_lost_frame_is_repeated_without_a_duplicate(lost: type) -> None:
     def passes_but_once(body: object) -> bool:
         nonlocal seen
         is_hit = any(isinstance(header, lost) for header, _ in read(pair.sent[-1]))
-        seen += is_hit
+        if is_hit:
+            seen += 1
         return not is_hit or seen != 1
 
     pair.passes = passes_but_once

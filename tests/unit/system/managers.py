@@ -95,4 +95,7 @@ def schtasks(verb, *options):
 
 if __name__ == "__main__":
     os.chdir(sys.argv[1])
-    (schtasks if sys.argv[2].startswith("/") else launchctl)(*sys.argv[2:])
+    if sys.argv[2].startswith("/"):
+        schtasks(*sys.argv[2:])
+    else:
+        launchctl(*sys.argv[2:])

@@ -29,7 +29,10 @@ class MeshNames(Names):
         keys = []
         for mesh in (*entries, *removed):
             node, key = split_mesh_key(mesh)
-            (self.nodes.setdefault(key, set()).add if mesh in entries else self.nodes.setdefault(key, set()).discard)(node)
+            if mesh in entries:
+                self.nodes.setdefault(key, set()).add(node)
+            else:
+                self.nodes.setdefault(key, set()).discard(node)
             keys.append(key)
         return {key: self._value(key) for key in keys}
 

@@ -49,7 +49,7 @@ def test_version_grows_with_every_change_and_with_nothing_else(steps: list[tuple
     for key, value in steps:
         before = log.version
         is_changed = apply(log, key, value)
-        assert log.version == before + is_changed
+        assert log.version == before + (1 if is_changed else 0)
 
 
 def test_value_that_is_there_already_is_no_change() -> None:

@@ -252,7 +252,10 @@ def test_routes_of_all_gateways_agree_with_all_subscriptions(
     for gateway, is_on, session, (subject, pattern), queue in steps:
         verb = views[gateway].subscribe if is_on else views[gateway].unsubscribe
         change = verb(session, subject, pattern=pattern, queue=queue)
-        (held.add if is_on else held.discard)((gateway, session, subject, pattern, queue))
+        if is_on:
+            held.add((gateway, session, subject, pattern, queue))
+        else:
+            held.discard((gateway, session, subject, pattern, queue))
         if change is not None:
             key, value = change
             publish(views, merge.apply(gateway, {} if value is None else {key: value}, [key] if value is None else []))

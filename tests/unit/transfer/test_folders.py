@@ -303,7 +303,7 @@ def test_time_that_the_list_cannot_carry_does_not_stop_the_folder(ends):
     make(ends.source, "a/far", "a/near")
     os.utime(ends.source / "a/far", ns=(0, 1 << 63))
     is_kept = (ends.source / "a/far").stat().st_mtime_ns == 1 << 63  # some file systems end in 2038
-    assert list(errors_of(ends.copy("a", "a"))) == ["a/far"] * is_kept
+    assert list(errors_of(ends.copy("a", "a"))) == (["a/far"] if is_kept else [])
     assert (ends.target / "a/near").exists()
 
 
@@ -498,7 +498,8 @@ def test_random_tree_with_random_interruptions_arrives_equal_and_nothing_outside
     ends.outward_links = True
 
     def read(pipe, count):
-        reads_left[0] -= pipe.is_receivers
+        if pipe.is_receivers:
+            reads_left[0] -= 1
         if pipe.is_receivers and reads_left[0] == 0:
             raise ConnectionLost("cut")
         return real(pipe, count)

@@ -29,8 +29,9 @@ def encode(request):
 
 @pytest.fixture(params=[True, False], ids=["with Pydantic", "without"])
 def any_program(request, monkeypatch):
-    for name in () if request.param else ("pydantic_core", "pydantic.dataclasses"):
-        monkeypatch.delitem(sys.modules, name, raising=False)
+    if not request.param:
+        for name in ("pydantic_core", "pydantic.dataclasses"):
+            monkeypatch.delitem(sys.modules, name, raising=False)
 
 
 @pytest.mark.usefixtures("any_program")

@@ -439,7 +439,10 @@ def test_each_message_comes_once_in_any_order_of_events(chat, monkeypatch, seed)
         elif event == "answer" and under_way:
             chat.store.send_bytes(under_way.pop(random.randrange(len(under_way))))
         elif event in ("read", "cut"):
-            (read if event == "read" else reconnect)(random.randrange(len(tabs)))
+            if event == "read":
+                read(random.randrange(len(tabs)))
+            else:
+                reconnect(random.randrange(len(tabs)))
         elif event == "time":
             chat.now += 0.3
             chat.switch.on_timer(chat.now)

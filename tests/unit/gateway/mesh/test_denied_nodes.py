@@ -37,8 +37,8 @@ def test_failed_call_names_a_denial_only_if_it_was_meant_for_that_provider() -> 
 
     assert refusal().endswith("refuses it: run `majula allow b register:f` at a")
     assert refusal(node="b") == refusal(provider="p") == refusal()
-    assert refusal(node="c") == "nobody offers 'f' at node 'c'"
-    assert refusal(provider="q") == "'q' does not offer 'f'"
+    assert refusal(node="c").startswith("nobody offers 'f' at node 'c'; if it was registered")
+    assert refusal(provider="q").startswith("'q' does not offer 'f'; if it was registered")
 
 
 def test_message_of_a_client_without_flows_names_the_denial_of_its_own_node() -> None:

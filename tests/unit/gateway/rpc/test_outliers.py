@@ -600,7 +600,8 @@ def read_streams(service, count, *, pulls=1):
         before = len(service.sick.calls)
         service.call(headers={STREAM: "open id 60000"})
         name = "sick" if len(service.sick.calls) > before else "sound"
-        of_sick += name == "sick"
+        if name == "sick":
+            of_sick += 1
         for verb in ["hold", *["pull"] * pulls]:
             service.call(provider=name, timeout_ms=500, headers={STREAM: f"{verb} id"})
         service.wait(0.1)
