@@ -371,7 +371,7 @@ def impure(path: Path) -> list[str]:
 
 
 def _allowances() -> list[str]:
-    lines = layers()["importlinter:contract:pure-cores"]["ignore_imports"].strip().splitlines()
+    lines = layers()["importlinter:contract:pure-cores"]["ignored_imports"].strip().splitlines()
     return [line.strip() for line in lines if " -> " in line]
 
 
