@@ -138,7 +138,7 @@ class Shedding:
 
     def _choose(self, ranked: list[tuple[float, Holding]]) -> list[Holding]:
         """Return the first holdings of the ranking whose end lets the node take large bodies again."""
-        stall_timeout_s = next((stall_timeout_s for share, stall_timeout_s in _STALL_TIMEOUTS_S if self.is_above(share)), inf)
+        stall_timeout_s = next((seconds for share, seconds in _STALL_TIMEOUTS_S if self.is_above(share)), inf)
         if self.is_exhausted and self.is_above(_EXHAUSTED):
             stall_timeout_s = 0.0  # Enough slow peers fill the memory although each of them moves.
         stalled = [holding for stalled_s, holding in ranked if stalled_s >= max(stall_timeout_s, holding.stall_timeout_s)]

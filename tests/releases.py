@@ -48,8 +48,6 @@ def release_tree(version: str) -> Path:
                 unpack(version, tree)
             except MissingHistory as error:
                 pytest.skip(str(error))
-            if version in ("preview", "0.1.0"):
-                shutil.copy(REPOSITORY / "tests/lacking_calls.py", tree / "sitecustomize.py")
     return tree
 
 
@@ -58,6 +56,9 @@ def unpack(revision: str, directory: Path) -> None:
     packed = _git("archive", "--format=tar", find_commit(revision))
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         archive.extractall(directory)
+    # These two releases need calls that some builds of Python lack.
+    if RELEASES.get(revision, revision) in (RELEASES["preview"], RELEASES["0.1.0"]):
+        shutil.copy(REPOSITORY / "tests/lacking_calls.py", directory / "sitecustomize.py")
 
 
 def find_commit(revision: str) -> str:

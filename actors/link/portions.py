@@ -33,7 +33,9 @@ PACKET_BYTES = 1_150
 """The shortest portion. With the headers of a piece and of TLS it fits into one packet, also of KCP."""
 _FIXED_BYTES = 64 << 10
 _RECENT_S = 0.02
-_MAX_PORTION_S, _SHORTEST_S = 0.005, 0.0005  # of a portion, at the rate of the path
+# How long a portion takes, at the rate of the path.
+_MAX_PORTION_S = 0.005
+_MIN_PORTION_S = 0.0005
 _SLOW_S = 1.0  # how long a path counts as slow after a wait
 _RETURN_PAUSE_S = 30.0  # between two returns to BBR
 _MAX_RETURN_PAUSE_S = 600.0
@@ -122,7 +124,7 @@ class Portions:
         is_slow = now < self._slow_until
         if is_slow:
             least_bytes = min(first_bytes, PACKET_BYTES)
-            portion_s = min(max(_SHORTEST_S, rtt_us / 8e6), _MAX_PORTION_S)
+            portion_s = min(max(_MIN_PORTION_S, rtt_us / 8e6), _MAX_PORTION_S)
         else:
             least_bytes = first_bytes
             portion_s = _MAX_PORTION_S

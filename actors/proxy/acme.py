@@ -139,7 +139,7 @@ class AcmeAccount:
         account_file = f"{self._folder}/account.key"
         order = Order(host, settings.email, settings.directory, settings.ca_file, account_file, self._challenges, self.file(host))
         order = replace(
-            order, unfinished=self._history.of(host).unfinished, order_timeout_s=timeout_s, other_servers=self.other_servers
+            order, unfinished=self._history.of(host).unfinished, timeout_s=timeout_s, other_servers=self.other_servers
         )
         self._history = self._history.begun(host, self._limits, time.time())
         result = OrderResult()

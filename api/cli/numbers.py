@@ -12,20 +12,20 @@ _UNITS = ("SECONDS", "MILLISECONDS", "BYTES")
 
 
 class Bounded(click.ParamType):  # type: ignore[type-arg]  # not generic in click 8.2
-    """A number from `least` to `most`, both included. None: there is no such bound."""
+    """A number from `minimum` to `maximum`, both included. None: there is no such bound."""
 
     _read: Callable[[Any], float]
     _noun: str
 
-    def __init__(self, least: float | None = None, maximum: float | None = None) -> None:
-        self.least = least
+    def __init__(self, minimum: float | None = None, maximum: float | None = None) -> None:
+        self.minimum = minimum
         self.maximum = maximum
 
     def describe_range(self) -> str:
         """The bounds in words, such as `from 1 to 65535`; empty for a number without bounds."""
-        if self.least is None:
+        if self.minimum is None:
             return "" if self.maximum is None else f"up to {self.maximum}"
-        return f"from {self.least} up" if self.maximum is None else f"from {self.least} to {self.maximum}"
+        return f"from {self.minimum} up" if self.maximum is None else f"from {self.minimum} to {self.maximum}"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         unit = f" of {param.metavar.lower()}" if param and param.metavar in _UNITS else ""
@@ -39,7 +39,7 @@ class Bounded(click.ParamType):  # type: ignore[type-arg]  # not generic in clic
         return number
 
     def _includes(self, number: float) -> bool:
-        return (self.least is None or number >= self.least) and (self.maximum is None or number <= self.maximum)
+        return (self.minimum is None or number >= self.minimum) and (self.maximum is None or number <= self.maximum)
 
 
 class Integer(Bounded):

@@ -120,12 +120,12 @@ def _parameter_type(name: str, kind: inspect.Type) -> click.ParamType[Any, Any] 
             return click.BOOL
         case inspect.LiteralType(values=values):
             return click.Choice(values)
-        case inspect.IntType(ge=least, le=maximum):
-            return Integer(least, maximum)
-        case inspect.FloatType(ge=least, le=maximum) if name.endswith("_s") and not name.endswith("_per_s"):
-            return Duration(at_least_s=least or 0.0, at_most_s=math.inf if maximum is None else maximum)
-        case inspect.FloatType(gt=above, ge=least, le=maximum):
-            return Real(above if least is None else least, maximum)  # the node refuses the bound of `gt` itself
+        case inspect.IntType(ge=minimum, le=maximum):
+            return Integer(minimum, maximum)
+        case inspect.FloatType(ge=minimum, le=maximum) if name.endswith("_s") and not name.endswith("_per_s"):
+            return Duration(at_least_s=minimum or 0.0, at_most_s=math.inf if maximum is None else maximum)
+        case inspect.FloatType(gt=above, ge=minimum, le=maximum):
+            return Real(above if minimum is None else minimum, maximum)  # the node refuses the bound of `gt` itself
         case _:
             return _read_json
 

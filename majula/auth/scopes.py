@@ -70,7 +70,7 @@ def parse_scope(text: str) -> Scope:
     if len(text) > SCOPE_CHARACTERS:
         raise InvalidRequest(f"a scope has at most {SCOPE_CHARACTERS} characters", scope=text[:128])
     denies = text.startswith("-")
-    verb, colon, pattern = text[denies:].partition(":")
+    verb, colon, pattern = text.removeprefix("-").partition(":")
     if not colon or not verb:
         raise InvalidRequest(f"a scope is `verb:pattern`, such as `publish:sensors.>`, not {text[:128]!r}", scope=text[:128])
     if verb != EVERYTHING and verb not in VERBS:

@@ -13,7 +13,7 @@ from datetime import UTC
 from email.utils import parsedate_to_datetime
 from typing import Final, NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from majula.proxy.certificates import Certificate, is_address
@@ -100,7 +100,8 @@ class Order(Struct, frozen=True):
     """The certificate to be renewed, whose key is kept."""
     unfinished: Unfinished | None = None
     """An earlier order to continue in place of a new one."""
-    order_timeout_s: float = ORDER_TIMEOUT_S
+    timeout_s: float = field(default=ORDER_TIMEOUT_S, name="patience_s")
+    """It keeps its first name in JSON, because after an update a running node starts the new ordering process."""
     other_servers: tuple[str, ...] = ()
     """The nodes that pass challenges on to this one."""
 

@@ -28,7 +28,10 @@ from majula.system.programs import child_command
 from majula.testing.processes import descendants, free_ports, is_alive, send
 
 PATIENCE_S = 30.0
-"""Timeout of every wait, as a guard against hangs. A node is usually ready within a second."""
+"""Timeout of every wait, as a guard against hangs. A node is usually ready within a second.
+
+It keeps this name, because the tests of users raise it on slow machines.
+"""
 
 POLL_S = 0.05
 """Pause between two questions about a state that no event reports. One status takes about 10 ms of CPU."""

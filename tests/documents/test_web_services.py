@@ -153,7 +153,7 @@ PATCH = "from gevent import monkey; monkey.patch_all()"
 async def test_requests_call_serve_and_subscribe_side_by_side_in_each_worker_of_gunicorn(
     node: SyncNode, tmp_path: Path, *, worker: str, at_once: int, head: str, preload: str, is_used_at_import: bool
 ) -> None:
-    (tmp_path / "service.py").write_text(head + APPLICATION + "client.flush()" * is_used_at_import)
+    (tmp_path / "service.py").write_text(head + APPLICATION + ("client.flush()" if is_used_at_import else ""))
     (port,) = free_ports(1)
     all_there = asyncio.Barrier(at_once)
 

@@ -28,14 +28,14 @@ function textOf(data) {
 
 const hex = (data) => Array.from(data, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
 
-export function payloadText(payload, most = SHOWN_CHARACTERS) {
+export function payloadText(payload, limit = SHOWN_CHARACTERS) {
   const data = bytesOf(payload);
   const value = data ? textOf(data) : payload;
   if (data && !value) return `${bytes(data.length)}: ${hex(data.subarray(0, LINE_BYTES))}${data.length > LINE_BYTES ? " …" : ""}`;
   const whole = typeof value === "string" ? value : JSON.stringify(value);
-  if (whole.length <= most) return whole;
+  if (whole.length <= limit) return whole;
   // Joined anew, because a slice would keep the whole text in memory.
-  return `${[...whole.slice(0, most)].join("")} … (${number(whole.length)} characters)`;
+  return `${[...whole.slice(0, limit)].join("")} … (${number(whole.length)} characters)`;
 }
 
 // Returns all of a payload as `text`, and in `form` how it is shown.

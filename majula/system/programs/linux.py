@@ -60,7 +60,7 @@ def stop_program(
     Args:
         is_meant: whether the pid still belongs to that program. Here a handle sees to that.
         ask: where there are no signals, it asks the program to stop and returns whether that has answered.
-        kill_after_s: kill it if it takes longer, before `timeout_s` begins; None: never.
+        kill_after_s: kill it if it takes longer, before `timeout_s` begins. With None, it is never killed.
     """
     from majula.system import linux  # noqa: PLC0415 - most commands need no ctypes
 
