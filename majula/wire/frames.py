@@ -1,11 +1,14 @@
 """The bytes of frames.
 
     frame := length u32 LE (of all that follows) | header_length u16 LE | header | body
-    run   := (length u32 LE | message) *                                      the body of PUBLISH
+    run   := (length u32 LE | message) *                                      the body of PUBLISH and SEND
 
-Frames are read in two steps, so that a gateway can forward frames without decoding them. `FrameReader.feed` finds the frames in
-the bytes of a socket, as offsets and without copying. `decode_header` decodes a header if its content is needed. A forwarded
-frame is copied out of its chunk once: a view would keep a chunk of 256 KiB alive in the queue of a slow reader.
+Frames are read in two steps, so that a gateway can forward them without decoding. `FrameReader.feed` finds the frames in the
+bytes of a socket, as offsets and without copying. `decode_header` decodes a header only if its content is needed. A forwarded
+frame is copied out of its chunk once, because a view would keep a chunk of 256 KiB alive in the queue of a slow reader.
+
+Every message passes through this module. So its functions repeat a few expressions instead of calling each other, and write the
+sizes of the two lengths as numbers: 4 for the u32, and 2 for the u16. `frame[4] | frame[5] << 8` is the `header_length`.
 """
 
 from __future__ import annotations
@@ -24,20 +27,21 @@ _LENGTH = struct.Struct("<I")
 PREFIX_BYTES = _PREFIX.size
 MESSAGE_PREFIX_BYTES = _LENGTH.size
 unpack_length = _LENGTH.unpack_from
-"""The length of the message whose prefix is at an offset, as a tuple of one."""
+"""Return the length of the message whose prefix is at an offset, as a tuple of one number."""
 
-MAX_HEADER_BYTES = 65_535
+MAX_HEADER_BYTES = 65_535  # the most that `header_length` can express
 
-# Cached formats of a length and a message of that length, for messages of up to 4 KB.
-_PAIRS = 256
-_PAIR_BYTES = 4_096
-_pairs: dict[int, struct.Struct] = {}
+# `split_run` caches the format of a length and its message, by the message's size. Peers choose the sizes, hence the bounds.
+_MAX_FORMATS = 256
+_MAX_FORMAT_BYTES = 4_096
+_message_formats: dict[int, struct.Struct] = {}
 
-# Separate chunks of an incomplete frame. A peer that sends two bytes at a time must not cost 50 bytes for each.
+# So many chunks of an incomplete frame are joined. A peer that sends two bytes at a time must not cost 50 bytes for each.
 _MAX_PARTS = 512
 
-# A view keeps its whole chunk alive. A part that is longer than one read of a socket is about half of its chunk, or more.
 LONG_BYTES = 256 << 10
+"""From this size on, a part of a chunk is a view instead of a copy. A view keeps its whole chunk alive. But a part that is longer
+than one read of a socket is about half of its chunk, or more."""
 
 _encode = msgspec.msgpack.Encoder(enc_hook=exact_scalar).encode
 _decoder: msgspec.msgpack.Decoder[AnyHeader] = msgspec.msgpack.Decoder(AnyHeader)
@@ -45,19 +49,25 @@ _decode = _decoder.decode
 
 
 Span = tuple[int, int, int]
-"""One whole frame inside a chunk, as (start, body, end): the frame is `chunk[start:end]`, its header `chunk[start + 6:body]`, its
-body `chunk[body:end]`. A plain tuple, as a named one would double the cost of finding the frame."""
+"""The offsets `(start, body_at, end)` of one whole frame in a chunk.
+
+The frame is `chunk[start:end]`, its header is `chunk[start + PREFIX_BYTES:body_at]`, and its body is `chunk[body_at:end]`.
+This is a plain tuple, because a named one would double the cost of finding the frame.
+"""
 
 Body = bytes | memoryview
 """The body of a frame. A long one may be a view of its chunk."""
 
 
+# --- headers and whole frames
+
+
 def encode_header(header: Header) -> bytes:
-    """The bytes of a header.
+    """Return the bytes of a header. Other functions call these bytes its `head`.
 
     Raises:
-        TooLarge: over 65,535 bytes.
-        InvalidRequest: it has a number beyond 64 bits.
+        TooLarge: the header has more than 65,535 bytes.
+        InvalidRequest: the header has a number beyond 64 bits.
     """
     try:
         head = _encode(header)
@@ -69,73 +79,80 @@ def encode_header(header: Header) -> bytes:
 
 
 def frame_prefix(head_bytes: int, body_bytes: int) -> bytes:
-    """The bytes before a header of this length, in a frame with a body of that length."""
+    """Return the two lengths that begin a frame whose header and body have these sizes."""
     return _PREFIX.pack(2 + head_bytes + body_bytes, head_bytes)
 
 
 def pack_frame(head: bytes, body: bytes | memoryview = b"") -> bytes:
-    """The frame of an encoded header."""
-    size = len(head)
-    return b"".join((_PREFIX.pack(2 + size + len(body), size), head, body))
+    """Return the frame for a header that is encoded already."""
+    head_bytes = len(head)
+    prefix = _PREFIX.pack(2 + head_bytes + len(body), head_bytes)
+    return b"".join((prefix, head, body))
 
 
 def encode_frame(header: Header, body: bytes | memoryview = b"") -> bytes:
-    """The bytes of a frame.
-
-    Raises:
-        TooLarge, InvalidRequest: as `encode_header`.
-    """
+    """Return the bytes of a frame. It raises the errors of `encode_header`."""
     return pack_frame(encode_header(header), body)
 
 
 def encode_subscribe(header: Subscribe) -> bytes:
-    """The frame of a SUBSCRIBE. It has the last field, `held`, only if that is used. Raises as `encode_header`."""
+    """Like `encode_frame`, but omit the last field, `held`, if it is None."""
     head = encode_header(header)
     if header.held is None:
-        head = _encode(msgspec.msgpack.decode(head)[:-1])
+        fields = msgspec.msgpack.decode(head)
+        head = _encode(fields[:-1])
     return pack_frame(head)
 
 
 def encode_request(header: Request, body: bytes = b"") -> bytes:
-    """The frame of a REQUEST. It has the last field, `timeout_ms`, only if that is used. Raises as `encode_header`."""
+    """Like `encode_frame`, but omit the last field, `timeout_ms`, if it is 0."""
     head = encode_header(header)
     if not header.timeout_ms:
-        head = b"\x95" + head[1:-1]  # An array of five, without the one byte of the 0. Decoding would slow each request.
+        # Decoding would slow each request, so the bytes are edited: 0x95 begins an array of five, and the 0 is the last byte.
+        head = b"\x95" + head[1:-1]
     return pack_frame(head, body)
 
 
 def encode_slow(header: Slow, body: bytes = b"") -> bytes:
-    """The frame of a SLOW. It has the last two fields, the flags, only if one is set. Raises as `encode_header`."""
+    """Like `encode_frame`, but omit the last two fields, the flags, if neither is set."""
     head = encode_header(header)
     if not header.between_nodes and not header.count_unknown:
-        head = _encode(msgspec.msgpack.decode(head)[:-2])
+        fields = msgspec.msgpack.decode(head)
+        head = _encode(fields[:-2])
     return pack_frame(head, body)
 
 
 def decode_header(data: bytes | memoryview) -> AnyHeader:
-    """The header in `data` (a span's `[start + 6:body]`).
+    """Decode the bytes of a header.
 
     Raises:
-        ProtocolError: not msgpack, an unknown type, or fields of wrong types.
+        ProtocolError: the bytes are not MessagePack, the frame type is unknown, or a field has a wrong type.
     """
     try:
         return _decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:  # the latter two: a str that is not UTF-8; nesting
+    # msgspec raises UnicodeDecodeError for a string that is not UTF-8, and RecursionError for deep nesting.
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ProtocolError(f"the header of this frame is malformed: {error}") from None
 
 
+# --- runs of messages
+
+
 def encode_run(messages: list[bytes]) -> bytes:
-    """The body of PUBLISH or SEND for these messages, in order."""
+    """Return the run of these messages, as the body of a PUBLISH or a SEND."""
     if not messages:
         return b""
     pack = _LENGTH.pack
     if len(messages) == 1:
         return pack(len(messages[0])) + messages[0]
+
     sizes = list(map(len, messages))
+    # The messages of one program mostly have one size. Then the same length stands between all of them, and one join is enough.
     if sizes.count(sizes[0]) == len(sizes):
-        # Messages of one program mostly have one size. Then the same length is between all of them, and one join is enough.
         length = pack(sizes[0])
         return length + length.join(messages)
+
+    # Two assignments to slices interleave the lengths and the messages, without a loop in Python.
     parts = [b""] * (2 * len(messages))
     parts[::2] = map(pack, sizes)
     parts[1::2] = messages
@@ -143,75 +160,90 @@ def encode_run(messages: list[bytes]) -> bytes:
 
 
 def pack_message(head: bytes, message: bytes) -> bytes:
-    """The frame of an encoded header, with a run of one message."""
+    """Return the frame for an encoded header and a run of one message."""
     prefix = _PREFIX.pack(2 + len(head) + MESSAGE_PREFIX_BYTES + len(message), len(head))
     return b"".join((prefix, head, _LENGTH.pack(len(message)), message))
 
 
 def pack_runs(heads: list[bytes], starts: list[int], messages: list[bytes]) -> list[bytes]:
-    """A frame for each encoded header. The run of `heads[n]` begins at `messages[starts[n]]`; no run is empty."""
-    if len(heads) == len(messages):  # as where topics alternate: no call of a Python function for each frame
+    """Return a frame for each encoded header.
+
+    The run of `heads[n]` begins at `messages[starts[n]]`, and ends where the next one begins. No run may be empty.
+    """
+    # Where topics alternate, each run has one message. This is `pack_message` written out, which saves a call for each frame.
+    if len(heads) == len(messages):
         join = b"".join
-        prefix = _PREFIX.pack
-        length = _LENGTH.pack
+        pack_prefix = _PREFIX.pack
+        pack_length = _LENGTH.pack
         return [
-            join((prefix(2 + len(head) + 4 + len(message), len(head)), head, length(len(message)), message))
+            join((pack_prefix(2 + len(head) + 4 + len(message), len(head)), head, pack_length(len(message)), message))
             for head, message in zip(heads, messages, strict=True)
         ]
-    runs = zip(heads, pairwise([*starts, len(messages)]), strict=True)
-    return [pack_frame(head, encode_run(messages[start:end])) for head, (start, end) in runs]
+
+    bounds = pairwise([*starts, len(messages)])
+    return [pack_frame(head, encode_run(messages[start:end])) for head, (start, end) in zip(heads, bounds, strict=True)]
 
 
 def split_run(data: bytes | memoryview, start: int = 0, end: int | None = None) -> list[bytes]:
-    """The messages of the run `data[start:end]`.
+    """Return the messages of the run `data[start:end]`.
 
     Raises:
-        ProtocolError: the lengths do not add up to the body.
+        ProtocolError: the lengths of the messages do not add up to that of the run.
     """
     data = bytes(data)
-    at = start
-    end = len(data) if end is None else end
-    if end - at < MESSAGE_PREFIX_BYTES:
-        if at == end:
-            return []
+    if end is None:
+        end = len(data)
+    run_bytes = end - start
+    if run_bytes == 0:
+        return []
+    if run_bytes < MESSAGE_PREFIX_BYTES:
         raise ProtocolError("a run of messages is truncated")
+
     unpack = _LENGTH.unpack_from
-    first = unpack(data, at)[0]
-    if at + 4 + first == end:
-        return [data[at + 4 : end]]
-    # Messages of one topic often have one size. Then one C loop splits the run, at a third of the cost of the loop below.
-    if first <= _PAIR_BYTES and not (end - at) % (first + 4):
-        pair = _pairs.get(first)
-        if pair is None:
-            if len(_pairs) >= _PAIRS:
-                _pairs.clear()
-            pair = _pairs[first] = struct.Struct(f"<I{first}s")
-        same = [message for length, message in pair.iter_unpack(memoryview(data)[at:end]) if length == first]
-        if len(same) * (first + 4) == end - at:
-            return same
-    messages: list[bytes] = []
+    first_bytes = unpack(data, start)[0]
+    stride = 4 + first_bytes
+    if stride == run_bytes:
+        return [data[start + 4 : end]]
+
+    # The messages of one topic often have one size. Then a loop in C splits the run, at a third of the cost of the loop below.
+    if first_bytes <= _MAX_FORMAT_BYTES and run_bytes % stride == 0:
+        message_format = _message_formats.get(first_bytes)
+        if message_format is None:
+            if len(_message_formats) >= _MAX_FORMATS:
+                _message_formats.clear()
+            message_format = struct.Struct(f"<I{first_bytes}s")
+            _message_formats[first_bytes] = message_format
+        records = message_format.iter_unpack(memoryview(data)[start:end])
+        messages: list[bytes] = [message for length, message in records if length == first_bytes]
+        # Messages of different sizes can add up to a multiple of the stride too. Then some record has another length.
+        if len(messages) * stride == run_bytes:
+            return messages
+
+    messages = []
+    at = start
     while at < end:
         if end - at < 4:
             raise ProtocolError("a run of messages is truncated")
-        start = at + 4
-        at = start + unpack(data, at)[0]
+        message_at = at + 4
+        at = message_at + unpack(data, at)[0]
         if at > end:
             raise ProtocolError("a message in a run is longer than the run")
-        messages.append(data[start:at])
+        messages.append(data[message_at:at])
     return messages
 
 
 def count_run(data: bytes | memoryview, start: int = 0, end: int | None = None) -> int:
-    """The number of messages in the run `data[start:end]`.
+    """Return the number of messages in the run `data[start:end]`.
 
     Raises:
-        ProtocolError: the lengths do not add up to the body.
+        ProtocolError: the lengths of the messages do not add up to that of the run.
     """
     if end is None:
         end = len(data)
     stride = _stride(data, start, end)
     if stride:
         return (end - start) // stride
+
     count = 0
     at = start
     unpack = _LENGTH.unpack_from
@@ -225,43 +257,10 @@ def count_run(data: bytes | memoryview, start: int = 0, end: int | None = None) 
     return count
 
 
-def cut_run(data: bytes | memoryview, parts: int) -> list[bytes]:
-    """Split a run into at most `parts` runs of nearly equal length, for the members of a queue group.
-
-    Raises:
-        ProtocolError: the lengths do not add up to the body.
-    """
-    body = bytes(data)
-    starts: list[int] = []
-    at = 0
-    end = len(body)
-    unpack = _LENGTH.unpack_from
-    while at < end:
-        if end - at < 4:
-            raise ProtocolError("a run of messages is truncated")
-        starts.append(at)
-        at += 4 + unpack(body, at)[0]
-    if at != end:
-        raise ProtocolError("a message in a run is longer than the run")
-    count = len(starts)
-    parts = min(parts, count)
-    starts.append(end)
-    edges = [starts[part * count // parts] for part in range(parts)] + [end] if parts else []
-    return [body[edges[part] : edges[part + 1]] for part in range(parts)]
-
-
-def last_of_run(data: bytes | memoryview) -> bytes:
-    """The last message of a run; empty: the run is empty.
-
-    Raises:
-        ProtocolError: the lengths do not add up to the body.
-    """
-    messages = split_run(data)
-    return messages[-1] if messages else b""
-
-
 def _stride(data: bytes | memoryview, start: int, end: int) -> int:
-    """The distance between two messages if all have one length; 0: they have not, or there are too few.
+    """Return the distance from one message of a run to the next, if all have the same size.
+
+    Returns 0 if the caller must walk the run: the sizes differ, the run is empty or malformed, or it has two to seven messages.
 
     Programs often publish records of one size. Then four strided slices compare the four bytes of all lengths in C, and a run of
     500 messages is checked in 2 us instead of 50.
@@ -269,39 +268,83 @@ def _stride(data: bytes | memoryview, start: int, end: int) -> int:
     if end - start < 4:
         return 0
     stride = 4 + int(_LENGTH.unpack_from(data, start)[0])
-    count, rest = divmod(end - start, stride)
-    if rest or count < 8:
-        return stride if count == 1 and not rest else 0
+    count, rest_bytes = divmod(end - start, stride)
+    if rest_bytes:
+        return 0
+    if count == 1:
+        return stride
+    if count < 8:
+        return 0
+
     for at in range(start, start + 4):
-        if data[at:end:stride] != bytes((data[at],)) * count:
+        expected = bytes((data[at],)) * count
+        if data[at:end:stride] != expected:
             return 0
     return stride
 
 
-class FrameReader:
-    """Finds frames in the chunks of one connection.
+def cut_run(data: bytes | memoryview, parts: int) -> list[bytes]:
+    """Cut a run into at most `parts` runs with nearly the same number of messages, for the members of a queue group.
 
-    The chunks of an incomplete frame are kept and joined once, when the frame is complete. So a frame of 5 MB is copied once, not
+    Raises:
+        ProtocolError: the lengths of the messages do not add up to that of the run.
+    """
+    run = bytes(data)
+    starts: list[int] = []
+    at = 0
+    end = len(run)
+    unpack = _LENGTH.unpack_from
+    while at < end:
+        if end - at < 4:
+            raise ProtocolError("a run of messages is truncated")
+        starts.append(at)
+        at += 4 + unpack(run, at)[0]
+    if at != end:
+        raise ProtocolError("a message in a run is longer than the run")
+
+    count = len(starts)
+    parts = min(parts, count)  # so that no part is empty
+    edges = [starts[part * count // parts] for part in range(parts)]
+    edges.append(end)
+    return [run[edges[part] : edges[part + 1]] for part in range(parts)]
+
+
+def last_of_run(data: bytes | memoryview) -> bytes:
+    """Return the last message of a run, or empty bytes if the run is empty. It raises the errors of `split_run`."""
+    messages = split_run(data)
+    return messages[-1] if messages else b""
+
+
+# --- frames in a stream of bytes
+
+
+class FrameReader:
+    """Finds the frames in the chunks of one connection.
+
+    It keeps the chunks of an incomplete frame, and joins them when the frame is complete. So a frame of 5 MB is copied once, not
     at each read.
 
     Args:
-        limit_bytes: the largest `length`. A larger frame is refused before any of it is kept.
+        limit_bytes: the largest `length` of a frame. A larger frame is refused before any of it is kept.
     """
 
     def __init__(self, *, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
         self._parts: list[bytes] = []
+        """The chunks of the incomplete frame."""
         self.held_bytes = 0
-        """Bytes of an incomplete frame."""
+        """How many bytes of the incomplete frame have arrived."""
         self._wanted_bytes = PREFIX_BYTES
+        """The size of the incomplete frame, or that of its prefix while even that is incomplete."""
 
     def feed(self, data: bytes) -> tuple[bytes, list[Span]]:
-        """Take bytes of the socket. Returns a chunk and the complete frames in it.
+        """Take the next bytes of the socket. Returns a chunk, and the spans of the complete frames in it.
+
+        After an error the caller must close the connection, because the following bytes have no meaning.
 
         Raises:
             TooLarge: a frame is larger than `limit_bytes`.
             ProtocolError: the lengths of a frame contradict each other.
-        Close the connection after either, as the following bytes have no meaning.
         """
         if self._parts:
             self._parts.append(data)
@@ -313,35 +356,38 @@ class FrameReader:
             data = b"".join(self._parts)
             self._parts.clear()
             self.held_bytes = 0
+
         spans: list[Span] = []
         at = 0
         end = len(data)
-        limit = self.limit_bytes
+        limit_bytes = self.limit_bytes
         unpack = _PREFIX.unpack_from
-        wanted = PREFIX_BYTES
+        wanted_bytes = PREFIX_BYTES
         while end - at >= PREFIX_BYTES:
             length, header_length = unpack(data, at)
-            if length > limit:
-                raise TooLarge(f"a frame of {length} bytes is over the limit of {limit}", limit_bytes=limit)
-            if not 2 <= header_length <= length - 2:  # the shortest header is an array with the type: two bytes
+            if length > limit_bytes:
+                raise TooLarge(f"a frame of {length} bytes is over the limit of {limit_bytes}", limit_bytes=limit_bytes)
+            # The shortest header has two bytes: an array, and the type in it. The longest one fills the frame.
+            if not 2 <= header_length <= length - 2:
                 raise ProtocolError("the header length of a frame is invalid")
-            after = at + 4 + length
-            if after > end:
-                wanted = 4 + length
+            frame_end = at + 4 + length
+            if frame_end > end:
+                wanted_bytes = 4 + length
                 break
-            spans.append((at, at + PREFIX_BYTES + header_length, after))
-            at = after
+            spans.append((at, at + PREFIX_BYTES + header_length, frame_end))
+            at = frame_end
+
         if at < end:
             self._parts.append(data[at:] if at else data)
             self.held_bytes = end - at
-            self._wanted_bytes = wanted
+            self._wanted_bytes = wanted_bytes
         return data, spans
 
 
 # --- parts of frames, for code that forwards them
 
 TYPE_AT = PREFIX_BYTES + 1
-"""The type of a frame is `chunk[start + TYPE_AT]`: a header is an array, whose first byte says how many fields it has."""
+"""The type of a frame is `chunk[start + TYPE_AT]`. It follows the header's first byte, which gives the length of the array."""
 
 PUBLISH_TYPE = 3
 CALL_TYPE = 8
@@ -359,49 +405,46 @@ def part_of(chunk: bytes, start: int, end: int) -> Body:
 
 
 def read_header(chunk: bytes, span: Span) -> AnyHeader:
-    """The decoded header of a frame.
-
-    Raises:
-        ProtocolError: as `decode_header`.
-    """
-    return decode_header(chunk[span[0] + PREFIX_BYTES : span[1]])
+    """Decode the header of the frame at this span. It raises the errors of `decode_header`."""
+    start, body_at, _ = span
+    return decode_header(chunk[start + PREFIX_BYTES : body_at])
 
 
 def frame_span(frame: bytes) -> Span:
-    """The span of a frame that is a chunk of its own."""
-    return 0, PREFIX_BYTES + (frame[4] | frame[5] << 8), len(frame)
+    """Return the span of a frame that is a chunk of its own."""
+    body_at = PREFIX_BYTES + (frame[4] | frame[5] << 8)
+    return 0, body_at, len(frame)
 
 
 def frame_body(frame: bytes) -> bytes:
-    """The body of a frame."""
-    return frame[PREFIX_BYTES + (frame[4] | frame[5] << 8) :]
+    """Return the body of a frame."""
+    body_at = PREFIX_BYTES + (frame[4] | frame[5] << 8)
+    return frame[body_at:]
 
 
 def split_frame(frame: bytes) -> tuple[AnyHeader, bytes]:
-    """The decoded header and the body of a frame.
-
-    Raises:
-        ProtocolError: as `decode_header`.
-    """
-    body = PREFIX_BYTES + (frame[4] | frame[5] << 8)
-    return decode_header(frame[PREFIX_BYTES:body]), frame[body:]
+    """Return the decoded header and the body of a frame. It raises the errors of `decode_header`."""
+    body_at = PREFIX_BYTES + (frame[4] | frame[5] << 8)
+    return decode_header(frame[PREFIX_BYTES:body_at]), frame[body_at:]
 
 
 def join_frames(frames: list[bytes]) -> tuple[bytes, list[Span]]:
-    """These frames as one chunk, as `FrameReader.feed` returns it."""
+    """Return these frames as one chunk with their spans, as `FrameReader.feed` would."""
     if len(frames) == 1:
         return frames[0], [frame_span(frames[0])]
+
     spans: list[Span] = []
     at = 0
     for frame in frames:
+        body_at = at + PREFIX_BYTES + (frame[4] | frame[5] << 8)
         end = at + len(frame)
-        spans.append((at, at + PREFIX_BYTES + (frame[4] | frame[5] << 8), end))
+        spans.append((at, body_at, end))
         at = end
     return b"".join(frames), spans
 
 
 def find_frames(chunk: bytes, at: int, end: int) -> list[Span]:
-    """The frames in `chunk[at:end]`.
+    """Return the spans of the frames in `chunk[at:end]`.
 
     Raises:
         ProtocolError: these bytes are not a sequence of whole frames.
@@ -410,11 +453,11 @@ def find_frames(chunk: bytes, at: int, end: int) -> list[Span]:
     unpack = _PREFIX.unpack_from
     while end - at >= PREFIX_BYTES:
         length, header_length = unpack(chunk, at)
-        after = at + 4 + length
-        if after > end or not 2 <= header_length <= length - 2:
+        frame_end = at + 4 + length
+        if frame_end > end or not 2 <= header_length <= length - 2:
             break
-        spans.append((at, at + PREFIX_BYTES + header_length, after))
-        at = after
+        spans.append((at, at + PREFIX_BYTES + header_length, frame_end))
+        at = frame_end
     if at != end:
         raise ProtocolError("these bytes are not a sequence of whole frames")
     return spans
@@ -422,80 +465,107 @@ def find_frames(chunk: bytes, at: int, end: int) -> list[Span]:
 
 # --- CALL and RESULT, written and renumbered without encoding and decoding
 #
-# The headers are `[8, call, function, encoding, ...]` and `[9, call, encoding]`. Between the calls of one program to one function
-# only the number changes. Numbers of 64 bits, missing fields and faults are left to `decode_header`.
+# The headers are `[8, call, function, encoding, ...]` and `[9, call, encoding]`. Between the calls of one program to one
+# function, only the number changes. The bytes of the header after the number are its *tail*, which is copied as it is.
+# Headers with missing fields, a fault, or a number in another form than `_read_number` knows are left to `decode_header`.
 
-_ALL_CALL_FIELDS = 0x9B  # array of 11: the type and ten more
-# What follows the number of a RESULT without a fault, by the header's first byte: array of 3, or of 4 with the fault nil.
-_PLAIN_RESULTS = {
-    0x93: frozenset(bytes((encoding,)) for encoding in (0, 1, 2)),
-    0x94: frozenset(bytes((encoding, 0xC0)) for encoding in (0, 1, 2)),
-}
-_U16 = struct.Struct(">H").unpack_from
-_U32 = struct.Struct(">I").unpack_from
+# These are marks of MessagePack. An array of up to 15 elements begins with 0x90 plus their number.
+_ARRAY_OF_3 = 0x93
+_ARRAY_OF_4 = 0x94
+_ALL_CALL_FIELDS = 0x9B  # the type and ten fields
+_NIL = b"\xc0"
+_U16_MARK = 0xCD
 _U32_MARK = 0xCE
-# length, header length, "array of n", type, "u32 follows"; then the number, big-endian.
-_RENUMBERED = struct.Struct("<IHBBB").pack
-_TO_NUMBER_BYTES = 7  # of the header, up to and with the number
+
 _ENCODINGS = (b"\x00", b"\x01", b"\x02")
+# These are the tails of a RESULT without a fault, by the header's first byte. The sender may omit the fault, or write it as nil.
+_PLAIN_RESULT_TAILS = {
+    _ARRAY_OF_3: frozenset(_ENCODINGS),
+    _ARRAY_OF_4: frozenset(encoding + _NIL for encoding in _ENCODINGS),
+}
+
+_unpack_u16 = struct.Struct(">H").unpack_from
+_unpack_u32 = struct.Struct(">I").unpack_from
+# This packs all that comes before the number: the two lengths, the array's mark, the type, and `_U32_MARK`.
+# The number itself is added separately, because MessagePack is big-endian and the lengths are not.
+_pack_start = struct.Struct("<IHBBB").pack
+_BEFORE_TAIL_BYTES = 7  # the array's mark, the type, `_U32_MARK`, and the four bytes of the number
 
 
 def _read_number(chunk: bytes, at: int, end: int) -> tuple[int, int]:
-    """The number at `at` and where the bytes after it begin; (0, 0): it is missing, or not of 32 bits."""
+    """Return the number at this offset, and the offset after it.
+
+    Returns (0, 0) if the number does not end by `end`, or is neither a u32, a u16 nor a number below 128 in one byte.
+    """
     if at >= end:
         return 0, 0
-    lead = chunk[at]
-    if lead == _U32_MARK:
+    mark = chunk[at]
+    if mark == _U32_MARK:
         after = at + 5
-        return (_U32(chunk, at + 1)[0], after) if after <= end else (0, 0)
-    if lead < 0x80:
-        return lead, at + 1
-    if lead == 0xCD:
+        if after <= end:
+            return _unpack_u32(chunk, at + 1)[0], after
+    elif mark < 0x80:  # such a byte is the number itself
+        return mark, at + 1
+    elif mark == _U16_MARK:
         after = at + 3
-        return (_U16(chunk, at + 1)[0], after) if after <= end else (0, 0)
+        if after <= end:
+            return _unpack_u16(chunk, at + 1)[0], after
     return 0, 0
 
 
 def read_call(chunk: bytes, span: Span) -> tuple[int, bytes]:
-    """The number of a CALL and the header's bytes after it, as `call_tail` makes them; (0, b""): decode this header."""
-    at = span[0] + PREFIX_BYTES
-    if chunk[at] != _ALL_CALL_FIELDS:
+    """Return the number and the tail of a CALL, or `(0, b"")` if the header must be decoded."""
+    start, body_at, _ = span
+    header_at = start + PREFIX_BYTES
+    # `call_tail` writes all fields and `call_frame` announces all, so a tail that lacks some is of no use.
+    if chunk[header_at] != _ALL_CALL_FIELDS:
         return 0, b""
-    number, after = _read_number(chunk, at + 2, span[1])
-    return (number, chunk[after : span[1]]) if number else (0, b"")
+    number, tail_at = _read_number(chunk, header_at + 2, body_at)
+    if not number:
+        return 0, b""
+    return number, chunk[tail_at:body_at]
 
 
 def call_tail(header: Call) -> bytes:
-    """The bytes of a CALL header after its number. Raises as `encode_header`, for the longest number."""
-    return encode_header(msgspec.structs.replace(header, call=0xFFFFFFFF))[_TO_NUMBER_BYTES:]
+    """Return the tail of a CALL's header. It raises the errors of `encode_header`."""
+    # This number takes as many bytes as `call_frame` writes for any number. So the size is checked for the header that is sent.
+    longest = msgspec.structs.replace(header, call=0xFFFFFFFF)
+    return encode_header(longest)[_BEFORE_TAIL_BYTES:]
 
 
 def call_frame(number: int, tail: bytes, body: Body) -> bytes:
-    """A CALL frame with this number, which is below 2^32."""
-    size = _TO_NUMBER_BYTES + len(tail)
-    head = _RENUMBERED(2 + size + len(body), size, _ALL_CALL_FIELDS, CALL_TYPE, _U32_MARK)
-    return b"".join((head, number.to_bytes(4, "big"), tail, body))
+    """Return the CALL frame with this number and tail. The number must be below 2 ** 32."""
+    head_bytes = _BEFORE_TAIL_BYTES + len(tail)
+    before_number = _pack_start(2 + head_bytes + len(body), head_bytes, _ALL_CALL_FIELDS, CALL_TYPE, _U32_MARK)
+    return b"".join((before_number, number.to_bytes(4, "big"), tail, body))
 
 
 def read_result(chunk: bytes, span: Span) -> tuple[int, int]:
-    """The number of a RESULT without a fault and where the bytes after it begin; (0, 0): decode this header."""
-    at = span[0] + PREFIX_BYTES
-    number, after = _read_number(chunk, at + 2, span[1])
-    return (number, after) if number and chunk[after : span[1]] in _PLAIN_RESULTS.get(chunk[at], ()) else (0, 0)
+    """Return the number of a RESULT without a fault and the offset of its tail, or (0, 0) if the header must be decoded."""
+    start, body_at, _ = span
+    header_at = start + PREFIX_BYTES
+    number, tail_at = _read_number(chunk, header_at + 2, body_at)
+    if not number:
+        return 0, 0
+    plain_tails = _PLAIN_RESULT_TAILS.get(chunk[header_at], ())
+    if chunk[tail_at:body_at] not in plain_tails:
+        return 0, 0
+    return number, tail_at
 
 
-def renumbered_result(number: int, chunk: bytes, span: Span, after: int) -> bytes:
-    """The RESULT frame of `read_result` with another number, which is below 2^32."""
-    start, body, end = span
-    size = _TO_NUMBER_BYTES + body - after
-    head = _RENUMBERED(2 + size + end - body, size, chunk[start + PREFIX_BYTES], RESULT_TYPE, _U32_MARK)
-    return b"".join((head, number.to_bytes(4, "big"), part_of(chunk, after, end)))
+def renumbered_result(number: int, chunk: bytes, span: Span, tail_at: int) -> bytes:
+    """Return a RESULT frame that `read_result` has accepted, with another number. That number must be below 2 ** 32."""
+    start, body_at, end = span
+    head_bytes = _BEFORE_TAIL_BYTES + body_at - tail_at
+    array_mark = chunk[start + PREFIX_BYTES]
+    before_number = _pack_start(2 + head_bytes + end - body_at, head_bytes, array_mark, RESULT_TYPE, _U32_MARK)
+    return b"".join((before_number, number.to_bytes(4, "big"), part_of(chunk, tail_at, end)))
 
 
 def result_frame(number: int, encoding: Encoding, body: bytes) -> bytes:
-    """The RESULT frame of a call that succeeded."""
+    """Return the RESULT frame of a call that has succeeded."""
     if number >= 1 << 32:
         return encode_frame(Result(number, encoding), body)
-    size = _TO_NUMBER_BYTES + 1
-    head = _RENUMBERED(2 + size + len(body), size, 0x93, RESULT_TYPE, _U32_MARK)
-    return b"".join((head, number.to_bytes(4, "big"), _ENCODINGS[encoding], body))
+    head_bytes = _BEFORE_TAIL_BYTES + 1  # the tail is only the encoding
+    before_number = _pack_start(2 + head_bytes + len(body), head_bytes, _ARRAY_OF_3, RESULT_TYPE, _U32_MARK)
+    return b"".join((before_number, number.to_bytes(4, "big"), _ENCODINGS[encoding], body))

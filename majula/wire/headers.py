@@ -1,12 +1,11 @@
-"""The headers of all frames: one struct for each frame type, encoded as a msgpack array `[type, field, field, ...]`.
+"""The headers of the frames between clients and gateways. The gateways of a node use the same frames among themselves.
 
-A sender may omit trailing fields with default values, and a receiver ignores unknown trailing fields. So a field can be added at
-the end of a header without a new protocol version. Each class names its direction: C client, G gateway. The same frames are used
-between the gateways of a node.
+Each frame type has a struct, which is encoded as the MessagePack array `[type, field, field, ...]`. A sender may omit trailing
+fields that have their default values, and a receiver ignores trailing fields that it does not know. So a field can be added at
+the end of a header without a new protocol version.
 
-A frame whose `request` is not 0 is answered by exactly one frame with the same number: ACK, REPLY or ERROR. A frame with 0 is
-answered only if it is
-refused: by an ERROR with `method`.
+If the `request` of a frame is not 0, the gateway answers with exactly one ACK, REPLY or ERROR that has the same number. If it is
+0, the gateway answers only when it refuses the frame, with an ERROR whose `method` names the frame's type.
 """
 
 from __future__ import annotations
@@ -29,70 +28,88 @@ MSGPACK: Encoding = 1
 JSON: Encoding = 2
 
 RETAIN = 1
-"""Bit of `Publish.flags`: keep the last message of the run as the topic's retained value (an empty payload removes it)."""
+"""A bit of `Publish.flags`: keep the run's last message as the topic's retained value. An empty message removes the value."""
 
 RETAINED = 2
-"""Bit of `Publish.flags`, set by a gateway: this is a stored value, not a new publication."""
+"""A bit of `Publish.flags` that a gateway sets: this is a stored value, not a new publication."""
 
 OUTDATED = 4
-"""Bit of `Publish.flags`, set by a gateway: subscriptions with `retained` skip this run, as they get its value or a later one."""
+"""A bit of `Publish.flags` that a gateway sets: subscriptions with `retained` skip this run, because they get its value or a
+later one in another frame."""
 
 UNKNOWN_VERSION = "0"
-"""`Publish.version` of a live value whose node gives no versions. It sorts before all others."""
-
+"""The `Publish.version` of a live value whose node gives no versions. It sorts before all other versions."""
 
 QUERY_HEADER = "Majula-Query"
-"""The header of a message with the query of a webhook's sender. No request header can forge it: `Majula-*` is never kept."""
+"""The message header that carries the query of a webhook's sender. No HTTP header can forge it, as `Majula-*` is never kept."""
 
 FAULT_CHARACTERS = 8_192
-"""The longest message of a fault. In UTF-8 it takes at most half of a header."""
-_NAME_CHARACTERS = 256
-_RETRY_LIMIT_S = 3_600.0
+"""The longest message of a fault. At four bytes of UTF-8 for a character, it takes half of a header."""
 
+_MAX_FAULT_NAME_CHARACTERS = 256  # for the code and the type
+_MAX_RETRY_AFTER_S = 3_600.0
 
 NAME_BYTES = 128
+"""The longest name of a function, client, node or queue group, in UTF-8."""
 
 
 def check_name(name: str, *, what: str = "function", may_be_empty: bool = False) -> str:
-    """`name`, if it is valid for a function, client, node or queue group: any UTF-8 text of 1 to 128 bytes without control
-    characters.
+    """Check the name of a function, client, node or queue group, and return it.
+
+    A name is any text of 1 to 128 bytes in UTF-8 without control characters.
+
+    Args:
+        what: the kind of thing that is named, for the error's message.
 
     Raises:
-        InvalidRequest: it is invalid.
+        InvalidRequest: the name is invalid.
     """
     if type(name) is not str:
         if not isinstance(name, str):
             raise InvalidRequest(f"the {what}'s name is a text")
-        if not isinstance(name, Enum):  # the locks of running programs are named by an enum's format
-            name = str.__str__(name)  # a subclass may format itself as another text
-    # Printable ASCII is the common case. Everything else gets the exact check.
+        # A subclass may format itself as another text, so it becomes a plain string. An enum stays as it is, because the locks
+        # of running programs are named by its format.
+        if not isinstance(name, Enum):
+            name = str.__str__(name)
+
+    # Printable ASCII is the common case, and needs neither encoding nor a loop.
     if name.isascii() and name.isprintable() and 0 < len(name) <= NAME_BYTES:
         return name
     if may_be_empty and not name:
         return name
+
     try:
-        size = len(name.encode())
+        size_bytes = len(name.encode())
     except UnicodeEncodeError:
         raise InvalidRequest(f"the {what}'s name is not UTF-8 text") from None
-    if not 0 < size <= NAME_BYTES:
+    if not 0 < size_bytes <= NAME_BYTES:
         raise InvalidRequest(f"the {what}'s name has 1 to {NAME_BYTES} bytes", limit_bytes=NAME_BYTES)
     if any(is_control(character) for character in name):
-        raise InvalidRequest(f"the {what}'s name has no control characters")
+        raise InvalidRequest(f"the {what}'s name must not have control characters")
     return name
 
 
+def is_control(character: str) -> bool:
+    """Whether a character can move the cursor of a terminal, or end a line of a log.
+
+    These are the C0 controls, DEL, the C1 controls, and the separators of lines and paragraphs.
+    """
+    code = ord(character)
+    return code < 0x20 or 0x7F <= code <= 0x9F or code in (0x2028, 0x2029)
+
+
 class Header(msgspec.Struct, array_like=True, frozen=True):
-    """Base of all headers."""
+    """The base of all headers."""
 
 
 class Hello(Header, frozen=True, array_like=True, tag=1):
-    """C>G, first frame of a connection; only a probe (`probes`) is served before it.
+    """From a client: the first frame of a connection. Only a probe (see `probes`) may come before it.
 
-    version: highest protocol version the client speaks.
-    client_id: the id wanted, empty: the gateway makes one.
-    secret: the secret from the WELCOME of the session that has `client_id`. It takes the id over.
-    token: bearer token; empty if the gateway has `auth: none`.
-    agent: free text for `status`, such as `majula-python/0.2.0`.
+    version: The highest protocol version that the client speaks.
+    client_id: The id that the client wants. If it is empty, the gateway chooses one.
+    secret: The secret from the WELCOME of the session that holds `client_id`. With it, the client takes the id over.
+    token: The bearer token. It may be empty if the gateway has `auth: none`.
+    agent: Free text for `majula status`, such as `majula-python/0.2.0`.
     """
 
     version: int
@@ -102,12 +119,15 @@ class Hello(Header, frozen=True, array_like=True, tag=1):
     agent: str = ""
 
     def __repr__(self) -> str:
-        """Leave out the secrets, for logs."""
+        """Leave out the secrets, so that they reach no log."""
         return f"Hello(version={self.version}, client_id={self.client_id!r}, agent={self.agent!r})"
 
 
 class Welcome(Header, frozen=True, array_like=True, tag=2):
-    """G>C, answer to HELLO. `limits`: the limits of this gateway (`message_bytes`, `pending_calls` ...)."""
+    """From a gateway: the answer to HELLO.
+
+    limits: The limits of this gateway, such as `message_bytes` and `pending_calls`.
+    """
 
     version: int
     node_id: str
@@ -117,19 +137,20 @@ class Welcome(Header, frozen=True, array_like=True, tag=2):
     limits: dict[str, int] = {}
 
     def __repr__(self) -> str:
-        """Leave out the secrets, for logs."""
+        """Leave out the secrets, so that they reach no log."""
         return (
             f"Welcome(version={self.version}, node_id={self.node_id!r}, client_id={self.client_id!r}, gateway={self.gateway!r})"
         )
 
 
 class Publish(Header, frozen=True, array_like=True, tag=3):
-    """C>G a run of messages for one topic; G>C the same bytes to each subscriber, which matches `topic` to its own subscriptions.
+    """In both directions: a run of messages for one topic. The body is the run; `frames` describes its bytes.
 
-    The body is a run: (u32 little-endian length, bytes) for each message.
-    queue: set by the gateway if the run is for this client as a member of that queue group only.
-    headers: application headers, common to the run.
-    version: the version of a retained value, set by gateways. Of two values of a topic, the later one has the greater text.
+    The gateway sends the same bytes to each subscriber, and the subscriber matches `topic` against its own subscriptions.
+
+    queue: The gateway sets it if the client gets the run only as a member of this queue group.
+    headers: The application's headers. They apply to each message of the run.
+    version: The version of a retained value, which gateways set. Of two values of a topic, the later one has the greater text.
     """
 
     topic: str
@@ -142,10 +163,15 @@ class Publish(Header, frozen=True, array_like=True, tag=3):
 
 
 class Subscribe(Header, frozen=True, array_like=True, tag=4):
-    """C>G subscribe to a topic. `pattern`: `*` and `>` are wildcards. `retained`: send matching retained values, and follow them.
-    `sync`: ACK only when every gateway of every reachable node knows the subscription. `removals`: with `retained`, send the
-    remembered removals too, as the client has values from an earlier connection. `held`: with `removals`, the topics of those
-    values; only their removals are sent. None: all are."""
+    """From a client: subscribe to a topic.
+
+    pattern: Whether `*` and `>` in the topic are wildcards.
+    retained: Whether the gateway sends the matching retained values, and their later changes.
+    sync: Whether the ACK waits until every gateway of every reachable node knows the subscription.
+    removals: With `retained`, whether the gateway also sends the removals that it remembers. A client asks for them if it has
+        values from an earlier connection.
+    held: With `removals`, the topics of those values. The gateway sends only their removals, or all removals if this is None.
+    """
 
     request: int
     topic: str
@@ -158,7 +184,7 @@ class Subscribe(Header, frozen=True, array_like=True, tag=4):
 
 
 MAX_HELD_TOPICS = 4_096
-"""The most topics in `Subscribe.held`."""
+"""The largest number of topics in `Subscribe.held`."""
 
 MAX_HELD_BYTES = 65_000
 """The largest size of `Subscribe.held`. The other fields take less than 500 of a header's 65,535 bytes."""
@@ -167,15 +193,20 @@ _TEXT_PREFIX_BYTES = 3  # the most that MessagePack puts before a topic
 
 
 def held_within_bounds(topics: Collection[str]) -> tuple[str, ...] | None:
-    """`Subscribe.held` for these topics. Beyond its bounds that is None, as a part of them would miss removals."""
+    """Return these topics as `Subscribe.held`, or None if they exceed its bounds.
+
+    None asks for all removals. With only some of the topics, the client would miss the removals of the others.
+    """
     if len(topics) > MAX_HELD_TOPICS:
         return None
-    size = len("".join(topics).encode()) + _TEXT_PREFIX_BYTES * len(topics)
-    return tuple(topics) if size <= MAX_HELD_BYTES else None
+    size_bytes = len("".join(topics).encode()) + _TEXT_PREFIX_BYTES * len(topics)
+    if size_bytes > MAX_HELD_BYTES:
+        return None
+    return tuple(topics)
 
 
 class Unsubscribe(Header, frozen=True, array_like=True, tag=5):
-    """C>G end the subscription of the same (topic, pattern, queue)."""
+    """From a client: end the subscription that has the same `topic`, `pattern` and `queue`."""
 
     request: int
     topic: str
@@ -192,7 +223,10 @@ class Parameter(msgspec.Struct, frozen=True):
 
 
 class Register(Header, frozen=True, array_like=True, tag=6):
-    """C>G offer a function; again with the same name replaces it. `sync` as in SUBSCRIBE."""
+    """From a client: offer a function. Another REGISTER with the same name replaces the offer.
+
+    sync: Whether the ACK waits until every gateway of every reachable node knows the offer.
+    """
 
     request: int
     function: str
@@ -204,22 +238,26 @@ class Register(Header, frozen=True, array_like=True, tag=6):
 
 
 class Unregister(Header, frozen=True, array_like=True, tag=7):
-    """C>G stop offering a function."""
+    """From a client: stop offering a function."""
 
     request: int
     function: str
 
 
 class Call(Header, frozen=True, array_like=True, tag=8):
-    """C>G a call, body = arguments; G>C the same to the provider, with the gateway's `call` and `source`.
+    """From a caller, and on to a provider: a call of a function. The body has the arguments.
 
-    call: chosen by the sender, unique among its open calls, more than 0.
-    timeout_ms: milliseconds left until the deadline, at the time of sending.
-    provider: client id of the wanted provider; `init`: the node itself; empty: the gateway chooses.
-    node: node id, empty: any. To a provider: `calls.MAY_DECLINE`, or empty.
-    idempotent: the caller allows another provider to be tried after a failure.
-    source: client id of the caller; what a client writes here is overwritten.
-    source_node: the caller's node, which is overwritten too; empty: the node of the gateway that forwards the call.
+    The provider gets it with the `call` and the `source` that the gateway has set.
+
+    call: A number above 0 that the sender chooses. It is unique among the sender's open calls.
+    timeout_ms: The time that is left until the deadline when the frame is sent.
+    provider: The provider's client id, or `init` for the node itself. If it is empty, the gateway chooses a provider.
+    node: The provider's node. If it is empty, any node may answer. In the CALL that a provider gets, it is
+        `calls.MAY_DECLINE` or empty.
+    idempotent: Whether the gateway may try another provider after a failure.
+    source: The caller's client id. The gateway overwrites what a client writes here.
+    source_node: The caller's node, which the gateway overwrites too. If it is empty, the caller is at the node of the gateway
+        that forwards the call.
     """
 
     call: int
@@ -235,7 +273,7 @@ class Call(Header, frozen=True, array_like=True, tag=8):
 
 
 NOT_BEGUN = "not_begun"
-"""`type` of the fault with which a provider refuses a call before its handler has begun, so that another may take it."""
+"""The `type` of a fault by which a provider refuses a call before its handler has begun. Another provider may take the call."""
 
 
 class Fault(msgspec.Struct, array_like=True, frozen=True):
@@ -252,14 +290,23 @@ class Fault(msgspec.Struct, array_like=True, frozen=True):
     retry_after_s: float = 0.0
 
     def cut(self) -> Fault:
-        """A copy with texts cut to at most `FAULT_CHARACTERS`, so that it fits into any header and the caller gets its answer.
-        An invalid `retry_after_s` (negative, not a number, over an hour) is left out."""
-        retry_after_s = self.retry_after_s if 0.0 <= self.retry_after_s <= _RETRY_LIMIT_S else 0.0
-        return Fault(self.code[:_NAME_CHARACTERS], self.message[:FAULT_CHARACTERS], self.type[:_NAME_CHARACTERS], retry_after_s)
+        """Return a copy whose texts are short enough for any header, so that the caller gets its answer.
+
+        A `retry_after_s` that is negative, not a number or over an hour becomes 0.
+        """
+        retry_after_s = self.retry_after_s
+        if not 0.0 <= retry_after_s <= _MAX_RETRY_AFTER_S:
+            retry_after_s = 0.0
+        return Fault(
+            self.code[:_MAX_FAULT_NAME_CHARACTERS],
+            self.message[:FAULT_CHARACTERS],
+            self.type[:_MAX_FAULT_NAME_CHARACTERS],
+            retry_after_s,
+        )
 
 
 class Result(Header, frozen=True, array_like=True, tag=9):
-    """The answer to a CALL: C>G from the provider, G>C to the caller. Body: the result if `fault` is None."""
+    """From a provider, and on to the caller: the answer to a CALL. If `fault` is None, the body has the result."""
 
     call: int
     encoding: Encoding = 0
@@ -267,16 +314,18 @@ class Result(Header, frozen=True, array_like=True, tag=9):
 
 
 class Cancel(Header, frozen=True, array_like=True, tag=10):
-    """C>G the caller cancels a call; G>C to the provider. Never answered."""
+    """From a caller, and on to the provider: nobody waits for the result of this call any more. It is never answered."""
 
     call: int
 
 
 class Request(Header, frozen=True, array_like=True, tag=11):
-    """C>G any other operation by its declared name (`rpc.services`, `node.info` ...); body: its parameters in this encoding.
+    """From a client: ask for an operation that has no frame type of its own. The body has the parameters, in `encoding`.
 
-    node: the answering node; empty: the client's own.
-    timeout_ms: how long the client waits, so that no other node or Raft group begins much later; 0: as long as the gateway.
+    operation: The declared name, such as `rpc.services` or `node.info`.
+    node: The node that answers. If it is empty, the client's own node answers.
+    timeout_ms: How long the client waits, so that no other node or Raft group begins the work much later. If it is 0, the
+        client waits as long as the gateway does.
     """
 
     request: int
@@ -287,16 +336,17 @@ class Request(Header, frozen=True, array_like=True, tag=11):
 
 
 class Reply(Header, frozen=True, array_like=True, tag=12):
-    """G>C answer to REQUEST; body: the operation's response."""
+    """From a gateway: the answer to a REQUEST. The body has the operation's response."""
 
     request: int
     encoding: Encoding = 1
 
 
 class Ack(Header, frozen=True, array_like=True, tag=13):
-    """G>C confirms a request.
+    """From a gateway: the confirmation of a request.
 
-    `guarantee`: where the change applies, `gateway` or `everywhere` (SUBSCRIBE, REGISTER), or `accepted` (PUBLISH).
+    guarantee: After SUBSCRIBE and REGISTER, it says where the change applies: `gateway` or `everywhere`. After PUBLISH, it is
+        `accepted`.
     """
 
     request: int
@@ -304,7 +354,10 @@ class Ack(Header, frozen=True, array_like=True, tag=13):
 
 
 class Error(Header, frozen=True, array_like=True, tag=14):
-    """G>C refuses the request, or (request 0) a frame of type `method`. Before a close it contains the reason."""
+    """From a gateway: the refusal of a request, or the reason why the gateway closes the connection.
+
+    method: The type of the refused frame, if `request` is 0.
+    """
 
     request: int
     code: str
@@ -314,22 +367,23 @@ class Error(Header, frozen=True, array_like=True, tag=14):
 
 
 class Ping(Header, frozen=True, array_like=True, tag=15):
-    """A request for a sign of life, both ways; answered by PONG with the same number."""
+    """In both directions: a request for a sign of life. The receiver answers with a PONG of the same number."""
 
     number: int = 0
 
 
 class Pong(Header, frozen=True, array_like=True, tag=16):
-    """The answer to a PING, both ways."""
+    """In both directions: the answer to a PING."""
 
     number: int = 0
 
 
 class Slow(Header, frozen=True, array_like=True, tag=17):
-    """G>C, at the place of the gap: so many messages were dropped here, usually because this client read too slowly.
+    """From a gateway: messages were dropped, usually because the client read too slowly. The frame stands where the gap is.
 
-    between_nodes: they were lost on the way from another node instead. Their topics are not known, so every subscriber is told.
-    count_unknown: any number of messages may be lost, also none. `dropped_messages` is at least 1, for older clients.
+    between_nodes: Whether the messages were lost on the way from another node instead. Their topics are not known, so every
+        subscriber is told.
+    count_unknown: Whether any number of messages may be lost, even none. `dropped_messages` is at least 1, for older clients.
     """
 
     dropped_messages: int
@@ -339,9 +393,9 @@ class Slow(Header, frozen=True, array_like=True, tag=17):
 
 
 class Reconnect(Header, frozen=True, array_like=True, tag=18):
-    """G>C the gateway is going to stop: finish open work, and connect again after `after_ms`.
+    """From a gateway that is going to stop: finish the open work, and connect again after `after_ms`.
 
-    stay: handlers still run, and may call others. A provider that has no other gateway stays until this one closes.
+    stay: Whether handlers still run, and may call others. A provider without another gateway then stays until this one closes.
     """
 
     after_ms: int = 0
@@ -350,24 +404,25 @@ class Reconnect(Header, frozen=True, array_like=True, tag=18):
 
 
 class Bye(Header, frozen=True, array_like=True, tag=19):
-    """C>G the session ends. Without BYE, its secret can take over the id for a while."""
+    """From a client: end the session. If a connection ends without BYE, its secret can take over the id for a while."""
 
 
 class Send(Header, frozen=True, array_like=True, tag=20):
-    """C>G private messages, G>C the same to their receiver. A run of one *flow*: the numbered messages of one session to one
-    client, see `majula.flow`.
+    """From a sender, and on to the receiver: a run of private messages. The body is a run, as in PUBLISH.
 
-    The body is a run as of PUBLISH: message number `sequence`, the next one, and so on. An empty run
-    only announces `oldest`.
+    A run belongs to one *flow*, the numbered messages of one session to one client; see `majula.flow`. An empty run only
+    announces `oldest`.
 
-    target, node: client id and node of the receiver; with an empty node the gateway finds the client, at the sender's node first.
-    flow: drawn at random by the sender's session, from 1 to 2 ** 53 - 1; a new one begins at sequence 1.
-    sequence: the number of the first message of the run in (source, flow, target).
-    oldest: the lowest sequence that is still to be delivered. Messages below it are acknowledged or given up.
-    ttl_ms: milliseconds left for the delivery.
-    source, source_node: the sender. The gateway overwrites them.
-    via: role of the gateway that runs the flow for the source (plain HTTP, the Go API); else empty.
-    headers: application headers, common to the run.
+    target, node: The receiver's client id and node. If `node` is empty, the gateway looks for the client, first at the
+        sender's node.
+    flow: A number from 1 to 2 ** 53 - 1 that the sender's session draws at random. A new flow begins at sequence 1.
+    sequence: The number of the run's first message. Messages are numbered consecutively for each `source`, `flow` and `target`.
+    oldest: The lowest sequence that is still to be delivered. The messages below it are acknowledged or given up.
+    ttl_ms: The time that is left for the delivery.
+    source, source_node: The sender's client id and node. The gateway overwrites them.
+    via: The role of the gateway that runs the flow for the sender, as for plain HTTP and the Go API. It is empty if the sender
+        runs the flow itself.
+    headers: The application's headers. They apply to each message of the run.
     """
 
     target: str
@@ -384,16 +439,19 @@ class Send(Header, frozen=True, array_like=True, tag=20):
 
 
 class Receipt(Header, frozen=True, array_like=True, tag=21):
-    """An acknowledgement from the receiver of a flow to its sender, C>G and G>C.
+    """From the receiver of a flow, and on to its sender: the acknowledgement of private messages.
 
-    target, node: client id and node of the flow's sender. flow, via: the values of the SEND.
-    up_to: every message up to this sequence was received, in order, or is no longer wanted.
-    received: received sequences after a gap beyond `up_to`.
-    state: `delivered` (the receiver's SDK has them) or `written` (to the socket of a client that does not acknowledge).
-    code: empty, or why a SEND was refused; then `up_to` is the last sequence of its run. After `no_route` (no client has the id),
-    `no_such_node`, `overloaded`, `unavailable` and `draining` the sender tries again. Any other code ends the messages.
-    source, source_node: the receiver, also one that was not reached. The gateway overwrites them. After `no_route`, `source_node`
-        can be the names of several other nodes that have such a client, separated by line feeds.
+    target, node: The client id and node of the flow's sender.
+    flow, via: The same values as in the SEND.
+    up_to: Every message up to this sequence has arrived in order, or is no longer wanted.
+    received: The sequences that have arrived beyond `up_to`, after a gap.
+    state: It is `delivered` if the receiver's SDK has the messages. It is `written` if they were written to the socket of a
+        client that does not acknowledge.
+    code: The reason why a SEND was refused, or empty if it was not. After a refusal, `up_to` is the last sequence of the refused
+        run. The sender tries again after `no_route` (no client has the id), `no_such_node`, `overloaded`, `unavailable` and
+        `draining`. After any other code, it gives the messages up.
+    source, source_node: The receiver's client id and node, even if it was not reached. The gateway overwrites them. After
+        `no_route`, `source_node` can name several other nodes that have such a client, separated by line feeds.
     """
 
     target: str
@@ -409,16 +467,19 @@ class Receipt(Header, frozen=True, array_like=True, tag=21):
 
 
 HOLD_MS = 3_000
-"""The longest time of a HOLD. A gateway renews it for as long as its cause lasts."""
+"""The longest time that one HOLD lasts. A gateway renews the hold for as long as its cause remains."""
 
 
 class Hold(Header, frozen=True, array_like=True, tag=22):
-    """G>C to a provider: keep the results for this caller, who is behind. C>G, without fields: this client knows HOLD.
+    """From a gateway to a provider: keep the results for this caller, because it is behind.
 
-    source, source_node: the caller, as in its CALLs; the node is never empty.
-    hold_ms: for how long; 0 ends the hold.
-    is_for_path: the path to the caller's gateway is behind. This hold and that of the caller's gateway end separately.
-    provider: its client id, for its gateway.
+    A client sends HOLD without fields to say that it understands this frame.
+
+    source, source_node: The caller's client id and node, as in its CALLs. Here the node is never empty.
+    hold_ms: How long the provider keeps the results. A 0 ends the hold.
+    is_for_path: Whether it is the path to the caller's gateway that is behind. Such a hold and one by the caller's gateway end
+        separately.
+    provider: The provider's client id, which the provider's gateway needs.
     """
 
     source: str = ""
@@ -429,9 +490,11 @@ class Hold(Header, frozen=True, array_like=True, tag=22):
 
 
 class Followed(Header, frozen=True, array_like=True, tag=23):
-    """G>C, only after the REPLY to `stores.follow`: news of a log. The body is a `FollowedBatch` in MessagePack.
+    """From a gateway: the news of a log. The body is a `FollowedBatch` in MessagePack.
 
-    name, topic, slot: the values of the request.
+    It comes only after the REPLY to `stores.follow`.
+
+    name, topic, slot: The same values as in that request.
     """
 
     name: str
@@ -464,10 +527,3 @@ AnyHeader = (
     | Hold
     | Followed
 )
-
-
-def is_control(character: str) -> bool:
-    """Whether a character is C0, DEL, C1, or a line or paragraph separator. These can move the cursor of a terminal, or end a
-    line of a log."""
-    code = ord(character)
-    return code < 0x20 or 0x7F <= code <= 0x9F or code in (0x2028, 0x2029)
