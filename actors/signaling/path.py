@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from majula.actors.io.udp import BatchSocket
 from majula.kcp.conversation import Conversation
-from majula.link.connections import Connection
+from majula.link.connection import Connection
 from majula.messages import link
 from majula.nat.netcheck import Endpoint
 from majula.nat.port_search import Traffic

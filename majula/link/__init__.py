@@ -11,8 +11,10 @@ Read in this order:
 - `protocol`: these as one connection that takes and returns bytes.
 - `forwarding`: where a FORWARD frame goes, and which frames are refused. The hot path.
 - `control_frames`: traces, and frames that are returned to their origin because a queue on the path was full.
-- `connections`: all connections of a link, the choice between two to the same node, and what other actors are told.
-- `claims`: what a handshake waits for if another machine has the same key.
+- `connection`, `connections`: one connection and all connections of a link. `effects`: what they ask the actor to do.
+- `resolution`: the choice between two connections to the same node.
+- `reports`: the figures of a link for the router and telemetry.
+- `claims`: which handshakes wait, and for what, if another machine has the same key.
 - `local_frames`: frames from this node's own actors.
 - `admission`: which connections a server channel accepts.
 - `dialing`, `targets`: when a peer is dialed, and which peers. `replicas`: which addresses of a name that lists this node too.

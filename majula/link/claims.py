@@ -1,4 +1,4 @@
-"""What a held handshake waits for. `majula.routing.claimants` explains the rule.
+"""Which handshakes are held, and what they wait for. `majula.routing.claimants` explains the rule.
 
 The link probes the holder by a heartbeat if it has a connection to it, and asks the router if the mesh reaches it. Both run at
 once. An answer to either refuses the claimant; it is admitted when both have found the holder gone.
@@ -9,13 +9,47 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
+from majula.link.connection import Connection
 from majula.link.handshake import PROBE
 from majula.link.protocol import LinkProtocol
+from majula.link.resolution import is_same_dialer
 from majula.messages import link
 from majula.routing.claimants import PROBE_TIMEOUT_S, ProbeTimeout
+from majula.routing.forwarding import Hop
 
 REDIAL_TIMEOUT_S: Final = 0.3
 """A redial with the epoch of the holder is nearly always the holder itself, which has roamed and waits for its link."""
+
+
+def may_be_other_machine(claimant: Connection, existing: Connection) -> bool:
+    """Whether a proven connection has the key of an open one, and may nevertheless lead to another machine."""
+    hello = claimant.peer_hello()
+    peer = existing.peer
+    # `resolve` decides about a successor with another key, and about further connections.
+    if peer is None or peer.key != hello.key or hello.connection > 0:
+        return False
+    if peer.boot_epoch != hello.boot_epoch:
+        return True
+    # The snapshot of a running machine has its epoch and its dialer, so it looks like a redial. But a dialer has one first
+    # connection at a time, so only after a true redial does the existing connection leave a probe unanswered.
+    is_redial = not claimant.is_dialed and is_same_dialer(hello.link, peer.link)
+    return is_redial and PROBE in existing.protocol.handshake.capabilities
+
+
+def is_other_start_in_mesh(claimant: Connection, hop: Hop | None, existing: Connection | None) -> bool:
+    """Whether the mesh reaches another start of the claimant's node, with the same key.
+
+    Args:
+        hop: the node's row in the forwarding table, if it has one.
+        existing: the first connection of this link to the node, if it has one.
+    """
+    hello = claimant.peer_hello()
+    if hop is None or hello.connection != 0:
+        return False
+    # The table lags behind a start that was admitted just now.
+    if existing is not None and existing.peer is not None and existing.peer.boot_epoch == hello.boot_epoch:
+        return False
+    return hop.key == hello.key and hop.boot_epoch != hello.boot_epoch
 
 
 class Holder:

@@ -8,7 +8,8 @@ from typing import get_args
 
 from majula.identity.seal import Sealer, SealError
 from majula.identity.settings import IdentitySettings
-from majula.link.connections import Connection, Connections
+from majula.link.connection import Connection
+from majula.link.connections import Connections
 from majula.link.forwarding import Forwarder
 from majula.link.protocol import frame_limit
 from majula.link.settings import LinkSettings

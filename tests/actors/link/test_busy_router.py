@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from functools import partial
+from collections import Counter
 from types import SimpleNamespace
-from typing import cast
 
-from majula.actors.link.actor import LinkActor
-from majula.link.connections import SendToRoles
+from majula.actors.link.outboxes import RoleOutboxes
 from majula.messages import link
 from majula.messages.base import Address, Message
+from tests.unit.link.server import Server
 
 
 def test_what_a_peers_router_floods_leaves_room_for_the_end_of_a_link() -> None:
@@ -20,14 +19,10 @@ def test_what_a_peers_router_floods_leaves_room_for_the_end_of_a_link() -> None:
         sent.append(message)
         return True
 
-    fake = SimpleNamespace(
-        _connections=SimpleNamespace(take_effects=lambda: [SendToRoles("router", message) for message in said]),
-        _counts={"router_busy_total": 0},
-        roles=lambda: {"router": "a.1"},
-        outbox_bytes=lambda _: 8 << 20,
-        send=send,
-    )
-    fake._send_to_roles = partial(LinkActor._send_to_roles, cast(LinkActor, fake))
-    LinkActor._carry_out_connection_effects(cast(LinkActor, fake))
+    actor = SimpleNamespace(roles=lambda: {"router": "a.1"}, outbox_bytes=lambda _: 8 << 20, send=send, send_frames=None)
+    counts: Counter[str] = Counter()
+    outboxes = RoleOutboxes(actor, Server().forwarder, counts=counts, schedule_flush=lambda: None)
+    for message in said:
+        outboxes.send_message("router", message)
     assert sent == [link.Down("y", 2, "closed")]
-    assert fake._counts == {"router_busy_total": 1}
+    assert counts == {"router_busy_total": 1}

@@ -58,7 +58,7 @@ LOWERED = {
     "identity.clocks": {"_PEERS": 2},
     "identity.seal": {"CACHED": 1},
     "link.admission": {"ADDRESSES": 1},
-    "link.connections": {"LASTING_S": SOON_S},
+    "link.connection": {"LASTING_S": SOON_S},
     "link.heartbeat": {"LASTING_S": SOON_S},
     "nats.order": {"REMEMBERED": 1},
     "raft.view": {"_FORGOTTEN": 1},

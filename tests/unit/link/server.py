@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 from collections import deque
+from random import Random
 
 from majula.identity.seal import Sealer, SealError
 from majula.identity.settings import IdentitySettings
 from majula.identity.trust import Trust
 from majula.link.admission import ConnectionAdmission
-from majula.link.connections import CloseSocket, Connection, Connections, Effect, SendToRoles
+from majula.link.connection import Connection
+from majula.link.connections import Connections
+from majula.link.dialing import Dialer
+from majula.link.effects import CloseSocket, Effect, SendToRoles
 from majula.link.forwarding import Forwarder
 from majula.link.handshake import CAPABILITIES
 from majula.link.protocol import frame_limit
 from majula.link.send_queue import first_line
 from majula.link.settings import LinkSettings
+from majula.routing.effects import ReportEvent
 from majula.wire.mesh import INTERACTIVE, ForwardHeader, encode_forward_header, forward_frame
 from tests.unit.identity.people import DAY_S, certificate, certified
 from tests.unit.link.pair import WALL_S, End, Pair, drain, hello, keys, trust
@@ -26,9 +31,9 @@ def certified_for_a_day(name: str) -> Trust:
 
 
 class Server:
-    """The link `server` of node `b`."""
+    """The link `server` of node `b`. The keyword arguments replace its settings."""
 
-    def __init__(self) -> None:
+    def __init__(self, **settings: object) -> None:
         identity = IdentitySettings(node_id="b", data_dir="/nonexistent", mode="token")
         self.forwarder = Forwarder(
             node_id="b",
@@ -40,7 +45,7 @@ class Server:
         )
         self.admission = ConnectionAdmission(per_s=1_000, networks=(), now=0.0)
         self.connections = Connections(
-            LinkSettings(node_id="b", boot_epoch=1, name="server", type="server", identity=identity),
+            LinkSettings(node_id="b", boot_epoch=1, name="server", identity=identity, **{"type": "server"} | settings),
             self.forwarder,
             self.admission,
         )
@@ -62,6 +67,66 @@ class Server:
         pair.turn()
         self.connections.handle_events(connection, now, WALL_S)
         return connection, dialer, self.connections.take_effects()
+
+    def connect(
+        self,
+        name: str = "a",
+        *,
+        dialer: Dialer | None = None,
+        slot: int = 0,
+        address: str = "192.0.2.1:5",
+        now: float = 0.0,
+        **fields: object,
+    ) -> tuple[Connection, End]:
+        """Connect to a node that has all capabilities, and leave the effects. With a dialer, `b` dials.
+
+        The further arguments are fields of the node's HELLO.
+        """
+        is_dialed = dialer is not None
+        own_hello = hello("b", capabilities=CAPABILITIES, connection=max(slot, 0), link=b"b" * 16)
+        near = End("b", is_dialer=is_dialed, says=own_hello, now=now)
+        far = End(name, is_dialer=not is_dialed, says=hello(name, **{"capabilities": CAPABILITIES} | fields), now=now)
+        connection = Connection(near.protocol, address=address, dialer=dialer, slot=slot, local_ip="10.0.0.1")
+        self.connections.add(connection)
+        pair = Pair(near, far)
+        pair.now = now
+        pair.turn()
+        self.connections.handle_events(connection, now, WALL_S)
+        return connection, far
+
+    def receive(self, connection: Connection, frame: bytes, now: float = 0.0) -> None:
+        """Let a frame other than a FORWARD arrive on an open connection."""
+        protocol = connection.protocol
+        protocol.receive_control(*protocol.receive(frame, now, WALL_S), now, WALL_S)
+        self.connections.handle_events(connection, now, WALL_S)
+
+    def stall(self, connection: Connection, now: float = 2.0) -> None:
+        """Run the timer of a connection that has heard nothing for too long."""
+        self.connections.on_timer(connection, now - 0.1, WALL_S)
+        self.connections.on_timer(connection, now + 0.5, WALL_S)
+        assert connection.protocol.heartbeat.is_stalled
+
+    def told(self, kind: type, role: str = "router") -> list:
+        """Take the effects, and return the messages of this kind to the role."""
+        return [message for message in told(self.connections.take_effects(), role) if isinstance(message, kind)]
+
+    def events(self, name: str) -> list[dict]:
+        """Take the effects, and return the fields of each event with this name."""
+        effects = self.connections.take_effects()
+        return [effect.fields for effect in effects if isinstance(effect, ReportEvent) and effect.name == name]
+
+
+def new_dialer(connections: int = 1) -> Dialer:
+    """Return a dialer whose first attempt is under way."""
+    dialer = Dialer(connections=connections, random=Random(1))
+    dialer.due(0.0)
+    return dialer
+
+
+def end_code(connection: Connection) -> str:
+    """Return the code with which a connection has ended, or an empty string if it has not."""
+    ended = connection.protocol.ended
+    return ended.code if ended else ""
 
 
 def told(effects: list[Effect], role: str) -> list[object]:

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from majula.link.admission import ADDRESSES, HALF_OPEN, HALF_OPEN_ADDRESS, ConnectionAdmission
-from majula.link.connections import ExistingConnection, resolve
 from majula.link.dialing import MAX_PAUSE_S, Backoff, Dialer
+from majula.link.resolution import ExistingConnection, resolve
 
 from .pair import hello
 

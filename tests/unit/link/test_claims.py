@@ -8,8 +8,9 @@ from random import Random
 import pytest
 
 from majula import roles
-from majula.link.connections import Connection, Effect
+from majula.link.connection import Connection
 from majula.link.dialing import MAX_PAUSE_S, Dialer
+from majula.link.effects import Effect
 from majula.link.handshake import CAPABILITIES, PROBE, State
 from majula.messages import link
 from majula.routing.forwarding import Hop

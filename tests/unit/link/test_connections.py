@@ -7,8 +7,9 @@ from random import Random
 import pytest
 
 from majula import roles
-from majula.link.connections import CloseSocket, Connection, Effect
+from majula.link.connection import Connection
 from majula.link.dialing import Dialer
+from majula.link.effects import CloseSocket, Effect
 from majula.messages import link
 from majula.messages.link import Seen
 from majula.routing.effects import ReportEvent

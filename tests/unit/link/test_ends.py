@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from majula.identity.verdicts import KEY_REMOVED, Rejected
-from majula.link.connections import CloseSocket
+from majula.link.effects import CloseSocket
 from majula.messages import link
 
 from .forwarder import PUBLICATION, frame

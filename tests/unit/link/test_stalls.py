@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from majula import roles
 from majula.identity.seal import Sealer, SealError
 from majula.identity.settings import IdentitySettings
-from majula.link.connections import CloseSocket, Connection, Connections, SendToRoles
+from majula.link.connection import Connection
+from majula.link.connections import Connections
 from majula.link.dialing import SPARE
+from majula.link.effects import CloseSocket, SendToRoles
 from majula.link.forwarding import Forwarder
 from majula.link.handshake import CAPABILITIES
 from majula.link.heartbeat import STALL_S
