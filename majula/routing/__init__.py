@@ -19,7 +19,7 @@ announcement is an LSA, and `anti_entropy` is the database exchange between neig
   announcements, and limits the work that they cause.
 - `anti_entropy`: synchronizes the databases of two neighbours. `flooding`: spreads changes to all neighbours, and requests
   what is missing.
-- `neighbours`: the connections to neighbours, and which nodes to dial. `partners`: the links that elections need.
+- `neighbours`: the connections to neighbours. `dialing`: which nodes to dial. `partners`: the links that elections need.
 - `servers`: the links to further public nodes, and the warning that one is away.
 - `paths`: the shortest paths. `reach`: the forwarding table made of them, and which nodes are reachable.
 - `majorities`: the machines on which the majority of a Raft group depends.
@@ -28,6 +28,7 @@ announcement is an LSA, and `anti_entropy` is the database exchange between neig
 - `announcer`: what this node announces, and when.
 - `router_messages`: messages between any two routers. `probes`: `ping` and `trace`.
 - `claimants`: tells a restarted node from a second machine with its key. `duplicates`: the findings about such machines.
+- `intake`: the way of a received announcement through these parts. `startup`: the first seconds of a router.
 - `node`: the core that connects all these, one event at a time. `backlog`: spreads a burst of events over turns of the loop.
 - `listing`, `health`, `last_seen`, `why`: what operators see. `operations`: what clients can ask.
 """

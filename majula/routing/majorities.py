@@ -18,8 +18,8 @@ from typing import Final
 
 from majula.messages.base import Role
 from majula.messages.routing import Bottlenecks
+from majula.routing.dialing import DIAL_FIRST_S, DIAL_THEN_S
 from majula.routing.effects import SendToRole
-from majula.routing.neighbours import DIAL_FIRST_S, DIAL_THEN_S
 from majula.routing.origins import Origins
 from majula.routing.reach import Reach
 
@@ -124,7 +124,9 @@ class Majorities:
         links: dict[str, set[str]] = {}
         for voter in voters:
             origin = self._origins.get(voter)
-            for server in origin.links.standby if origin is not None and origin.links is not None else ():
+            if origin is None or origin.links is None:
+                continue
+            for server in origin.links.standby:
                 if server == self._node_id or (server in self._reach.rows and server not in self._reach.stalled):
                     links.setdefault(voter, set()).add(server)
                     links.setdefault(server, set()).add(voter)

@@ -9,10 +9,23 @@ from typing import Annotated
 
 import msgspec
 
+from majula import roles
 from majula.errors import MajulaError, ProtocolError
 from majula.messages.base import DECODE_ERRORS, Role
 from majula.wire.frames import PREFIX_BYTES, FrameReader, Span, pack_frame
-from majula.wire.mesh import LIFE_BITS, SEALED, TOPIC, Trace, decode_forward_header, decode_link_header, read_forward
+from majula.wire.mesh import (
+    CONTROL,
+    LIFE_BITS,
+    SEALED,
+    TOPIC,
+    ForwardHeader,
+    Trace,
+    decode_forward_header,
+    decode_link_header,
+    encode_forward_header,
+    forward_frame,
+    read_forward,
+)
 
 # The batches come from an actor of this node, which has checked them.
 _BATCH_BYTES = 1 << 30
@@ -64,6 +77,29 @@ _decoder: msgspec.msgpack.Decoder[RouterMessage] = msgspec.msgpack.Decoder(Route
 def encode_message(word: RouterMessage) -> bytes:
     """The message as one frame."""
     return pack_frame(_encode(word), b"")
+
+
+class Envelopes:
+    """Makes the FORWARD frames of one start of a router. The header for each destination is encoded only once."""
+
+    def __init__(self, node_id: str, life: int) -> None:
+        self._node_id = node_id
+        self._life = life
+        self._headers: dict[str, bytes] = {}
+        self._sequence = 0
+
+    def wrap(self, node: str, message: RouterMessage) -> bytes:
+        """Return the frame that carries a message to the router of this node."""
+        header = self._headers.get(node)
+        if header is None:
+            header = encode_forward_header(ForwardHeader(self._node_id, roles.ROUTER, self._life, (node,), roles.ROUTER))
+            self._headers[node] = header
+        self._sequence += 1
+        return forward_frame(flags=CONTROL, sequence=self._sequence, rest=header, body=encode_message(message))
+
+    def forget(self, node: str) -> None:
+        """Drop the header for a node that has left the mesh."""
+        self._headers.pop(node, None)
 
 
 def decode_message(header: bytes) -> RouterMessage | None:

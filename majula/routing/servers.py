@@ -119,7 +119,7 @@ class ServerLinks:
     def _wanted(self, now: float) -> dict[str, tuple[str, ...]]:
         wanted = {}
         for server in sorted(self._neighbours.further_servers):
-            configured = self._neighbours.listed_addresses(server)
+            configured = self._neighbours.dialer.listed_addresses(server)
             if configured or self._is_needed(server, now):
                 wanted[server] = tuple(dict.fromkeys((*configured, link_address(self._servers[server]))))
         return wanted

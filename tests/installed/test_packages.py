@@ -298,5 +298,5 @@ print(json.dumps([majula.__file__, [name for name in others if find_spec(name)],
     assert (file, others) == (str(source / "majula/__init__.py"), [])
     # mypy and pyright search these folders for a package with the mark of PEP 561.
     (found,) = [Path(one, "majula") for one in search_path if Path(one, "majula/py.typed").exists()]
-    assert (found / "api/sdk/client.py").is_file() and (found / "actors/router.py").is_file()
+    assert (found / "api/sdk/client.py").is_file() and (found / "actors/router/actor.py").is_file()
     assert os.listdir(found.parent) == ["majula"]

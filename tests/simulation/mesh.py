@@ -493,9 +493,10 @@ class World:
         if content != expected:
             wrong = sorted(key for key in content.keys() | expected.keys() if content.get(key) != expected.get(key))
             yield f"{name} knows {len(content)} subjects instead of {len(expected)}; wrong: {wrong[:5]}"
-        for table in TABLES if node.gateway is not None else ():
-            if node.gateway is not None and node.gateway.held(table) != node.tables.get(table, {}):
-                yield f"the gateway of {name} has another copy of {table}"
+        if node.gateway is not None:
+            for table in TABLES:
+                if node.gateway.held(table) != node.tables.get(table, {}):
+                    yield f"the gateway of {name} has another copy of {table}"
 
     def _wrong_paths(self, name: str, costs: dict[str, dict[str, int]]) -> Iterator[str]:
         core = self.nodes[name].core

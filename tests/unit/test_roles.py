@@ -11,6 +11,10 @@ from majula.operations import PACKAGES, all_operations
 from majula.runner.plan import SUPERVISOR
 from tests.named import REPOSITORY
 
+# The table keeps the name by which running nodes start an actor, also if its class has moved.
+MOVED = {"majula.actors.router.RouterActor": "majula.actors.router.actor.RouterActor"}
+ACTORS = [MOVED.get(kind.actor, kind.actor) for kind in roles.KINDS.values()]
+
 
 def test_actors_of_the_tree_are_those_of_the_table():
     in_tree = {
@@ -18,7 +22,7 @@ def test_actors_of_the_tree_are_those_of_the_table():
         for file in (REPOSITORY / "actors").rglob("*.py")
         for name in re.findall(r"^class (\w+)\(\w+Actor\)", file.read_text("utf-8"), re.MULTILINE)
     }
-    assert in_tree == {SUPERVISOR, *(kind.actor for kind in roles.KINDS.values())}
+    assert in_tree == {SUPERVISOR, *ACTORS}
 
 
 def test_functions_that_yield_instances_are_those_of_the_table():
@@ -38,7 +42,7 @@ def test_role_that_the_smallest_node_lacks_is_optional():
 
 
 def test_no_actor_has_a_misspelled_hook():
-    files = [REPOSITORY.joinpath(*kind.actor.split(".")[1:-1]).with_suffix(".py") for kind in roles.KINDS.values()]
+    files = [REPOSITORY.joinpath(*actor.split(".")[1:-1]).with_suffix(".py") for actor in ACTORS]
     hooks = {
         name for file in files for name in re.findall(r"^    (?:async )?def (on_\w+)", file.read_text("utf-8"), re.MULTILINE)
     }

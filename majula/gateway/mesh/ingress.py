@@ -68,7 +68,7 @@ _MAX_NAME_CHARACTERS = 128
 _WINDOW_MASK = (1 << SEQUENCE_WINDOW) - 1
 
 # A new node's first frames may arrive before its row of the forwarding table, and wait for it. A restarted router publishes the
-# table after 3 s at the latest (`routing.node`).
+# table after 3 s at the latest (`routing.startup`).
 _EARLY_S = 4.0
 _MAX_EARLY = 1_024
 _MAX_EARLY_BYTES = 4 << 20

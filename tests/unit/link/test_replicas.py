@@ -10,7 +10,7 @@ from majula.link.dialing import QUICK_S, REBOOT_S, Dialer
 from majula.link.replicas import MAX_DIALED, Replicas
 from majula.link.targets import MAX_KEPT, Targets
 from majula.messages import link
-from majula.routing.neighbours import DIAL_LISTED_S
+from majula.routing.dialing import DIAL_LISTED_S
 from tests.unit.routing.nodes import EAST, WEST, dialed, neighbours
 
 ALL = ("0.0.0.0",)

@@ -14,6 +14,7 @@ from majula.routing.announcements import LINKS, LOAD, STATE, Announcement, annou
 from majula.routing.link_state import Adjacency, LinkState, Load, encode_links, encode_load
 from majula.routing.neighbours import Neighbours
 from majula.routing.origins import Origins, Recognise
+from majula.routing.partners import CandidateNodes, Partners
 from majula.routing.replicas import Entry
 from majula.routing.settings import AutoConnect
 
@@ -115,7 +116,7 @@ def dialed(mine: Neighbours, known: dict[str, tuple[str, ...]], until: float) ->
     found: dict[str, float] = {}
     now = 0.0
     while now <= until:
-        for tell in mine.dial(known, now):
+        for tell in mine.dialer.dial(known, now):
             if isinstance(tell.message, link.Dial):
                 found[tell.message.peer] = now
         now += 0.25
@@ -135,5 +136,12 @@ def member(auto: AutoConnect = "traffic") -> Neighbours:
     return made
 
 
+def partners_of(*nodes: str) -> Partners:
+    """Return the partners of the node `m`, which stands in one election with these nodes."""
+    made = Partners("m")
+    made.table_changed({"reports": msgspec.msgpack.encode(CandidateNodes(("m", *nodes)))}, ())
+    return made
+
+
 def orders(mine: Neighbours, now: float, known: tuple[str, ...] = ("vps", "x", "y", "z")) -> list[object]:
-    return [tell.message for at in (now, now + 3) for tell in mine.dial(dict.fromkeys(known, ()), at)]
+    return [tell.message for at in (now, now + 3) for tell in mine.dialer.dial(dict.fromkeys(known, ()), at)]

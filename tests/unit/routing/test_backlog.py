@@ -15,8 +15,9 @@ from majula.messages.supervision import RoleEntry, Roles, Start
 from majula.routing.backlog import LIMIT_BYTES, TURN_BYTES, Backlog
 from majula.routing.effects import AwaitAcknowledgement, OpenInterest, OpenTables
 from majula.routing.forwarding import FORWARDING
-from majula.routing.node import CATCH_UP_S, OPEN_AT_LAST_S, RouterCore
+from majula.routing.node import RouterCore
 from majula.routing.settings import RouterSettings
+from majula.routing.startup import CATCH_UP_S, OPEN_AT_LAST_S
 
 LINK, OTHER = "link:one", "link:other"
 UP = Up("b", 1, is_dialed=True, boot_epoch=1, key=bytes(32), sealing_key=bytes(32), address="127.0.0.1:1")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from majula import roles
 from majula.messages import link
 from majula.routing.announcements import LINKS
 from majula.routing.health import health_of, worth_a_ping
@@ -13,6 +14,7 @@ from majula.routing.origins import Origin
 from tests.simulation.mesh import ROLE
 
 from .routers import busy, core, lines, listen, measured, world
+from .scripted import messages
 
 
 def measure(made, at, peer, rtt_ms):
@@ -190,8 +192,13 @@ def test_listings_ping_the_device_once_a_minute_and_a_missed_ping_makes_it_silen
 def test_traffic_makes_no_shortcut_from_or_to_the_device(at, to, is_dialed):
     made = mesh((0, 3), nodes=4)
     router = core(made.nodes[at])
+    router.configure(replace(router.settings, auto_connect="traffic"), made.now)
+    router.neighbours.has_signaling = True
+    router.role_changed(roles.SIGNALING_LINK, 1, made.now, is_here=True)
     router.link_message(ROLE, link.SentTo((to,)), made.now)
-    assert (to in router.neighbours._sent_at) == is_dialed
+    heard = listen(made.nodes[at])
+    made.run(made.now + 5.0)
+    assert [dial.peer for dial in messages(heard, link.Dial)] == ([to] if is_dialed else [])
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from majula import roles
 from majula.messages import link
-from majula.routing.neighbours import BY_SERVER, DIAL_FIRST_S, DIAL_THEN_S, FALLBACK_S, IDLE_S, RELAYED_S, Neighbours
+from majula.routing.dialing import BY_SERVER, DIAL_FIRST_S, DIAL_THEN_S, FALLBACK_S, IDLE_S
+from majula.routing.neighbours import RELAYED_S, Neighbours
 from majula.routing.settings import AutoConnect
 from tests.unit.routing.nodes import EAST, WEST, dialed, member, neighbours, orders, up
 
@@ -148,7 +149,7 @@ def test_linked_node_is_not_dialed_and_one_that_is_forgotten_no_longer() -> None
     mine = neighbours("a", auto="all")
     mine.up(EAST, up("b"), 0.0)
     assert set(dialed(mine, {"b": ("b:1",), "c": ("c:1",)}, 60.0)) == {"c"}
-    assert [tell.message for tell in mine.dial({"b": ("b:1",)}, 61.0)] == [link.Undial("c")]
+    assert [tell.message for tell in mine.dialer.dial({"b": ("b:1",)}, 61.0)] == [link.Undial("c")]
 
 
 @pytest.mark.parametrize(("auto", "listed"), [("listed", {"z": ()}), ("all", {})])
@@ -157,20 +158,20 @@ def test_node_met_at_the_server_is_dialed_there_again_though_it_announces_an_add
     mine.has_signaling = True
     mine.role_changed(roles.AUTO_LINK, 1, is_here=True)
     mine.role_changed(roles.SIGNALING_LINK, 1, is_here=True)
-    mine.at_server.add("z")
+    mine.dialer.at_server.add("z")
     mine.up(roles.SIGNALING_LINK, up("z"), 0.0)
     mine.down(roles.SIGNALING_LINK, "z", 1, "silent", 1.0)
-    tells = mine.dial(known, 1.0) + mine.dial(known, 60.0)
+    tells = mine.dialer.dial(known, 1.0) + mine.dialer.dial(known, 60.0)
     assert [(tell.role, tell.message) for tell in tells] == [(roles.SIGNALING_LINK, link.Dial("z", BY_SERVER))]
 
 
 def test_link_for_traffic_lasts_while_programs_send() -> None:
     mine = member()
     assert orders(mine, 0) == []
-    mine.sent_to("x", 10, its_links=1)
+    mine.dialer.sent_to("x", 10, its_links=1)
     assert orders(mine, 10) == [link.Dial("x", BY_SERVER)]
     mine.up(roles.SIGNALING_LINK, up("x"), 14)
-    mine.sent_to("x", 100, its_links=50)
+    mine.dialer.sent_to("x", 100, its_links=50)
     assert orders(mine, IDLE_S + 50) == []
     assert orders(mine, IDLE_S + 100) == [link.Undial("x")]
 
@@ -178,17 +179,17 @@ def test_link_for_traffic_lasts_while_programs_send() -> None:
 @pytest.mark.parametrize(("auto", "is_dialed"), [("traffic", True), ("all", True), ("listed", False), ("none", False)])
 def test_located_node_is_dialed_at_once_if_the_node_chooses_its_links(auto: AutoConnect, is_dialed: bool) -> None:
     mine = member(auto)
-    mine.located(["a"], 0)
-    assert [tell.message for tell in mine.dial({}, 0)] == ([link.Dial("a", BY_SERVER)] if is_dialed else [])
+    mine.dialer.located(["a"], 0)
+    assert [tell.message for tell in mine.dialer.dial({}, 0)] == ([link.Dial("a", BY_SERVER)] if is_dialed else [])
 
 
 def test_link_to_a_located_node_lasts_while_the_server_is_away_and_ten_minutes_more() -> None:
     mine = member()
-    mine.located(["x"], 0)
+    mine.dialer.located(["x"], 0)
     assert orders(mine, 0) == [link.Dial("x", BY_SERVER)]
     mine.up(roles.SIGNALING_LINK, up("x"), 1)
     assert orders(mine, 5 * IDLE_S) == []
-    mine.located([], 6 * IDLE_S)
+    mine.dialer.located([], 6 * IDLE_S)
     assert orders(mine, 6.5 * IDLE_S) == []
     assert orders(mine, 7 * IDLE_S) == [link.Undial("x")]
 
@@ -216,8 +217,8 @@ def test_each_missed_peer_of_the_file_has_the_reason_of_its_last_attempt() -> No
 
 def test_traffic_dials_neither_the_peer_of_a_channel_nor_a_node_with_many_links() -> None:
     mine = member()
-    mine.sent_to("vps", 0, its_links=1)
-    mine.sent_to("x", 0, its_links=3)
+    mine.dialer.sent_to("vps", 0, its_links=1)
+    mine.dialer.sent_to("x", 0, its_links=3)
     mine.down(EAST, "vps", 1, "silent", 0)
     assert orders(mine, 0) == []
 
@@ -225,7 +226,7 @@ def test_traffic_dials_neither_the_peer_of_a_channel_nor_a_node_with_many_links(
 def test_traffic_keeps_to_max_links_and_a_node_that_has_left_frees_its_place() -> None:
     mine = member()
     for node in "xyz":
-        mine.sent_to(node, 0, its_links=1)
+        mine.dialer.sent_to(node, 0, its_links=1)
     assert orders(mine, 0) == [link.Dial("x", BY_SERVER), link.Dial("y", BY_SERVER)]
     assert orders(mine, 10, ("y", "z")) == [link.Undial("x"), link.Dial("z", BY_SERVER)]
 
@@ -257,28 +258,28 @@ def narrow_member(channel_state: str = "waiting", server_state: str = "listening
 
 def test_member_dials_its_public_node_by_the_relay_until_its_channel_takes_over() -> None:
     mine = narrow_member()
-    assert mine.dial({}, 0.0) == []
-    assert [tell.message for tell in mine.dial({}, FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
+    assert mine.dialer.dial({}, 0.0) == []
+    assert [tell.message for tell in mine.dialer.dial({}, FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
     tells, _ = mine.up(roles.SIGNALING_LINK, up("vps"), 2.0)
     tells += mine.role_changed("link:public", 2, is_here=True)[0]
     assert {tell.message for tell in tells} == {link.Covered("vps", False)}
     assert closed([*mine.up("link:public", up("vps"), 3.0)[0]]) == [(roles.SIGNALING_LINK, 1)]
-    assert [tell.message for tell in mine.dial({}, 3.0)] == [link.Undial("vps")]
+    assert [tell.message for tell in mine.dialer.dial({}, 3.0)] == [link.Undial("vps")]
 
 
 def test_channel_has_a_longer_head_start_among_many_members_unless_it_has_lost_before() -> None:
     mine, known = narrow_member(), {f"d{number}": () for number in range(50)}
-    assert mine.dial(known, 0.0) + mine.dial(known, 14.0) == []
-    assert [tell.message for tell in mine.dial(known, 15.0)] == [link.Dial("vps", BY_SERVER)]
+    assert mine.dialer.dial(known, 0.0) + mine.dialer.dial(known, 14.0) == []
+    assert [tell.message for tell in mine.dialer.dial(known, 15.0)] == [link.Dial("vps", BY_SERVER)]
     mine.up(roles.SIGNALING_LINK, up("vps"), 16.0)
     mine.down(roles.SIGNALING_LINK, "vps", 1, "draining", 20.0)
     mine.role_changed(roles.SIGNALING_LINK, 2, is_here=True)
     mine.channel(roles.SIGNALING_LINK, link.Channel("signaling", "listening", ""))
-    assert mine.dial(known, 20.0) == []
-    assert [tell.message for tell in mine.dial(known, 20.0 + FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
+    assert mine.dialer.dial(known, 20.0) == []
+    assert [tell.message for tell in mine.dialer.dial(known, 20.0 + FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
 
 
 @pytest.mark.parametrize("states", [("connected", "listening"), ("waiting", "waiting")])
 def test_member_needs_no_relay_if_its_channel_is_connected_and_has_none_without_the_server(states: tuple[str, str]) -> None:
     mine = narrow_member(*states)
-    assert mine.dial({}, 0.0) + mine.dial({}, 60.0) == []
+    assert mine.dialer.dial({}, 0.0) + mine.dialer.dial({}, 60.0) == []

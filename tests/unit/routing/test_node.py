@@ -14,15 +14,16 @@ from majula.routing import effects, listing
 from majula.routing.announcements import LINKS
 from majula.routing.forwarding import FORWARDING, FORWARDING_LINKS, decode_hop
 from majula.routing.link_state import Load
-from majula.routing.node import OPEN_AT_LAST_S
 from majula.routing.operations import PingAnswer, TraceAnswer, TraceHop
 from majula.routing.reach import AWAY_S
+from majula.routing.startup import OPEN_AT_LAST_S
 from majula.routing.why import why
 from majula.tables.mesh import mesh_key
 from tests.simulation.mesh import ROLE, World
 
 from .nodes import links
 from .routers import busy, core, listen, load_of, world
+from .scripted import Router
 
 
 def happened(heard: list[effects.Effect]) -> list[tuple[str, object]]:
@@ -381,14 +382,11 @@ def test_lists_show_nodes_that_cannot_be_reached_and_channels_without_a_link() -
 
 
 def test_other_node_with_our_id_and_another_key_is_an_alarm_that_names_both() -> None:
-    made = world((0, 1))
-    node = core(made.nodes["n0"])
-    heard = listen(made.nodes["n0"])
-    twin = links("n0", 9, epoch=1 << 40, secret="twin")
-    node._take("n1", twin, made.now)
-    made.nodes["n0"].step()
+    router = Router()
+    router.meet("x")
+    heard = router.announce("x", links("m", 9, epoch=1 << 40, secret="twin"))
     alarms = [order.fields for order in heard if isinstance(order, effects.ReportEvent) and order.name == "node.duplicate_id"]
-    assert [(alarm["id"], alarm["other"]) for alarm in alarms] == [("n0", "n0:1")]
+    assert [(alarm["id"], alarm["other"]) for alarm in alarms] == [("m", "m:1")]
 
 
 def test_link_to_a_restarted_node_does_not_make_its_former_start_reachable() -> None:

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from majula import roles
 from majula.messages import link
-from majula.routing.neighbours import BY_SERVER, IDLE_S
+from majula.routing.dialing import BY_SERVER, IDLE_S
 from majula.routing.partners import LINKS_TO_VOTER, CandidateNodes, Partners, choose_partners
 from majula.routing.paths import shortest
 from majula.wire.mesh import HOPS
 
-from .nodes import member, orders, up
+from .nodes import member, orders, partners_of, up
 from .routers import core, listen, world
 
 VOTERS = ("v1", "v2", "v3")
@@ -41,12 +41,6 @@ def reached(edges, source, *, without=()):
 
 def entry(*nodes, voters=()):
     return msgspec.msgpack.encode(CandidateNodes(nodes, voters))
-
-
-def partners_of(*nodes):
-    made = Partners("m")
-    made.table_changed({"reports": entry("m", *nodes)}, ())
-    return made
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 5])
@@ -122,41 +116,41 @@ def test_each_election_gets_one_partner_before_any_gets_two():
 
 def test_link_to_a_partner_lasts_without_traffic_and_ten_minutes_longer_than_the_candidacy():
     mine, partners = member(), partners_of("x")
-    mine.keep_partners(partners, 0)
+    mine.dialer.keep_partners(partners, 0)
     assert orders(mine, 0) == [link.Dial("x", BY_SERVER)]
     mine.up(roles.SIGNALING_LINK, up("x"), 4)
-    mine.keep_partners(partners, 5 * IDLE_S)
+    mine.dialer.keep_partners(partners, 5 * IDLE_S)
     assert orders(mine, 5 * IDLE_S) == []
     partners.table_changed({}, ["reports"])
-    mine.keep_partners(partners, 5.5 * IDLE_S)
+    mine.dialer.keep_partners(partners, 5.5 * IDLE_S)
     assert orders(mine, 5.5 * IDLE_S) == []
     assert orders(mine, 6 * IDLE_S) == [link.Undial("x")]
 
 
 def test_at_max_links_the_idlest_shortcut_makes_room_for_a_partner_and_does_not_take_it_back():
     mine = member()
-    mine.sent_to("x", 0, its_links=1)
-    mine.sent_to("y", 1, its_links=1)
+    mine.dialer.sent_to("x", 0, its_links=1)
+    mine.dialer.sent_to("y", 1, its_links=1)
     assert len(orders(mine, 1)) == 2
-    mine.keep_partners(partners_of("z"), 10)
-    assert [tell.message for tell in mine.dial(dict.fromkeys("xyz", ()), 10)] == [link.Undial("x")]
-    mine.sent_to("x", 10, its_links=1)
+    mine.dialer.keep_partners(partners_of("z"), 10)
+    assert [tell.message for tell in mine.dialer.dial(dict.fromkeys("xyz", ()), 10)] == [link.Undial("x")]
+    mine.dialer.sent_to("x", 10, its_links=1)
     assert orders(mine, 10) == [link.Dial("z", BY_SERVER)]
 
 
 def test_partners_leave_a_quarter_of_max_links_to_the_busiest_traffic():
     mine, partners = member(), Partners("m")
-    mine.configure(auto_connect="traffic", max_links=4, listed={})
+    mine.dialer.configure(auto_connect="traffic", max_links=4, listed={})
     partners.table_changed({node: entry("m", node) for node in "abcd"}, ())
     known = dict.fromkeys("abcdxy", ())
     told = []
     for now in range(0, 50, 10):
-        mine.sent_to("x", now, its_links=1)
+        mine.dialer.sent_to("x", now, its_links=1)
         if now:
-            mine.keep_partners(partners, now)
+            mine.dialer.keep_partners(partners, now)
         else:
-            mine.sent_to("y", now, its_links=1)
-        told += [tell.message for at in (now, now + 5) for tell in mine.dial(known, at)]
+            mine.dialer.sent_to("y", now, its_links=1)
+        told += [tell.message for at in (now, now + 5) for tell in mine.dialer.dial(known, at)]
     assert {one.peer for one in told if isinstance(one, link.Dial)} == set("abcxy")
     assert [one.peer for one in told if isinstance(one, link.Undial)] == ["y"]
 
@@ -164,24 +158,24 @@ def test_partners_leave_a_quarter_of_max_links_to_the_busiest_traffic():
 def test_partner_that_has_dialed_this_node_displaces_no_shortcut():
     mine = member()
     for node in "xy":
-        mine.sent_to(node, 0, its_links=1)
+        mine.dialer.sent_to(node, 0, its_links=1)
     assert len(orders(mine, 0)) == 2
     mine.up(roles.SIGNALING_LINK, up("z", dialed=False), 10)
-    mine.keep_partners(partners_of("z"), 10)
+    mine.dialer.keep_partners(partners_of("z"), 10)
     assert orders(mine, 10) == []
 
 
 @pytest.mark.parametrize("auto", ["none", "listed"])
 def test_node_that_does_not_choose_its_links_dials_no_partner(auto):
     mine = member(auto)
-    mine.keep_partners(partners_of("x"), 0)
+    mine.dialer.keep_partners(partners_of("x"), 0)
     assert orders(mine, 0) == []
 
 
 def test_relayed_link_to_a_partner_is_named_for_a_port_search():
     mine = member()
     mine.up(roles.SIGNALING_LINK, replace(up("x"), way="relayed"), 0)
-    assert [tell.message for tell in mine.keep_partners(partners_of("x", "y"), 0)] == [link.SentTo(("x",))]
+    assert [tell.message for tell in mine.dialer.keep_partners(partners_of("x", "y"), 0)] == [link.SentTo(("x",))]
 
 
 @pytest.mark.parametrize(("metered", "dialed"), [("", {"n2", "n3"}), ("n2", {"n3"}), ("n1", set())])

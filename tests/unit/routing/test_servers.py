@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from majula import roles
 from majula.messages import link
 from majula.routing import reach
+from majula.routing.dialing import BY_SERVER, FALLBACK_S
 from majula.routing.link_state import Load
-from majula.routing.neighbours import BY_SERVER, FALLBACK_S
 from majula.routing.servers import AWAY_S, HEAD_START_S, RETURNED_S, SEARCH_S
 from majula.routing.settings import KnownPeer
 from tests.simulation.mesh import ROLE
@@ -272,7 +272,7 @@ def confined(server):
 
 
 def orders(mine, now):
-    return [tell.message for tell in mine.dial({"vps": (), "vps2": ()}, now)]
+    return [tell.message for tell in mine.dialer.dial({"vps": (), "vps2": ()}, now)]
 
 
 @pytest.mark.parametrize("server", ["vps", "vps2"])
@@ -302,21 +302,21 @@ def test_relayed_link_to_a_further_server_gives_way_to_a_direct_one():
 
 def test_traffic_to_a_further_server_makes_no_shortcut():
     mine = confined("vps")
-    mine.configure(auto_connect="traffic", max_links=8, listed={})
+    mine.dialer.configure(auto_connect="traffic", max_links=8, listed={})
     mine.up(EAST, up("vps"), 0.0)
-    mine.sent_to("vps2", 0.0, its_links=1)
+    mine.dialer.sent_to("vps2", 0.0, its_links=1)
     assert orders(mine, 0.0) == orders(mine, 30.0) == []
 
 
 def test_other_node_is_dialed_through_the_server_without_the_head_start_of_a_channel():
     mine = confined("vps")
-    mine.configure(auto_connect="traffic", max_links=8, listed={})
+    mine.dialer.configure(auto_connect="traffic", max_links=8, listed={})
     mine.up(EAST, up("vps"), 0.0)
-    mine.sent_to("x", 0.0, its_links=1)
-    tells = [*mine.dial({"x": ()}, 0.0), *mine.dial({"x": ()}, FALLBACK_S / 2)]
+    mine.dialer.sent_to("x", 0.0, its_links=1)
+    tells = [*mine.dialer.dial({"x": ()}, 0.0), *mine.dialer.dial({"x": ()}, FALLBACK_S / 2)]
     assert [tell.message for tell in tells] == [link.Dial("x", BY_SERVER)]
 
 
 @pytest.mark.parametrize(("auto", "may_dial"), [("none", False), ("listed", True)])
 def test_node_without_servers_needs_a_timer_only_for_auto_connect(auto, may_dial):
-    assert neighbours(auto=auto).may_dial == may_dial
+    assert neighbours(auto=auto).dialer.may_dial == may_dial

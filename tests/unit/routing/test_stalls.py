@@ -11,9 +11,10 @@ import pytest
 from majula import roles
 from majula.messages import link
 from majula.routing import announcer, listing
+from majula.routing.dialing import BY_SERVER, FALLBACK_S
 from majula.routing.health import health_of
 from majula.routing.link_state import Adjacency, encode_links
-from majula.routing.neighbours import BY_SERVER, FALLBACK_S, Neighbours
+from majula.routing.neighbours import Neighbours
 from majula.routing.node import ALONE_S
 from majula.routing.paths import Topology, shortest
 from majula.routing.why import why
@@ -383,10 +384,10 @@ def test_connection_that_resumes_stays(member):
 
 
 def test_member_tries_the_relay_for_as_long_as_its_channel_is_stalled(member):
-    assert member.dial({}, 10.0) == []
-    assert [tell.message for tell in member.dial({}, 10.0 + FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
+    assert member.dialer.dial({}, 10.0) == []
+    assert [tell.message for tell in member.dialer.dial({}, 10.0 + FALLBACK_S)] == [link.Dial("vps", BY_SERVER)]
     member.stall(PUBLIC, link.Stalled("vps", 1, False), 12.0)
-    assert [tell.message for tell in member.dial({}, 12.0)] == [link.Undial("vps")]
+    assert [tell.message for tell in member.dialer.dial({}, 12.0)] == [link.Undial("vps")]
 
 
 def test_shortcut_costs_more_only_when_it_stays_relayed_on_a_line_that_works(member):

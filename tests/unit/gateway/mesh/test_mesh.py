@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from majula.auth.remote_policy import RemoteRule
 from majula.gateway.rpc.builtin import PROVIDER
 from majula.gateway.settings import GatewayLimits
-from majula.routing.node import OPEN_AT_LAST_S
+from majula.routing.startup import OPEN_AT_LAST_S
 from majula.wire.frames import FrameReader, encode_frame
 from majula.wire.headers import (
     JSON,

@@ -16,8 +16,6 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
-import time
-from collections import ChainMap
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from math import inf
@@ -30,6 +28,8 @@ from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.io.last_seen import LastSeenFile
+from majula.actors.router.inspection import MeshInspection
+from majula.actors.router.members import Members
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.errors import InvalidRequest, MajulaError, NoRoute, NotFound, Unavailable
@@ -54,41 +54,19 @@ from majula.messages.link import (
 )
 from majula.messages.operations import Caller
 from majula.messages.routing import Busy, ClientIdClaim, Release, WatchVoters
-from majula.operations import rfc3339
 from majula.routing import effects as mesh
-from majula.routing import listing
 from majula.routing.announcements import SIGNATURE_BYTES
 from majula.routing.backlog import Backlog
 from majula.routing.clients import ClientDirectory
 from majula.routing.forwarding import FORWARDING, FORWARDING_LINKS
-from majula.routing.health import worth_a_ping
-from majula.routing.last_seen import Sighting
 from majula.routing.link_state import TEXT, Load
 from majula.routing.node import RouterCore
 from majula.routing.operations import (
     DISCONNECT,
-    LINKS,
-    NODES,
-    PING,
-    ROUTES,
-    TRACE,
     UNLINK,
-    WHY,
     DisconnectRequest,
     LinkLine,
-    LinksAnswer,
-    LinksRequest,
-    NodesAnswer,
-    NodesRequest,
-    PingAnswer,
-    PingRequest,
-    RoutesAnswer,
-    RoutesRequest,
-    TraceAnswer,
-    TraceRequest,
     UnlinkRequest,
-    WhyAnswer,
-    WhyRequest,
 )
 from majula.routing.partners import CANDIDATE_NODES
 from majula.routing.presence import PRESENCE, ClientConnected, ClientDisconnected, Presence, PresenceChange
@@ -97,7 +75,6 @@ from majula.routing.replicas import REPLICATED
 from majula.routing.router_messages import read_batch
 from majula.routing.sessions import CLIENTS, SESSIONS
 from majula.routing.settings import RouterSettings
-from majula.routing.why import why
 from majula.signaling.operations import CONNECT, ConnectNodeRequest
 from majula.system.clock import PreciseLoopClock
 from majula.tables import Acknowledged, Changed, Changes, Effect, News, TableExchange, Unacknowledged
@@ -120,65 +97,6 @@ _CONNECT_TIMEOUT_S = 8.0
 # Dialing goes on after the timeout, because a slow network needs longer. A peer that does not answer at all fails sooner.
 _STILL_DIALING = f"no link within {_CONNECT_TIMEOUT_S:g} s; the node goes on dialing until `majula links disconnect`"
 
-# A list of nodes pings so many of them. A metered node gets more time, because its radio may have to wake.
-_MAX_PINGED_NODES = 64
-_PING_TIMEOUT_S = 1.0
-_METERED_PING_TIMEOUT_S = 3.0
-
-# A status or a list of nodes names so many unreachable nodes.
-_MAX_NAMED_NODES = 16
-
-
-class _Members:
-    """The nodes that this node trusts or has seen, with their keys."""
-
-    def __init__(self, trust: Trust, last_seen: LastSeenFile) -> None:
-        self.trust = trust
-        self.last_seen = last_seen
-        # The keys that the identity actor has published, and the new ones that it has not published yet, oldest first.
-        self._known_keys: dict[str, bytes] = {}
-        self._new_keys: dict[str, bytes] = {}
-
-    def recognise(self, introduction: bytes, *, max_nodes: int) -> Introduction | Rejected:
-        """Verify the introduction of another node, and remember its key if that is new."""
-        keys = ChainMap(self._known_keys, self._new_keys)
-        verdict = self.trust.recognise(introduction, keys, time.time())
-        if isinstance(verdict, Introduction) and verdict.is_new:
-            # New keys pile up if the identity actor is down, or accepts no more of them.
-            if len(self._new_keys) >= max_nodes:
-                oldest_node = next(iter(self._new_keys))
-                del self._new_keys[oldest_node]
-            self._new_keys[verdict.node_id] = verdict.key
-        return verdict
-
-    def set_known_keys(self, keys: Mapping[str, bytes]) -> None:
-        self._known_keys = dict(keys)
-        self._new_keys = {node: key for node, key in self._new_keys.items() if node not in keys}
-
-    def forget(self, node: str) -> None:
-        self._new_keys.pop(node, None)
-        self._known_keys.pop(node, None)
-        self.last_seen.forget(node)
-
-    async def sightings(self, own_node: str, *, with_unseen: bool) -> dict[str, Sighting]:
-        """Return this node and those that it has seen, except refused ones. `with_unseen` adds all nodes with a known key."""
-        from majula.identity.certificate import validity  # noqa: PLC0415 - needs cryptography
-
-        unseen: dict[str, Sighting] = {}
-        if with_unseen:
-            if self.trust.mode != "authority":
-                unseen = {node: Sighting(key) for node, key in self._known_keys.items()}
-            unseen |= await asyncio.to_thread(self.last_seen.certified)
-
-        candidates = [*unseen.items(), *self.last_seen.nodes.items()]
-        sightings = {node: sighting for node, sighting in candidates if not self.trust.refusal(node, sighting.key)}
-
-        expires_wall_s = 0.0
-        if self.trust.certificate:
-            _, expires_wall_s = validity(self.trust.certificate)
-        sightings[own_node] = Sighting(self.trust.keys.public, expires_wall_s=expires_wall_s)
-        return sightings
-
 
 class RouterActor(MajulaActor):
     """The role `router`."""
@@ -190,7 +108,7 @@ class RouterActor(MajulaActor):
     async def on_start(self, config: RouterSettings) -> None:
         self._settings = msgspec.structs.replace(config, node_id=self.node_id)
         # A node without channels has no identity, and belongs to no mesh.
-        self._members: _Members | None = None
+        self._members: Members | None = None
         is_authority = False
         if config.identity is not None:
             from majula.identity.files import AUTHORITY_KEY, load_identity  # noqa: PLC0415 - needs cryptography
@@ -198,7 +116,7 @@ class RouterActor(MajulaActor):
             # Reading files may block, so it runs in a thread.
             identity = await self.loop.run_in_executor(None, load_identity, config.identity, secrets.token_bytes)
             last_seen = await asyncio.to_thread(LastSeenFile, Path(config.identity.data_dir))
-            self._members = _Members(identity.trust, last_seen)
+            self._members = Members(identity.trust, last_seen)
             is_authority = await asyncio.to_thread(os.path.exists, Path(config.identity.data_dir, AUTHORITY_KEY))
 
         now = self.loop.time()
@@ -216,6 +134,10 @@ class RouterActor(MajulaActor):
         is_restarted = self.incarnation > 1 and self._members is not None
         self._mesh_tables = self._declare_mesh_tables(is_restarted=is_restarted)
         self._core = self._make_core(now, is_restarted=is_restarted)
+        self._inspection = MeshInspection(
+            self._core, self._members, self._directory, loop=self.loop, precise_time=self._precise_time, step=self._step
+        )
+        self.serve(self._inspection)
         # The peers that `connect` waits for. Each future gets the link, or the reason why dialing has failed.
         self._pending_connects: dict[str, asyncio.Future[LinkLine | str]] = {}
 
@@ -286,13 +208,10 @@ class RouterActor(MajulaActor):
             await self._members.last_seen.write(self._core)
 
     def statistics(self) -> dict[str, int | float | str]:
-        absent = self._absent_nodes()
-        unreachable = [*sorted(self._core.reach.stalled), *reversed(self._core.reach.away), *absent]
         return {
             **self._tables.statistics(),
             **self._core.statistics(),
-            "nodes_absent": len(absent),
-            "unreachable_names": " ".join(unreachable[:_MAX_NAMED_NODES]),
+            **self._inspection.statistics(),
             "clients": len(self._directory),
             "stray_frames": self._stray_frames,
         }
@@ -586,7 +505,7 @@ class RouterActor(MajulaActor):
         peer = request.target
         if peer == self.node_id:
             raise InvalidRequest(f"{peer} is this node")
-        was_requested = peer in self._core.neighbours.requested
+        was_requested = peer in self._core.dialer.requested
 
         failure = "this node has no signaling_server in its configuration"
         if self._core.neighbours.get(peer) is None and self._settings.has_signaling:
@@ -596,7 +515,7 @@ class RouterActor(MajulaActor):
                 return outcome
             failure = outcome
 
-        links = self._describe_links(peer).links
+        links = self._inspection.describe_links(peer).links
         if links:
             return links[0]
         keeps_dialing = was_requested or failure is _STILL_DIALING
@@ -623,104 +542,18 @@ class RouterActor(MajulaActor):
             # The gateways must have the route before the client has the answer.
             self._tables.carry_out(self._tables.flush(FORWARDING, now), self.send, now)
             # Describe the link here. If both nodes have dialed, it may yield to the other one before `connect` resumes.
-            link = self._describe_links(peer).links[0]
+            link = self._inspection.describe_links(peer).links[0]
             self._pending_connects.pop(peer).set_result(link)
 
     @serves(UNLINK, ends_caller=lambda request, caller: caller.address.startswith("node:"))
     def unlink(self, request: UnlinkRequest, caller: Caller) -> None:
         peer = request.peer
-        was_requested = peer in self._core.neighbours.requested
+        was_requested = peer in self._core.dialer.requested
         was_linked = self._core.disconnect(peer)
         self._core.want_link(peer, self.loop.time(), is_wanted=False)
         if not was_linked and not was_requested:
             raise NotFound(f"no link leads to {peer[:128]!r} from here: `majula links` lists them", peer=peer[:128])
         self._step_after_answering()
-
-    # --- operations that inspect the mesh
-
-    @serves(PING)
-    async def ping(self, request: PingRequest, caller: Caller) -> PingAnswer:
-        answer: asyncio.Future[PingAnswer] = self.loop.create_future()
-        self._core.ping(answer, request.target, request.wait_s, self._precise_time())
-        self._step()
-        return await answer
-
-    @serves(TRACE)
-    async def trace(self, request: TraceRequest, caller: Caller) -> TraceAnswer:
-        answer: asyncio.Future[TraceAnswer] = self.loop.create_future()
-        self._core.trace(answer, request.target, request.wait_s, self._precise_time())
-        self._step()
-        return await answer
-
-    @serves(NODES)
-    async def list_nodes(self, request: NodesRequest, caller: Caller) -> NodesAnswer:
-        rtts_ms: dict[str, float] = {}
-        if request.measure:
-            nodes = worth_a_ping(self._core, self.loop.time())[:_MAX_PINGED_NODES]
-            results = await asyncio.gather(*(self._measure_rtt_ms(node, caller) for node in nodes))
-            rtts_ms = dict(zip(nodes, results, strict=True))
-
-        sightings: dict[str, Sighting] = {}
-        if self._members is not None:
-            sightings = await self._members.sightings(self.node_id, with_unseen=request.all)
-
-        rows = listing.nodes(self._core, clients=len(self._directory), when=self._format_time).nodes
-        measured_rows = [msgspec.structs.replace(row, rtt_ms=rtts_ms.get(row.node, row.rtt_ms)) for row in rows]
-        answer = listing.machines(
-            self._core,
-            measured_rows,
-            seen=sightings,
-            with_absent=request.all,
-            now=self.loop.time(),
-            now_wall_s=time.time(),
-            unanswered={node for node, rtt_ms in rtts_ms.items() if rtt_ms < 0},
-        )
-        if request.all:
-            return answer
-        # The short list has no rows for absent nodes, and only names some of them.
-        return msgspec.structs.replace(answer, absent=tuple(self._absent_nodes()[:_MAX_NAMED_NODES]))
-
-    @serves(LINKS)
-    def list_links(self, request: LinksRequest, caller: Caller) -> LinksAnswer:
-        return self._describe_links(request.peer)
-
-    @serves(ROUTES)
-    def list_routes(self, request: RoutesRequest, caller: Caller) -> RoutesAnswer:
-        return listing.routes(self._core, destination=request.destination)
-
-    @serves(WHY)
-    def explain(self, request: WhyRequest, caller: Caller) -> WhyAnswer:
-        return why(self._core, source=request.source, target=request.target, now=self.loop.time())
-
-    async def _measure_rtt_ms(self, node: str, caller: Caller) -> float:
-        """Ping a node. Returns the round-trip time, or -1 if the ping fails."""
-        timeout_s = _PING_TIMEOUT_S
-        if self._core.reach.is_behind_meter(node):
-            timeout_s = _METERED_PING_TIMEOUT_S
-        try:
-            answer = await self.ping(PingRequest(node, timeout_s), caller)
-        except MajulaError:
-            return -1.0
-        return answer.rtt_ms
-
-    def _absent_nodes(self) -> list[str]:
-        """Return the members that this node has seen, but that the core does not list. The last one to go comes first."""
-        if self._members is None:
-            return []
-        absent = []
-        for node, sighting in reversed(self._members.last_seen.nodes.items()):
-            is_listed = node in self._core.reach.rows or node in self._core.reach.away
-            if not is_listed and not self._members.trust.refusal(node, sighting.key):
-                absent.append(node)
-        return absent
-
-    def _describe_links(self, peer: str) -> LinksAnswer:
-        return listing.links(self._core, peer=peer, when=self._format_time)
-
-    def _format_time(self, loop_time: float) -> str:
-        """Convert a time of the loop's clock to an ISO 8601 timestamp in UTC."""
-        age_s = self.loop.time() - loop_time
-        return rfc3339(time.time() - age_s, "milliseconds")
 
 
 def _replace_address(roles_by_address: dict[Address, Role], role: Role, address: Address | None) -> None:
