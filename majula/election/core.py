@@ -31,11 +31,12 @@ from sortedcontainers import SortedList
 from majula.auth import grants_of
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.auth.withdrawal import Withdrawals
+from majula.election.admission import RowAdmission
+from majula.election.announcements import Announcements
 from majula.election.candidate_nodes import CandidateNodesTable
 from majula.election.candidates import Candidate, Group, Name, Pause
-from majula.election.effects import Announce, Ask, Confirm, Effect, Put, ReportEvent, Wake
+from majula.election.effects import Ask, Confirm, Effect, Put, ReportEvent, Wake
 from majula.election.handover import line_now
-from majula.election.hidden import HiddenCandidates
 from majula.election.lease import Lease
 from majula.election.operations import (
     JOIN,
@@ -56,21 +57,14 @@ from majula.election.releases import Releases
 from majula.election.renewals import Renewals
 from majula.election.rows import CLOCK, LogicalClock, Row, decode_clock, decode_row, encode, full_name, token_of
 from majula.election.vacancy import Vacancy
-from majula.errors import Conflict, InvalidRequest, LimitReached, NotFound
-from majula.messages.base import DECODE_ERRORS
+from majula.errors import Conflict, LimitReached, NotFound
 from majula.messages.operations import Caller, SessionRenewed
 from majula.raft.operations import PutRequest
-from majula.rates import Bucket
 from majula.tables.mesh import split_mesh_key
 from majula.wire.headers import check_name
 
 # A node that has just started does not know the holders yet. Its peers dial again within 10 s.
 LINKING_S: Final = 10.0
-# While a node has another waiter ahead, the rows of a lock are announced together after this time: `handover` does without them.
-_LATER_S: Final = 0.2
-# Rows of locks that no other node wants are announced at once only so often. An announcement costs the mesh more than a write.
-_UNCONTESTED_PER_S: Final = 5.0
-_UNCONTESTED_BURST: Final = 20.0
 
 
 class ElectionSettings(Struct, frozen=True):
@@ -103,7 +97,6 @@ class Elections:
         now: float,
     ) -> None:
         self._node_id = node_id
-        self._policy = RemotePolicy(settings.remote_policy)
         self._has_channels = settings.has_channels
         self._started_at = started_at if settings.has_channels else -inf
         self._groups: dict[str, Group] = {}
@@ -112,19 +105,16 @@ class Elections:
         self._vacancies: dict[str, Vacancy] = {}  # of those with candidates here, and without a holder
         self._timers: SortedList[tuple[float, str]] = SortedList()
         self._awaited: dict[int, Candidate] = {}  # by the number of their `Confirm` or `Ask`
-        self._has_news = bool(rows)  # rows that are not announced
-        self._announce_at = inf
-        self._uncontested: set[str] = set()  # groups whose news wait for the budget, or for a candidate of another node
-        self._announce_budget = Bucket(_UNCONTESTED_PER_S, _UNCONTESTED_BURST)
         self._numbers = count(1)
         self._reachable: set[str] = set()  # nodes whose row `CLOCK` is here
         self._removed_nodes: frozenset[str] = frozenset()
         self._is_mesh_known = False
         self._effects: list[Effect] = [Put(key, value) for key, value in rows.items()]
         self._clock = LogicalClock(wall_clock, decode_clock(rows[CLOCK]) if CLOCK in rows else 0)
-        self._refused = 0
-        self._hidden = HiddenCandidates()
-        self.candidate_nodes = CandidateNodesTable(node_id, self._policy)
+        self._announcements = Announcements(has_news=bool(rows), emit=self._effects.append)
+        policy = RemotePolicy(settings.remote_policy)
+        self._admission = RowAdmission(policy, self._clock)
+        self.candidate_nodes = CandidateNodesTable(node_id, policy)
         self._renewals = Renewals(numbers=self._numbers, emit=self._effects.append)
         self._releases = Releases(
             node_id,
@@ -138,7 +128,7 @@ class Elections:
             if key != CLOCK:
                 group, _, name = key.partition("\n")
                 self._add(group, name, decode_row(value), now)
-        self._announce()
+        self._announcements.send()
 
     # --- requests of clients
 
@@ -264,7 +254,8 @@ class Elections:
     def warnings(self, lines: Iterable[CandidateLine]) -> tuple[str, ...]:
         """A warning for each group of these lines in which the policy hides candidates."""
         groups = dict.fromkeys(line.group for line in lines)
-        return tuple(warning for group in groups if (warning := self._hidden.warning(group, self._node_id)))
+        warnings = (self._admission.hidden.warning(group, self._node_id) for group in groups)
+        return tuple(warning for warning in warnings if warning)
 
     def overdue_vacancies(self, now: float) -> Iterator[tuple[str, str]]:
         """The groups in which candidates of this node have waited too long for any holder, each with the reason."""
@@ -307,7 +298,7 @@ class Elections:
         """The node stops. Its candidates leave, so that the others need not wait for the timeout."""
         for candidate in self._candidates():
             self._remove(candidate, "its node stops")
-        self._announce()
+        self._announcements.send()
 
     def woke(self, slept_s: float, now: float) -> None:
         """The machine has slept. Its rows of other nodes are old, so it waits for its links as after a start."""
@@ -337,8 +328,9 @@ class Elections:
 
     def apply_settings(self, settings: ElectionSettings, mesh: Mapping[str, bytes], now: float) -> None:
         """Judge the rows of `mesh.candidates` by another policy."""
-        self._policy = RemotePolicy(settings.remote_policy)
-        self.candidate_nodes.set_policy(self._policy)
+        policy = RemotePolicy(settings.remote_policy)
+        self._admission.policy = policy
+        self.candidate_nodes.set_policy(policy)
         self._has_channels = settings.has_channels
         if self._is_mesh_known:
             self.mesh_changed(mesh.items(), now)
@@ -385,10 +377,7 @@ class Elections:
             elif not group.rows and group.name not in self._changed:
                 del self._groups[group.name]
         self._renewals.send()
-        if now >= self._announce_at or (self._uncontested and self._announce_budget.try_take(now)):
-            self._announce()
-        elif self._has_news:
-            self._announce_at = min(self._announce_at, now + _LATER_S)
+        self._announcements.send_if_due(now)
         effects = self._effects.copy()
         self._effects.clear()  # its parts append to this very list
         return effects
@@ -396,7 +385,7 @@ class Elections:
     def next_deadline(self) -> float:
         """When to call `take_effects` at the latest; inf: not needed."""
         rules_at = self._timers[0][0] if self._timers else inf
-        return min(self._announce_at, rules_at, self._releases.next_deadline())
+        return min(self._announcements.deadline, rules_at, self._releases.next_deadline())
 
     @property
     def has_candidates(self) -> bool:
@@ -405,7 +394,7 @@ class Elections:
 
     def statistics(self) -> dict[str, int]:
         own = sum(len(group.own) for group in self._joined.values())
-        return {"groups": len(self._joined), "candidates": own, "rows_refused_total": self._refused}
+        return {"groups": len(self._joined), "candidates": own, "rows_refused_total": self._admission.refused}
 
     # --- the rules
 
@@ -482,7 +471,7 @@ class Elections:
             self._publish(candidate, candidate.row)
 
     def _report_hidden(self, group: Group) -> None:
-        warning = self._hidden.warning(group.name, self._node_id) if group.own else ""
+        warning = self._admission.hidden.warning(group.name, self._node_id) if group.own else ""
         if warning and warning != group.warning:
             self._effects.append(ReportEvent("election.split", {"group": group.name, "reason": warning}))
         group.warning = warning
@@ -598,7 +587,7 @@ class Elections:
             group.rows[self._node_id, candidate.name] = row
         value = None if row is None else encode(row)
         self._effects += (Put(f"{group.name}\n{candidate.name}", value), Wake(group.name, candidate.name))
-        self._has_news = True
+        self._announcements.has_news = True
         if may_wait and candidate.row.backed_by and _has_other_waiter(group, candidate):
             return
         self._announce_for(candidate)
@@ -607,16 +596,9 @@ class Elections:
         """Announce the news of a candidate. They can wait if a Raft group decides, and no other node has a candidate."""
         group = self._groups.get(candidate.group.name, candidate.group)  # a release can outlast its `Group`
         if not candidate.row.backed_by or len(group.rows) > len(group.own):
-            self._announce()
-        elif self._has_news:
-            self._uncontested.add(group.name)
-
-    def _announce(self) -> None:
-        if self._has_news:
-            self._effects.append(Announce())
-        self._has_news = False
-        self._uncontested.clear()
-        self._announce_at = inf
+            self._announcements.send()
+        else:
+            self._announcements.note_uncontested(group.name)
 
     def _await(self, candidate: Candidate) -> int:
         self._awaited.pop(candidate.awaited, None)
@@ -664,36 +646,16 @@ class Elections:
         return group
 
     def _put_remote(self, node: str, key: str, value: bytes | None, now: float) -> None:
-        group_name, separator, name = key.partition("\n")
-        self._hidden.discard(group_name, node, name)
-        row = self._read_row(node, group_name, name, value) if value is not None and separator else None
-        if value is not None and row is None:
-            self._refused += 1
+        group_name, _, name = key.partition("\n")
+        row = self._admission.admit_candidate(node, key, value)
         group = self._touch(group_name)
         old = group.rows.pop((node, name), None)
         self.candidate_nodes.row_changed(group_name, node, old, row)
         if row is not None:
             group.rows[node, name] = row
-            if group_name in self._uncontested:
-                self._announce()
+            self._announcements.note_contested(group_name)
         elif old is not None and old.counter:
             group.vanished[node] = now + old.overtime_s  # `_decide` drops this if the node is still reachable
-
-    def _read_row(self, node: str, group_name: str, name: str, value: bytes) -> Row | None:
-        """Decode the row of a remote candidate; None: it is malformed, or `mesh.remote_policy` refuses it."""
-        try:
-            check_name(group_name)
-            check_name(name, may_be_empty=True)
-            row = decode_row(value)
-        except (*DECODE_ERRORS, InvalidRequest):
-            return None
-        rights = self._policy.rights(node)
-        if not rights.grants.allows("elect", group_name) or rights.missing_for_reserved(group_name):
-            self._hidden.add(group_name, node, name)
-            return None
-        is_valid = (row.state == "on_duty") == bool(row.counter)
-        counter = 0 if row.backed_by else row.counter  # a revision of a Raft group is not of this clock
-        return row if is_valid and self._clock.witness(max(row.place, counter)) else None
 
     def _put_remote_clock(self, node: str, value: bytes | None) -> None:
         if value is None:
@@ -706,19 +668,12 @@ class Elections:
         if node not in self._reachable:
             self._reachable.add(node)
             self._changed |= {name: group for name, group in self._groups.items() if node in group.vanished}
-        grants = self._policy.rights(node).grants
-        if grants.allows("elect", "") or any(grants.allows("elect", group) for group in self._groups):
-            try:
-                is_accepted = self._clock.witness(decode_clock(value))
-            except DECODE_ERRORS:
-                is_accepted = False
-            if not is_accepted:
-                self._refused += 1
+        self._admission.admit_clock(node, value, self._groups)
 
     def _tick(self) -> int:
         number = self._clock.tick()
         self._effects.append(Put(CLOCK, encode(number)))
-        self._has_news = True
+        self._announcements.has_news = True
         return number
 
 
