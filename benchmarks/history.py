@@ -36,6 +36,7 @@ _TIMEOUT_S = 600.0
 # A followed log gets one block of the index in all, because a step costs more the fuller its block is.
 _FOLLOWED_SLICES = 16
 _SLICE_APPENDS = 4_096
+_BATCH_MESSAGES = 256  # the limit of one append
 _FOLLOWED_ROOMS = 2_000
 
 
@@ -99,8 +100,8 @@ async def _append_beside_follower_us(address: str, part: str, pids: list[int]) -
             if part == "followed":
                 await append_all(lambda _: log.append(topic(), _PAYLOAD), range(_SLICE_APPENDS))
             else:
-                for _ in range(_SLICE_APPENDS // operations.MAX_MESSAGES):
-                    await log.append_many(majula.NewMessage(topic(), _PAYLOAD) for _ in range(operations.MAX_MESSAGES))
+                for _ in range(_SLICE_APPENDS // _BATCH_MESSAGES):
+                    await log.append_many(majula.NewMessage(topic(), _PAYLOAD) for _ in range(_BATCH_MESSAGES))
             await log.append("end", _PAYLOAD)
             await follower.receive(timeout_s=_TIMEOUT_S)
             return (machine.cpu_s(pids) - before_s) / _SLICE_APPENDS * 1e6
@@ -140,7 +141,7 @@ class _Log:
             while not indexing.done():
                 self.figures.append_ms = max(self.figures.append_ms, await self._append_ms())
         # Each read scans the newest messages while they are too few to index. Their number must not decide the ratio.
-        await self._store.append_many([majula.NewMessage("other", _PAYLOAD)] * operations.MAX_MESSAGES)
+        await self._store.append_many([majula.NewMessage("other", _PAYLOAD)] * _BATCH_MESSAGES)
         await self.history(0)
 
     async def history(self, room: int, *, by_pattern: bool = False) -> tuple[list[int], float]:

@@ -63,7 +63,7 @@ async def _until(deadline: float, event: asyncio.Event | None) -> AsyncIterator[
 
 
 class _Fetch(Struct, eq=False):
-    """An open fetch. take: `Tables.fetch` with all arguments but the tables and `wait_s`."""
+    """An open fetch. take: calls `Consumers.fetch`, given the `Tables` and `wait_s`."""
 
     consumer: str
     limit: int
@@ -211,7 +211,7 @@ class SqliteEngine:
 
     def _commit(self, requests: list[Request], *, tidies: bool, may_defer: bool) -> list[Any]:
         """Commit the requests together with the due chores. It runs in the store's thread."""
-        chores: list[Request] = [Tables.skip_downtime]
+        chores: list[Request] = [lambda tables: tables.consumers.skip_downtime()]
         if tidies:
             self._database.tidy(clock.now())
             chores += [Tables.expire, Tables.forget_removed_schedules]
@@ -275,7 +275,9 @@ class SqliteEngine:
         worker_calls: asyncio.Event | None = None,
     ) -> list[Delivery]:
         def take(tables: Tables, wait_s: float) -> Fetched:
-            return tables.fetch(consumer, limit, limit_bytes, start, worker_calls is not None, worker=worker, wait_s=wait_s)
+            return tables.consumers.fetch(
+                consumer, limit, limit_bytes, start, worker_calls is not None, worker=worker, wait_s=wait_s
+            )
 
         fetch = _Fetch(consumer, limit, take, self._loop.time() + wait_s, worker_calls)
         fetched = None
@@ -353,7 +355,7 @@ class SqliteEngine:
             return
         if self._is_closed or len(self._waiting) >= _WAITING_REQUESTS:  # then it counts as present until its deadline
             return
-        self._waiting.append((lambda tables: tables.end_wait(consumer, worker), self._loop.create_future()))
+        self._waiting.append((lambda tables: tables.consumers.end_wait(consumer, worker), self._loop.create_future()))
         self._schedule_commit()
         self._wake()  # their requests come after this one
 
@@ -367,7 +369,7 @@ class SqliteEngine:
         self, consumer: str, receipts: Sequence[str], how: Settling, delay_s: float, error: str = ""
     ) -> list[Delivery]:
         def request(tables: Tables) -> list[Delivery]:
-            return tables.settle(consumer, receipts, how, delay_s, error)
+            return tables.consumers.settle(consumer, receipts, how, delay_s, error)
 
         may_defer = consumer == FORWARDER and not self._has_deferred_settle  # so a crash repeats no whole backlog
         self._has_deferred_settle |= may_defer
@@ -375,7 +377,8 @@ class SqliteEngine:
 
     async def reclaim(self, consumer: str) -> None:
         """End the leases of a consumer whose only worker has restarted."""
-        await self._ask(lambda tables: tables.reclaim(consumer))  # not deferred: if it were undone, newer messages would pass
+        # This is not deferred: if it were undone, newer messages would pass.
+        await self._ask(lambda tables: tables.consumers.reclaim(consumer))
 
     async def peek(self, start: int, *, limit: int, limit_bytes: int) -> list[Delivery]:
         return await self._ask(lambda tables: tables.peek(start, limit, limit_bytes))
@@ -454,7 +457,7 @@ class SqliteEngine:
         return await self._between_commits(lambda now, wall: self._database.backup(copy, position, now, wall))
 
     async def forget(self, consumer: str) -> None:
-        await self._ask(lambda tables: tables.forget(consumer))
+        await self._ask(lambda tables: tables.consumers.forget(consumer))
 
     async def contents(self) -> Contents:
         return await self._ask(Tables.contents, may_defer=True)

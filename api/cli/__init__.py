@@ -17,7 +17,7 @@ it. `values` and `numbers` read arguments, `output` prints answers, `exits` ends
   `actors` draws the same answer as a tree.
 - `machine`: up, restart, down, join, backup, restore. `invites`: invite, invites. `servers`.
 - `console`: the web console, signed in.
-- `store`, with `store_creation`, `store_erasure`, `store_worker` and `headers_file`.
+- `store`, with `store_messages` (writing and reading), `store_creation`, `store_erasure`, `store_worker` and `headers_file`.
 - `command_runner` and `user_command` run the commands of users.
 - `transfers`: cp, ls, transfers. `signaling`. `removing`: remove.
 - `proxies` with `proxy_ports`, and `serve` with `serve_target`; both use `passwords`.

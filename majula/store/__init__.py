@@ -4,7 +4,8 @@ A store is four functions, `@store.NAME.append`, `.fetch`, `.settle` and `.forge
 are those of calls. In reading order:
 
     functions    the arguments and results of the four functions
-    operations   the routes that call them, and the operations of operators
+    message_operations  the routes that call them, and the operations of a log's followers
+    operations   the operations of operators; it exports the names of the two modules above
     log_pages    what followers get of a log
     settings     what the configuration says of one store
     engine       what an engine does: it keeps messages, and the progress of each consumer
@@ -14,7 +15,8 @@ are those of calls. In reading order:
     health       findings of a store whose engine answers: failing requests, a full queue, deleted messages
     attendance   whether any worker attends to a queue while its jobs are due
     offers       whether several nodes may offer one store
-    tables       the engine `sqlite`: queues and logs; `progress` is one consumer, `waiting` has delays and retries
+    tables       the engine `sqlite`: it stores, shows and deletes messages; `message_rows` finds them, `clock` is its time
+    consumers    how it delivers and settles them; `progress` is one consumer, `waiting` has delays and retries
     shares       how it divides a fetch among retries, delayed and new messages
     workers      what it allows each worker, and which worker it holds back; `worker_ids` tells workers apart on any engine
     deaths       the workers that have fallen silent before their first success

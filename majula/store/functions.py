@@ -1,7 +1,7 @@
 """Declare the arguments and results of a store's four functions, and their limits.
 
 The argument of a function is a map with the fields of its request. Its result is a map with the fields of its answer.
-`majula.store.operations` declares the routes that call the functions, and exports all names of this module too.
+`message_operations` declares the routes that call the functions. `majula.store.operations` exports all names of this module too.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ from majula.rates import FailureStreak
 from majula.routing import duplicates, majorities
 from majula.runner import machine_checks, machine_watch, next_start, plan
 from majula.runner.__main__ import main
-from majula.store import attendance, health, tables
+from majula.store import attendance, consumers, health
 from majula.supervision import PingSettings, SupervisorSettings
 from majula.system import memory
 from majula.topics.retained_order import HERE
@@ -92,7 +92,7 @@ if __name__ == "__main__":
     replace(outliers, _FINDING_AFTER_S=2.0)
     replace(vacancy, OVERDUE_S=2.0)
     replace(store, _LOOK_S=0.25)
-    for module in (functions, tables, jetstream):
+    for module in (functions, consumers, jetstream):
         replace(module, BURY_AGAIN_S=0.5)
     replace(capture, _PROBLEM_S=2.0)
     replace(health, LOSS_SHOWN_S=2.0, _STALLED_S=1.0, _HELD_BACK_S=1.0)

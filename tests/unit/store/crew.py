@@ -29,7 +29,9 @@ class Worker:
         self.dead = []
 
     def ask(self, limit=256, wait_s=0.0):
-        return self.store.ask(lambda tables: tables.fetch(self.consumer, limit, 1 << 20, "first", worker=self.id, wait_s=wait_s))
+        return self.store.ask(
+            lambda tables: tables.consumers.fetch(self.consumer, limit, 1 << 20, "first", worker=self.id, wait_s=wait_s)
+        )
 
     def fetch(self, limit=256):
         return self.ask(limit).deliveries
@@ -38,7 +40,7 @@ class Worker:
         return [job for jobs in iter(self.fetch, []) for job in jobs]
 
     def leave(self):
-        self.store.ask(lambda tables: tables.end_wait(self.consumer, self.id))
+        self.store.ask(lambda tables: tables.consumers.end_wait(self.consumer, self.id))
 
     def settle(self, jobs, how="done", delay_s=0.0):
         return self.store.settle(jobs, how, delay_s, consumer=self.consumer)

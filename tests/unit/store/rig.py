@@ -54,6 +54,9 @@ class Opened:
     def contents(self):
         return self.ask(Tables.contents)
 
+    def skip_downtime(self):
+        self.ask(lambda tables: tables.consumers.skip_downtime())
+
     def tidy(self):
         self.database.tidy(self.clocks[0])
 
@@ -80,14 +83,16 @@ class Opened:
         self.path.write_bytes(content)
 
     def fetch(self, limit=256, consumer="c", announces=False):
-        return self.ask(lambda tables: tables.fetch(consumer, limit, 1 << 20, "first", announces))[0]
+        return self.ask(lambda tables: tables.consumers.fetch(consumer, limit, 1 << 20, "first", announces))[0]
 
     def fetch_all(self, consumer="c"):
         """Suspects come one at a time."""
         return [one for found in iter(lambda: self.fetch(consumer=consumer), []) for one in found]
 
     def settle(self, deliveries, how="done", delay_s=0.0, error="", consumer="c"):
-        return self.ask(lambda tables: tables.settle(consumer, [one.receipt for one in deliveries], how, delay_s, error))
+        return self.ask(
+            lambda tables: tables.consumers.settle(consumer, [one.receipt for one in deliveries], how, delay_s, error)
+        )
 
 
 def attempts(deliveries):

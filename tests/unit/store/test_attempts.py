@@ -60,7 +60,7 @@ def test_downtime_extends_only_the_leases_that_workers_still_had(store):
     store.now += 15
     store.settle([failed], "retry", delay_s=5)
     store.restart(100)
-    store.ask(Tables.skip_downtime)
+    store.skip_downtime()
     store.append(b"any write", delay_s=600)
     store.restart()
     due = store.fetch()
@@ -115,7 +115,7 @@ def test_lease_that_was_nearly_over_lasts_until_its_worker_can_have_reconnected(
     store.now += 29
     store.append(b"later", delay_s=600)
     store.restart(2)
-    store.ask(Tables.skip_downtime)
+    store.skip_downtime()
     store.now += RECONNECT_S - 1
     assert store.fetch() == []
     store.now += 1
@@ -127,7 +127,7 @@ def test_stalls_extend_the_lease_of_a_dead_worker_only_by_their_own_time(store):
     for step_s in [0, *[1] * 9, 4, *[1] * 9, 4, *[1] * 12]:
         assert store.fetch() == []
         store.now += step_s
-        store.ask(Tables.skip_downtime)
+        store.skip_downtime()
     assert attempts(store.fetch()) == [(1, 2)]
 
 
@@ -145,7 +145,7 @@ def test_disk_that_refuses_only_writes_ends_no_lease_and_can_be_read(store, monk
             with pytest.raises(MajulaError):
                 store.settle(held, "working")
             store.now += 1
-            store.ask(Tables.skip_downtime)
+            store.skip_downtime()
     assert store.fetch() == []
 
 
@@ -154,7 +154,7 @@ def test_downtime_extends_no_lease_of_the_forwarder(open_store):
     store.append(b"job")
     store.fetch(consumer=FORWARDER)
     store.restart(100)
-    store.ask(Tables.skip_downtime)
+    store.skip_downtime()
     assert attempts(store.fetch(consumer=FORWARDER)) == [(1, 2)]
 
 

@@ -11,13 +11,12 @@ from majula.errors import Conflict
 from majula.store.attempts import MAX_EXCUSED, NO_REASON
 from majula.store.engine import BURY_AGAIN_S
 from majula.store.settings import FORWARDER
-from majula.store.tables import Tables
 from tests.unit.store.rig import attempts, backup
 
 
 def fetch(store, start="first", limit_bytes=1 << 20):
     """The deliveries, and the seconds until a further one is due."""
-    return store.ask(lambda tables: tables.fetch("c", 256, limit_bytes, start))[:2]
+    return store.ask(lambda tables: tables.consumers.fetch("c", 256, limit_bytes, start))[:2]
 
 
 def consumers_of(store):
@@ -42,7 +41,7 @@ def test_queue_has_one_consumer_until_that_is_forgotten(open_store):
     store.fetch()
     with pytest.raises(Conflict, match="has the consumer c"):
         store.fetch(consumer="other")
-    store.ask(lambda tables: tables.forget("c"))
+    store.ask(lambda tables: tables.consumers.forget("c"))
     store.restart()
     store.fetch(consumer="other")
     assert consumers_of(store) == [("other", 0)]
@@ -64,12 +63,12 @@ def test_requests_for_an_unknown_consumer_or_without_receipts_write_nothing(open
     store.settle(held)
     writes = store.database.writes
     store.settle([])
-    store.ask(lambda tables: tables.reclaim("c"))
-    store.ask(lambda tables: tables.reclaim("unknown"))
-    store.ask(lambda tables: tables.forget("unknown"))
+    store.ask(lambda tables: tables.consumers.reclaim("c"))
+    store.ask(lambda tables: tables.consumers.reclaim("unknown"))
+    store.ask(lambda tables: tables.consumers.forget("unknown"))
     store.ask(lambda tables: tables.delete([1]))
     assert store.database.writes == writes
-    store.ask(lambda tables: tables.forget("c"))
+    store.ask(lambda tables: tables.consumers.forget("c"))
     assert (store.settle(held, "retry"), consumers_of(store)) == ([], [])
 
 
@@ -77,7 +76,7 @@ def test_consumer_that_is_forgotten_and_comes_back_has_no_history(open_store):
     store = open_store()
     store.append(b"failing")
     store.settle(store.fetch(), "retry", 600)
-    store.ask(lambda tables: tables.forget("c"))
+    store.ask(lambda tables: tables.consumers.forget("c"))
     store.restart()
     assert attempts(store.fetch()) == [(1, 1)]
 
@@ -263,7 +262,7 @@ def test_message_that_dies_again_after_a_restore_is_another_dead_letter(open_sto
     [
         (lambda log, held: log.settle(held), 0, []),
         (lambda log, held: log.settle(held, "retry"), 1, [(1, 2)]),
-        (lambda log, held: log.ask(lambda tables: tables.reclaim("c")), 1, [(1, 2)]),
+        (lambda log, held: log.ask(lambda tables: tables.consumers.reclaim("c")), 1, [(1, 2)]),
         (lambda log, held: log.ask(lambda tables: tables.delete([1])), 0, []),
     ],
     ids=["done", "retry", "reclaim", "delete"],
@@ -295,7 +294,7 @@ def test_lease_that_a_downtime_has_extended_is_saved_with_the_next_write(open_st
     store.append(b"a")
     store.fetch()
     store.restart(100)
-    store.ask(Tables.skip_downtime)
+    store.skip_downtime()
     store.append(b"any write", delay_s=600)
     store.restart()
     assert fetch(store) == ([], 30)
@@ -306,5 +305,5 @@ def test_short_lease_lasts_after_a_downtime_for_as_long_again_as_the_store_was_a
     store.append(b"a")
     store.fetch()
     store.restart(4)
-    store.ask(Tables.skip_downtime)
+    store.skip_downtime()
     assert fetch(store) == ([], 1 + 4)

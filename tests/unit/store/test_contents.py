@@ -59,7 +59,7 @@ def test_each_consumer_of_a_log_has_its_own_backlog_and_age(open_store):
 
 def test_consumer_that_starts_beyond_the_end_of_a_log_has_no_backlog(open_store):
     log = open_store(kind="log")
-    log.ask(lambda tables: tables.fetch("c", 1, 1, 10))
+    log.ask(lambda tables: tables.consumers.fetch("c", 1, 1, 10))
     assert log.contents().consumers == (ConsumerLine("c", 0, 0),)
 
 

@@ -139,7 +139,7 @@ def test_refused_request_changes_nothing_and_those_of_the_same_commit_succeed(op
 
 def test_consumers_are_bounded(open_store):
     store = open_store(kind="log")
-    requests = [lambda tables, at=at: tables.fetch(f"c{at}", 1, 1, "new") for at in range(MAX_CONSUMERS + 1)]
+    requests = [lambda tables, at=at: tables.consumers.fetch(f"c{at}", 1, 1, "new") for at in range(MAX_CONSUMERS + 1)]
     assert [type(result) for result in store.database.commit(requests, *store.clocks)[-2:]] == [Fetched, LimitReached]
 
 
@@ -287,7 +287,7 @@ def test_log_counts_each_message_that_it_deletes_before_a_consumer_has_finished_
     store.append(*[bytes(981)] * 10)
     store.settle(store.fetch(4)[:2])  # 3 and 4 stay with a worker
     store.fetch(1, "other")
-    store.ask(lambda tables: tables.forget("other"))
+    store.ask(lambda tables: tables.consumers.forget("other"))
     store.append(*[bytes(981)] * 2)
     assert unread(store) == 0
     for _ in range(5):
@@ -377,7 +377,7 @@ def test_malformed_receipt_after_a_valid_one_settles_nothing(open_store, form):
     store.append(b"a", b"b")
     first, second = store.fetch()
     with pytest.raises(InvalidRequest, match="is not a receipt"):
-        store.ask(lambda tables: tables.settle("c", [first.receipt, form.format(second.receipt)], "done", 0))
+        store.ask(lambda tables: tables.consumers.settle("c", [first.receipt, form.format(second.receipt)], "done", 0))
     assert store.ask(Tables.contents).messages == 2
 
 
@@ -386,11 +386,11 @@ def test_repeated_and_new_messages_share_the_limits_of_a_fetch(open_store, limit
     store = open_store()
     store.append(*[bytes(1_000)] * 3)
     store.settle(store.fetch(1), "retry")
-    assert attempts(store.ask(lambda tables: tables.fetch("c", limit, limit_bytes, "first"))[0]) == [(1, 2), (2, 1)]
+    assert attempts(store.ask(lambda tables: tables.consumers.fetch("c", limit, limit_bytes, "first"))[0]) == [(1, 2), (2, 1)]
 
 
 def deferred_fetch_is_on_disk(store):
-    store.database.commit([lambda tables: tables.fetch("c", 1, 1 << 20, "first")], *store.clocks, may_defer=True)
+    store.database.commit([lambda tables: tables.consumers.fetch("c", 1, 1 << 20, "first")], *store.clocks, may_defer=True)
     store.restart()
     return bool(store.ask(Tables.contents).consumers)
 

@@ -126,7 +126,9 @@ def test_commit_that_finds_the_disk_full_is_repeated_with_the_reserve_and_withou
     store = open_store()
     store.append(b"a")
     fail_next_write(monkeypatch, error)
-    refused, (fetched, *_) = store.database.commit([append(1), lambda tables: tables.fetch("c", 9, 999, "first")], *store.clocks)
+    refused, (fetched, *_) = store.database.commit(
+        [append(1), lambda tables: tables.consumers.fetch("c", 9, 999, "first")], *store.clocks
+    )
     assert (type(refused), attempts(fetched), reserve_bytes(store)) == (DiskFull, [(1, 1)], 0)
 
 
@@ -143,7 +145,7 @@ def test_commit_is_not_deferred_on_a_full_disk(open_store, disk):
     store = open_store()
     store.append(b"a")
     use_up(disk, store)
-    store.database.commit([lambda tables: tables.fetch("c", 1, 999, "first")], *store.clocks, may_defer=True)
+    store.database.commit([lambda tables: tables.consumers.fetch("c", 1, 999, "first")], *store.clocks, may_defer=True)
     store.restart()
     assert store.contents().consumers
 
@@ -173,7 +175,7 @@ def test_retry_on_a_full_disk_takes_no_row_and_still_keeps_its_pause_and_its_fai
 def test_retry_on_a_full_disk_is_changed_neither_by_a_late_heartbeat_nor_by_a_downtime(failed):
     failed.settle(failed.held, "working")
     failed.restart(59)
-    failed.ask(Tables.skip_downtime)
+    failed.skip_downtime()
     assert failed.fetch() == []
     failed.now += 1
     assert attempts(failed.fetch()) == [(1, 2)]

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from majula.errors import InvalidRequest, Unavailable
-from majula.store import file, lineage, tables
+from majula.store import consumers, file, lineage, tables
 from majula.store.operations import MAX_UNSETTLED
 from majula.store.settings import FORWARDER
 from majula.store.tables import Tables
@@ -54,11 +54,11 @@ def test_consumer_at_its_limit_is_not_woken_by_messages_that_it_cannot_get(opene
     store.append(b"due", delay_s=1)
     store.fetch_all()
     store.now += 2
-    assert store.ask(lambda tables: tables.fetch("c", 1, 99, "first"))[:2] == ([], 28)
+    assert store.ask(lambda tables: tables.consumers.fetch("c", 1, 99, "first"))[:2] == ([], 28)
 
 
 def test_dead_messages_beyond_the_bytes_of_a_settle_come_with_the_next_fetch(opened, monkeypatch):
-    monkeypatch.setattr(tables, "DEAD_BYTES", 10)
+    monkeypatch.setattr(consumers, "DEAD_BYTES", 10)
     store = opened(attempts=1)
     store.append(bytes(10), bytes(10))
     assert attempts(store.settle(store.fetch(), "retry", 60, "no")) == [(1, 1)]
@@ -71,7 +71,7 @@ def test_outages_of_the_forwarder_are_no_attempts(opened):
     for attempt in range(1, 5):
         found = store.fetch(consumer=FORWARDER)
         assert [(one.attempt, one.cause_of_death) for one in found] == [(attempt, "")] * 2
-        store.ask(lambda tables: tables.reclaim(FORWARDER))
+        store.ask(lambda tables: tables.consumers.reclaim(FORWARDER))
 
 
 @pytest.mark.parametrize(("bound", "value"), [("_PURGED", 2), ("_PURGED_BYTES", 200)])

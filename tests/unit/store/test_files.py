@@ -219,7 +219,7 @@ def test_requests_that_only_read_leave_the_file_and_its_log_as_they_are(open_sto
     store.fetch()
     store.database.close()
     store.now += 10
-    store.ask(Tables.skip_downtime)
+    store.skip_downtime()
     log = Path(f"{store.path}-wal")
     assert log.stat().st_size == 0
     store.append(b"b", delay_s=60)

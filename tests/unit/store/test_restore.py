@@ -142,9 +142,9 @@ def test_backup_that_has_ended_gives_no_further_part(opened, tmp_path, cause):
             store.database.backup(0, 0, *store.clocks)
         elif cause == "restart":
             store.restart()
-        for _ in range(24 * (cause == "disk")):
+        for _ in range(24 if cause == "disk" else 0):
             store.append(bytes(500_000))
-        store.now += 61 * (cause == "idle")
+        store.now += 61 if cause == "idle" else 0
         store.database.tidy(store.clocks[0])
         with pytest.raises(NotFound, match="has ended"):
             store.database.backup(first.copy, len(first.part), *store.clocks)
@@ -157,7 +157,7 @@ def test_files_of_a_killed_node_of_0_2_open_with_leases_retries_and_dead_letters
     store = opened()
     assert [(one.record.data, one.attempt) for one in store.fetch()] == [(b"new", 1)]
     file_id = store.ask(lambda tables: tables.totals.file_id)
-    store.ask(lambda tables: tables.settle("c", [f"{file_id}.c.2.1"], "done", 0))
+    store.ask(lambda tables: tables.consumers.settle("c", [f"{file_id}.c.2.1"], "done", 0))
     kill(store)
     store.now += 600
     assert [(one.record.data, one.attempt) for one in store.fetch_all()] == [(b"silent", 2), (b"failed", 2), (b"new", 2)]

@@ -60,7 +60,7 @@ def test_one_damaged_message_costs_no_other(opened, kind, change):
 def test_messages_that_are_whole_in_the_file_are_kept(opened, name):
     store = opened()
     store.append(*PAYLOADS)
-    store.ask(lambda tables: tables.fetch("c", 0, 1, "first"))
+    store.ask(lambda tables: tables.consumers.fetch("c", 0, 1, "first"))
     content = damaged(store, DAMAGE[name])
     store.database.salvage(*store.clocks)
     gone = [b"payload 7."] if name in ("flipped payload", "missing message") else []

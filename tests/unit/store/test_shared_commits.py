@@ -11,6 +11,7 @@ from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.sqlite import SqliteEngine
 from majula.errors import DiskFull, Overloaded, Unavailable
 from majula.store import workers
+from majula.store.consumers import Consumers
 from majula.store.engine import Record
 from majula.store.file import StoreFile
 from majula.store.operations import FetchRequest, Scan
@@ -36,7 +37,7 @@ class Commits:
         self.may_sync.set()
         self.is_held = False
         has_changes = False
-        save, commit, fetch = Tables.save, StoreFile.commit, Tables.fetch
+        save, commit, fetch = Tables.save, StoreFile.commit, Consumers.fetch
 
         def noting_save(tables):
             nonlocal has_changes
@@ -56,7 +57,7 @@ class Commits:
 
         monkeypatch.setattr(Tables, "save", noting_save)
         monkeypatch.setattr(StoreFile, "commit", counting_commit)
-        monkeypatch.setattr(Tables, "fetch", counting_fetch)
+        monkeypatch.setattr(Consumers, "fetch", counting_fetch)
 
     async def hold(self, request):
         """Return the task of a request when its commit waits for `may_sync`."""

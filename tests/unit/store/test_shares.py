@@ -136,7 +136,7 @@ def test_forwarder_gets_its_batch_again_in_the_same_order(open_store):
     store.now += 1
     batch = sequences(store.fetch(6, FORWARDER))
     store.restart()
-    store.ask(lambda tables: tables.reclaim(FORWARDER))
+    store.ask(lambda tables: tables.consumers.reclaim(FORWARDER))
     assert sequences(store.fetch(6, FORWARDER)) == batch == [1, 2, 3, 10, 11, 12]
 
 

@@ -35,7 +35,7 @@ def test_delayed_messages_come_when_they_are_due_in_that_order_and_once(opened):
     found = store.fetch()
     assert data(found) == [b"a", b"b"]
     store.settle(found)
-    assert store.ask(lambda tables: tables.fetch("c", 1, 1, "first")).due_in_s == pytest.approx(0.1, abs=1e-3)
+    assert store.ask(lambda tables: tables.consumers.fetch("c", 1, 1, "first")).due_in_s == pytest.approx(0.1, abs=1e-3)
     store.restart(15)
     store.append(b"c")
     found = store.fetch()
@@ -106,7 +106,7 @@ def test_next_consumer_of_a_queue_gets_all_that_is_due_and_nothing_early(opened)
     store.append(b"plain")
     store.now += 1
     store.settle(store.fetch()[1:], "retry", 600)
-    store.ask(lambda tables: tables.forget("c"))
+    store.ask(lambda tables: tables.consumers.forget("c"))
     store.restart()
     assert attempts(store.fetch(consumer="next")) == [(1, 1), (2, 1), (4, 1)]
 
@@ -117,7 +117,7 @@ def test_waiting_messages_leave_with_their_rows(opened, kind):
     store.append(b"expires", b"expires")
     store.now += 30
     store.append(b"deleted", b"deleted", b"purged", b"purged")
-    store.append(b"purged", delay_s=10 * (kind == "queue"))
+    store.append(b"purged", delay_s=(10 if kind == "queue" else 0))
     store.settle(store.fetch(6)[::2], "retry", 40)
     store.now += 30
     store.ask(Tables.expire)
@@ -135,7 +135,7 @@ def test_silence_beside_others_spends_no_attempt(opened):
     store.restart(30)
     for is_last in (False, True):
         dead = store.settle(store.fetch(), "retry", error="OSError")
-        assert [one.cause_of_death for one in dead] == ["OSError"] * is_last
+        assert [one.cause_of_death for one in dead] == (["OSError"] if is_last else [])
     store.restart(5)  # its dead letter was not stored
     assert [(one.attempt, one.cause_of_death, one.life) for one in store.fetch()] == [(3, "OSError", dead[0].life)]
 
