@@ -15,25 +15,24 @@ import importlib
 import logging
 import secrets
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import groupby
 from math import inf
-from typing import assert_never
 
 from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
 from majula.actors.gateway.periodic import Housekeeping
+from majula.actors.gateway.tables import GatewayTables
 from majula.actors.io.loopback import SharedAddresses
 from majula.actors.io.memory_watch import MemoryWatch
 from majula.actors.io.waiting import until_set
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.heap import HEAP
 from majula.actorsystem.sockets import late_sockets, take_sockets
-from majula.auth.book import TOKENS
-from majula.election.rows import CANDIDATES, HANDOVER_S
+from majula.election.rows import HANDOVER_S
 from majula.errors import Draining, MajulaError, from_code
 from majula.findings import Finding
 from majula.gateway.capacity import MAX_DESCRIPTORS
@@ -41,29 +40,19 @@ from majula.gateway.exchange import ActorRequests
 from majula.gateway.mapped_paths import MappedPaths
 from majula.gateway.mesh.peers import Peer
 from majula.gateway.session import Session
-from majula.gateway.session_changes import CONFIRM_S
 from majula.gateway.session_holdings import SessionHoldings
 from majula.gateway.settings import GatewaySettings
 from majula.gateway.switch import Switch
 from majula.gateway.transport import Transport
 from majula.inbound.certificates import why_unusable
-from majula.messages import link, operations, tables, telemetry
+from majula.messages import link, operations, telemetry
 from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
-from majula.proxy.entries import MAPPINGS
-from majula.raft.groups import GROUPS
+from majula.messages.tables import Retained
 from majula.rates import Bucket, EventThrottle
-from majula.routing.forwarding import FORWARDING
-from majula.routing.presence import PRESENCE
-from majula.routing.readers import READERS, READING, Readers
-from majula.routing.sessions import CLIENTS, SESSIONS
-from majula.rpc.services import REGISTRATIONS, SERVICES
 from majula.shedding import Holding
 from majula.system.process import raise_descriptor_limit
-from majula.tables import Acknowledged, Changed, Effect, Send, TableExchange, Unacknowledged
 from majula.telemetry.health import STARTING
-from majula.topics.interest import INTEREST, SUBSCRIPTIONS
-from majula.topics.retained import RETAINED
 from majula.wire.frames import Span, find_frames
 
 _log = logging.getLogger(__name__)
@@ -81,8 +70,7 @@ _CUT_OFF_EVENTS = 20
 class GatewayActor(MajulaActor):
     """The actor of the role `gateway:<port>`.
 
-    It implements `GatewayContext` for its transports, and `LocalTables` and `ClientDirectory` for its switch. Those protocols
-    document the methods.
+    It implements `GatewayContext` for its transports. That protocol documents the methods.
     """
 
     config_type = GatewaySettings
@@ -90,6 +78,7 @@ class GatewayActor(MajulaActor):
 
     settings: GatewaySettings
     switch: Switch
+    tables: GatewayTables
 
     # --- starting
 
@@ -110,13 +99,14 @@ class GatewayActor(MajulaActor):
         """Create the parts of the gateway, and connect them to each other."""
         self.settings = config
         self.mapped_paths = MappedPaths(SharedAddresses().hold)
+        self.tables = GatewayTables(self, now)
         self.switch = Switch(
             node_id=self.node_id,
             role=self.role,
             incarnation=self.incarnation,
             settings=config,
-            local_tables=self,
-            directory=self,
+            local_tables=self.tables,
+            directory=self.tables,
             wake=self.wake,
             wall_clock=time.time,
             work_clock=time.perf_counter,
@@ -128,29 +118,12 @@ class GatewayActor(MajulaActor):
         self.switch.egress.request_now = self._send_request_now
         self.switch.messages.sending.expect_links(now)
 
-        # The gateway publishes its own part of four tables, and holds copies of the control actors' tables.
-        self._exchange = TableExchange(role=self.role, incarnation=self.incarnation, random32=secrets.randbits(32), now=now)
-        self._publishers = {
-            SUBSCRIPTIONS: self._exchange.publish(SUBSCRIPTIONS, to=roles.TOPIC_MANAGER, needs_holder=True),
-            REGISTRATIONS: self._exchange.publish(REGISTRATIONS, to=roles.RPC_BROKER, needs_holder=True),
-            SESSIONS: self._exchange.publish(SESSIONS, to=roles.ROUTER, needs_holder=True),
-            READING: self._exchange.publish(READING, to=roles.ROUTER, needs_holder=True),
-        }
-        self._hold_tables()
-        self._exchange.role_changed(self.role, self.myAddress.actorAddressString, self.incarnation, now)
-        self._stream_readers = Readers()  # the gateways at which event streams read the messages to a client id
-
-        # The transports start when these tables have arrived.
-        self._required_tables = [INTEREST, SERVICES, GROUPS, FORWARDING]
-        if config.auth != "none":
-            self._required_tables.append(TOKENS)
-        self._has_required_tables = asyncio.Event()
-
         # `admit` and `attach` belong to `GatewayContext`. The transports call the admission directly through them.
         self._admission = SessionAdmission(self)
         self.admit = self._admission.admit
         self.attach = self._admission.attach
         self.switch.renewals.begin = self._admission.renew
+        self.tables.admission = self._admission
 
         self._actor_requests = ActorRequests(self.switch, config.limits, now)
         self._housekeeping = Housekeeping(self, self.switch, wake=self.wake, now=now)
@@ -187,20 +160,6 @@ class GatewayActor(MajulaActor):
         self._refusal_throttle = EventThrottle()
         self._cut_off_events = Bucket(1.0, _CUT_OFF_EVENTS)
 
-    def _hold_tables(self) -> None:
-        """Ask for copies of the control actors' tables. `_apply_table_change` receives their changes."""
-        self._exchange.hold(INTEREST, of=roles.TOPIC_MANAGER)
-        self._exchange.hold(SERVICES, of=roles.RPC_BROKER)
-        self._exchange.hold(GROUPS, of=roles.RPC_BROKER)
-        self._exchange.hold(CLIENTS, of=roles.ROUTER)
-        self._exchange.hold(READERS, of=roles.ROUTER)
-        self._exchange.hold(PRESENCE, of=roles.ROUTER, is_backup=True)
-        self._exchange.hold(RETAINED, of=roles.TOPIC_MANAGER, is_backup=True)
-        self._exchange.hold(CANDIDATES, of=roles.ELECTION_GROUP, is_backup=True)
-        self._exchange.hold(MAPPINGS, of=roles.PROXY_MANAGER)
-        self._exchange.hold(TOKENS, of=roles.CONFIG)
-        self._exchange.hold(FORWARDING, of=roles.ROUTER)
-
     async def _find_socket_obstacles(self) -> dict[str, str]:
         """Return for each TCP socket why it cannot be served, or an empty string if it can.
 
@@ -216,7 +175,7 @@ class GatewayActor(MajulaActor):
         """Start the transports once the tables have arrived. Until then, clients wait in the backlogs of the sockets."""
         try:
             async with asyncio.timeout(_TABLES_TIMEOUT_S):
-                await self._has_required_tables.wait()
+                await self.tables.have_arrived.wait()
         except TimeoutError:
             _log.warning("gateway.tables_late", extra={"role": self.role, "wait_s": _TABLES_TIMEOUT_S})
         for transport in self._transports:
@@ -264,7 +223,7 @@ class GatewayActor(MajulaActor):
 
     def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
         now = self.loop.time()
-        self._carry_out(self._exchange.role_changed(role, address, incarnation, now), now)
+        self.tables.role_changed(role, address, incarnation, now)
         self._admission.role_changed(role, is_running=address is not None)
         self._memory_watch.roles_changed()
 
@@ -313,18 +272,16 @@ class GatewayActor(MajulaActor):
             self.switch.local_requests.receive_response(message, now)
             self.wake()
             return
-        table_effects = self._exchange.receive(message, sender.actorAddressString, now)
-        if table_effects is not None:
-            self._carry_out(table_effects, now)
-        elif isinstance(message, AdmissionMessage):
-            self._admission.receive(message, sender.actorAddressString)
-        else:
+        if not self.tables.try_receive(message, sender.actorAddressString, now):
             self._dispatch_message(message, sender.actorAddressString, now)
         self._finish_event()
 
     def _dispatch_message(self, message: Message, sender: Address, now: float) -> None:
+        if isinstance(message, AdmissionMessage):
+            self._admission.receive(message, sender)
+            return
         match message:
-            case tables.Retained(number=number, code=code):
+            case Retained(number=number, code=code):
                 self.switch.session_changes.retained_settled(number, code, now)
             case operations.NodeRequest():
                 reply = partial(self.send, sender)
@@ -346,7 +303,7 @@ class GatewayActor(MajulaActor):
                 _log.warning("gateway.unknown_message", extra={"kind": type(message).__name__, "sender": sender})
 
     async def _await_routes(self, number: int, sender: Address) -> None:
-        await until_set(self._has_required_tables, _EVENT_ROUTES_TIMEOUT_S)
+        await until_set(self.tables.have_arrived, _EVENT_ROUTES_TIMEOUT_S)
         self.send(sender, telemetry.ReadyForEvents(number))
 
     def _publish_events(self, batch: telemetry.EventBatch, now: float) -> None:
@@ -405,7 +362,7 @@ class GatewayActor(MajulaActor):
 
     def on_writable(self, target: Address) -> None:
         now = self.loop.time()
-        self._carry_out(self._exchange.writable(target, now), now)
+        self.tables.writable(target, now)
         if target in self._gateways:
             peer = self.switch.peers.get(self._gateways[target])
             if peer is not None:
@@ -422,29 +379,19 @@ class GatewayActor(MajulaActor):
         self.switch.chores.are_due = True
         self.wake()
         self._arm_timer()
-
-        is_current = self._exchange.is_current
-        if not self._has_required_tables.is_set() and all(map(is_current, self._required_tables)):
-            self._has_required_tables.set()
-        if not self.switch.accounts.is_known and is_current(TOKENS):
-            # The table has arrived without causing a change, so it is empty.
-            self.switch.accounts.update({}, ())
-        if not self.switch.mesh_updates.has_interest and is_current(INTEREST):
-            self.switch.apply_interest({}, (), self.loop.time())
-        if is_current(RETAINED):
-            self.switch.session_changes.clock.table_arrived()
+        self.tables.notice_arrivals()
 
     # --- the timer
 
     def on_timer(self, now: float) -> None:
         self._armed_at = inf
-        self._carry_out(self._exchange.timer(now), now)
+        self.tables.on_timer(now)
         self._admission.on_timer(now)
         self.switch.on_timer(now)
         self._finish_event()
 
     def _arm_timer(self) -> None:
-        self.arm_at(min(self._exchange.next_deadline(), self._admission.next_deadline(), self.switch.next_deadline()))
+        self.arm_at(min(self.tables.next_deadline(), self._admission.next_deadline(), self.switch.next_deadline()))
 
     def arm_at(self, deadline: float) -> None:
         """Set the timer to this time, unless it is set to an earlier one."""
@@ -461,7 +408,7 @@ class GatewayActor(MajulaActor):
         self.switch.drain(self.loop.time(), deadline=deadline)
 
         # A draining gateway admits no clients, so its startup need not wait for the tables.
-        self._has_required_tables.set()
+        self.tables.have_arrived.set()
         # A finished task is not awaited, so that the listeners close in the same turn in which RECONNECT is sent.
         # Otherwise, a quick client could connect to this gateway again.
         if not self._startup_task.done():
@@ -512,7 +459,7 @@ class GatewayActor(MajulaActor):
         figures: dict[str, int | float | str] = dict(self.switch.statistics())
         for transport in self._transports:
             figures |= transport.statistics()
-        figures |= self._exchange.statistics()
+        figures |= self.tables.statistics()
         figures["serving"] = int(self._is_serving)
         figures["bad_batches_total"] = self._bad_batches
         figures["stray_batches_total"] = self._stray_batches
@@ -538,87 +485,6 @@ class GatewayActor(MajulaActor):
 
     def waits_for(self) -> tuple[str, ...]:
         return self._waits_for
-
-    # --- LocalTables
-
-    def put(self, table: str, key: str, value: bytes | None) -> None:
-        now = self.loop.time()
-        publisher = self._publishers[table]
-        if value is None:
-            publisher.remove(key, now)
-        else:
-            publisher.put(key, value, now)
-        self.arm_at(publisher.next_deadline())
-
-    def confirm(self, table: str, token: int) -> None:
-        now = self.loop.time()
-        self._carry_out(self._exchange.confirm(table, token, now, timeout_s=CONFIRM_S), now)
-        self.arm_at(self._publishers[table].next_deadline())
-
-    def session_ended(self, session: Session) -> None:
-        self._admission.session_ended(session)
-        for role in session.watched_by:
-            # The flush is scheduled first, so that the role gets the session's last requests before it learns of the end.
-            self.wake()
-            self.loop.call_soon(self.send_role, role, operations.SessionEnded(self.role, session.name))
-
-    # --- ClientDirectory
-
-    def gateway_of(self, client_id: str) -> Role | None:
-        return self._admission.gateway_of(client_id)
-
-    def clients(self) -> Iterable[str]:
-        return self._admission.clients()
-
-    def readers_of(self, client_id: str) -> Sequence[Role]:
-        return self._stream_readers.of(client_id)
-
-    def read_ids(self) -> Iterable[str]:
-        return self._stream_readers.ids()
-
-    # --- tables
-
-    def _carry_out(self, effects: Iterable[Effect], now: float) -> None:
-        """Carry out the effects of the table exchange."""
-        for effect in effects:
-            match effect:
-                case Send(to=to, message=message):
-                    if not self.send(to, message):
-                        self._exchange.refused(effect, now)
-                case Changed():
-                    self._apply_table_change(effect)
-                case Acknowledged(token=token):
-                    self.switch.session_changes.confirmed(token, now)
-                case Unacknowledged(token=token, reason=reason):
-                    self.switch.session_changes.unconfirmed(token, reason, now)
-                case _:
-                    assert_never(effect)
-
-    def _apply_table_change(self, change: Changed) -> None:
-        """Pass a change of a table to the part of the gateway that uses the table."""
-        switch = self.switch
-        entries = change.entries
-        removed = change.removed
-        if change.table == INTEREST:
-            switch.apply_interest(entries, removed, self.loop.time())
-        elif change.table == SERVICES:
-            switch.calls.apply_services(entries, removed, self.loop.time())
-        elif change.table == GROUPS:
-            switch.group_requests.apply(entries, removed, self.loop.time())
-        elif change.table == RETAINED:
-            switch.session_changes.followers.table_changed(entries, removed, self.loop.time())
-        elif change.table == CLIENTS:
-            self._admission.apply_clients(entries, removed)
-            switch.messages.search.left_here(removed, self.loop.time())
-        elif change.table == READERS:
-            self._stream_readers.apply(entries, removed)
-        elif change.table == FORWARDING:
-            switch.apply_forwarding(entries, removed, self.loop.time())
-        elif change.table == MAPPINGS:
-            self.mapped_paths.apply(entries, removed)
-        elif change.table == TOKENS:
-            token_changes = switch.accounts.update(entries, removed)
-            switch.tokens.end_sessions(token_changes.ended, self.loop.time())
 
     # --- writing
 
@@ -675,7 +541,7 @@ class GatewayActor(MajulaActor):
         if self._is_drained is not None:
             if switch.is_idle():
                 self._is_drained.set()
-            if not self._exchange.held(CANDIDATES):
+            if not self.tables.has_candidates():
                 self._have_candidates_left.set()
 
     def _flush_peer(self, peer: Peer, now: float) -> None:

@@ -164,7 +164,7 @@ class SessionAdmission:
         self._sessions.pop(session.name, None)
         key, effects = self._claims.closed(session.client_id, session.name, _end_reason(session.ended_by))
         if key is not None:
-            self._gateway.put(SESSIONS, key, None)
+            self._gateway.tables.put(SESSIONS, key, None)
         self._carry_out(effects)
 
     def _new_record(self, request: ConnectRequest) -> SessionRecord:
@@ -256,7 +256,7 @@ class SessionAdmission:
 
     def _publish_record(self, record: SessionRecord) -> None:
         key, value = self._claims.opened(record)
-        self._gateway.put(SESSIONS, key, value)
+        self._gateway.tables.put(SESSIONS, key, value)
 
     # --- conflicts over a client id
 

@@ -442,7 +442,7 @@ class NativeConnection(asyncio.Protocol):
         session.count_unsent = self._count_unsent
         session.write_now = self._write_now
         self._reader.limit_bytes = self._switch.frame_limit_bytes
-        self._transport.write(self._switch.welcome(session))
+        self._transport.write(self._switch.description.welcome(session))
         early = self._early
         self._early = []
         for chunk, spans in early:

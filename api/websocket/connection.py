@@ -405,7 +405,7 @@ class WebSocketConnection(asyncio.Protocol):
             pending_calls=self._context.switch.calls.users.max_calls(session),
         )
         if self._opening.dialect == "msgpack":
-            self._write(self._dialect.render([self._context.switch.welcome(session)]))
+            self._write(self._dialect.render([self._context.switch.description.welcome(session)]))
         self._take_waiting()
         self.flush()
 

@@ -17,6 +17,7 @@ Read in this order:
   the gateway accepts no more clients. `renewal`: a new token for an open session.
 - `session_tokens`: the sessions of each user, and the end of sessions with their tokens.
   `session_holdings`: the end of sessions for lack of memory.
+- `description`: what the gateway says about itself, in WELCOME, `node.info` and the status.
 - `client_reports`: figures of the clients for telemetry. `mapped_paths`: HTTP requests that go on to a service.
 - `event_gaps`: the notice to subscribers that events of the node were lost.
 - `traffic_log`: calls and publications in the log, at the level `debug`. `refused_webhooks`: their events.

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from majula.errors import ProviderLost
 from majula.gateway.chores import Chores
-from majula.gateway.overflow import BULK_BYTES, CALLS, LARGE_RESULTS, SMALL_RESULTS, Overflow
+from majula.gateway.overflow import BULK_BYTES, CALLS, LARGE_CALL_BYTES, LARGE_RESULTS, SMALL_RESULTS, Overflow
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
 from majula.wire.frames import encode_frame
@@ -75,12 +75,15 @@ class Overflows:
         return lane if is_behind else None
 
     def put_call(self, end: Endpoint, frame: bytes, number: int, now: float) -> bool:
-        """Let a CALL wait. False: the endpoint does not read, or only the last quarter of the budget is left, for results."""
+        """Let a CALL wait if it is large, or must not overtake a large one. Return False if it is refused."""
         overflow = end.outbox.overflow
+        is_behind_others = isinstance(end, Session) and overflow is not None and overflow.lane_bytes[CALLS] > 0
+        if end.outbox.is_full or not (len(frame) >= LARGE_CALL_BYTES or is_behind_others):
+            return False
         if overflow is not None and now - overflow.moved_at > _STALLED_S:
-            return False
+            return False  # The endpoint does not read.
         if 4 * (self._bytes + len(frame)) > 3 * BUDGET_QUEUES * self._limits.queue_bytes:
-            return False
+            return False  # The last quarter of the budget is for results.
         self._put(end, self._overflow_of(end, now), CALLS, frame, number)
         return True
 

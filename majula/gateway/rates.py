@@ -12,7 +12,8 @@ from math import inf
 
 from msgspec import Struct
 
-from majula.errors import LimitReached
+from majula.errors import LimitReached, Overloaded
+from majula.gateway.accounts import Identity
 from majula.gateway.settings import GatewayLimits
 from majula.rates import Bucket
 
@@ -22,6 +23,9 @@ _KEPT = 16_384
 # Control frames: twice a second's worth at once. A program that reconnects restores up to 10,000 subscriptions and 1,000
 # functions (by the default limits), and should not be slowed for that.
 _CONTROL_BURST_S = 2.0
+# A user who is more seconds than this ahead of the rate limit gets no new session. A user who sends at the full rate is always
+# a little in debt, and may still open a browser tab.
+_MAX_DEBT_S = 2.0
 
 
 class OwnBuckets(Struct, frozen=True):
@@ -87,6 +91,20 @@ class Meter:
                 if bucket.full_at > now and bucket.ready_at > now:  # most buckets are full, which is cheaper to see
                     raise _spent(limit, buckets, now)
 
+    def check_debt(self, now: float) -> None:
+        """Refuse a new session of a user who is far ahead of the rate limit.
+
+        The first frames of a session are served before its meter is asked. A user could otherwise outrun the rate by
+        reconnecting.
+
+        Raises:
+            Overloaded: the user must wait for `retry_after_s` seconds.
+        """
+        debt_s = self.charge(messages=0, size=0, controls=0, now=now)
+        if debt_s > _MAX_DEBT_S:
+            reason = f"this user has sent more than messages_per_s or bytes_per_s allows, and must wait {debt_s:.0f} s"
+            raise Overloaded(reason, retry_after_s=round(debt_s, 3), limit="user_rate")
+
 
 UNMETERED = Meter((), (), OwnBuckets())
 """The meter of a session without limits."""
@@ -110,6 +128,25 @@ class Rates:
         self._kept.clear()
         self._all_messages = _bucket(limits.gateway_messages_per_s)
         self._all_size = _bucket(limits.gateway_bytes_per_s)
+
+    def meter_for(self, identity: Identity, *, is_claimed: bool, former: Meter | None = None) -> Meter:
+        """Return the meter for a session of this identity. `is_claimed` is true if the session owns its client id."""
+        if is_claimed and identity.issuer is None:
+            key = ""  # The session has its rates to itself.
+        elif identity.who:
+            key = identity.who  # The browser tabs of a user share their rates, and so do the plain requests of a token.
+        else:
+            key = identity.address
+        token = identity.token
+        if token is None:
+            return self.meter(key=key, token=identity.who, former=former)
+        return self.meter(
+            key=key,
+            token=identity.who,
+            token_messages_per_s=token.messages_per_s,
+            token_bytes_per_s=token.bytes_per_s,
+            former=former,
+        )
 
     def meter(
         self,

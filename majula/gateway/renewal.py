@@ -58,7 +58,7 @@ class Renewals:
         if has_other_rights:
             subscriptions = self._end_subscriptions(session, now)
             functions = self._end_functions(session, now)
-            switch.calls.end_forbidden(session, now)
+            switch.calls.revocations.end_forbidden(session, now)
             switch.local_requests.end_forbidden(session, now)
             switch.follows.end_forbidden(session, now)
             switch.group_requests.end_forbidden(session, now)

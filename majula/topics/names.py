@@ -45,7 +45,7 @@ def check_topic(topic: str) -> str:
     # Printable text is the common case and has no control characters. The slow check is for other scripts' spaces and emoji
     # joiners.
     if not topic.isprintable() and any(is_control(c) for c in topic):
-        raise InvalidRequest("a topic has no control characters")
+        raise InvalidRequest("a topic must not have control characters")
     return topic
 
 

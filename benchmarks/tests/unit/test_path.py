@@ -5,12 +5,12 @@ import argparse
 import msgspec
 
 from benchmarks import path
-from majula.api.packages.packages import Packages
+from majula.api.packages.writer import PackageWriter
 
 
 def test_every_step_does_its_work_each_time_it_is_timed(monkeypatch, tmp_path):
     translations = []
-    render_frames = Packages.render_frames
+    render_frames = PackageWriter.render_frames
 
     def count_translation(self, frames):
         translations.append(frames)
@@ -22,7 +22,7 @@ def test_every_step_does_its_work_each_time_it_is_timed(monkeypatch, tmp_path):
         work()
         return len(translations)
 
-    monkeypatch.setattr(Packages, "render_frames", count_translation)
+    monkeypatch.setattr(PackageWriter, "render_frames", count_translation)
     monkeypatch.setattr(path, "_us", run_once)
     monkeypatch.setattr(path, "_ROUNDS", 1)
 

@@ -9,6 +9,7 @@
 - `topic_ingress`: publications from other nodes.
 - `counts`: the counts by which a node notices lost publications.
 - `kept`: sent frames that may have to be retransmitted.
+- `repair`: which sent frames a change of the path may have lost.
 - `resending`: retransmission after a path has moved.
 - `reordering`: the order of publications after a path has moved.
 - `pacing`: the rate at which late publications are delivered.

@@ -13,8 +13,8 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from majula.gateway.mesh.early import EarlyPublication
-from majula.gateway.mesh.egress import ForwardingChanges
 from majula.gateway.mesh.peers import MeshRoute, RemoteGateway
+from majula.gateway.mesh.repair import ForwardingChanges
 from majula.gateway.routes import GroupRoute
 from majula.wire.frames import encode_frame, split_frame
 from majula.wire.headers import Publish, Slow

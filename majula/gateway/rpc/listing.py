@@ -8,8 +8,9 @@ from typing import Any
 
 from majula.gateway.raft.requests import GroupRequests
 from majula.gateway.rpc.builtin import PROVIDER, Builtins
+from majula.gateway.session import Session
 from majula.raft.groups import PROVIDER as RAFT
-from majula.rpc.operations import Service
+from majula.rpc.operations import Service, ServicesAnswer, ServicesRequest
 from majula.rpc.services import Services
 
 
@@ -55,6 +56,17 @@ class Listing:
             found = [service for service in found if service.name == function]
         found.sort(key=lambda service: (service.provider, service.name))
         return found
+
+    def answer_services(self, session: Session, request: ServicesRequest) -> ServicesAnswer:
+        """Answer the operation `rpc.services`."""
+        services = self.list_services(provider=request.provider, function=request.function)
+        if request.node:
+            services = [service for service in services if service.node == request.node]
+        page_end = None
+        if request.limit:
+            page_end = request.offset + request.limit
+        page = services[request.offset : page_end]
+        return ServicesAnswer(tuple(page), len(services))
 
     def node_info(self) -> dict[str, Any]:
         """Return the answer of the node's function `node_info`."""

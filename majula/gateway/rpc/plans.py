@@ -10,15 +10,21 @@ Between nodes, the last field is a stamp of the time (`majula.wire.deadlines`). 
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from msgspec import Struct
 from msgspec.structs import replace
 
 from majula.errors import Overloaded
 from majula.gateway.mesh.peers import Peer
+from majula.rpc.pending import PendingCall
 from majula.rpc.services import Providers, Service, Services, provider_key
 from majula.wire.calls import MAY_DECLINE
 from majula.wire.frames import call_tail
 from majula.wire.headers import Call, Fault
+
+if TYPE_CHECKING:
+    from majula.gateway.egress import Endpoint
 
 MAX_TIMEOUT_MS = 3_600_000
 """The longest time that a call may take. A longer one is cut to it."""
@@ -78,6 +84,10 @@ class Attempt(Struct, frozen=True):
     """The header's bytes after the number in the frame to the provider, if the attempt is part of a plan."""
     history: History = History()
     """The history of a call that other providers had before."""
+
+
+type OpenCall = PendingCall[Endpoint, Endpoint]
+"""A call that is at its provider. Its context is an `Attempt`."""
 
 
 class CallPlan:

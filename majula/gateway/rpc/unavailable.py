@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from itertools import islice
 from typing import Final
 
@@ -15,6 +15,7 @@ from majula.gateway.rpc.builtin import PROVIDER, Builtins
 from majula.rpc.operations import SERVICES
 from majula.rpc.services import Service, Services
 from majula.wire.headers import Call
+from majula.wire.reserved import is_reserved
 
 RETRY_AFTER_S: Final = 0.25
 """A provider that reads has taken some of its queue by then."""
@@ -29,10 +30,18 @@ class Unavailability:
     Args:
         builtins, groups: the node's own providers, `init` and `raft`.
         is_reachable: whether the session or the gateway of a provider exists.
+        peers: the other gateways, at this node and in the mesh.
     """
 
     def __init__(
-        self, node_id: str, services: Services, builtins: Builtins, groups: GroupRequests, is_reachable: Callable[[Service], bool]
+        self,
+        node_id: str,
+        services: Services,
+        builtins: Builtins,
+        groups: GroupRequests,
+        is_reachable: Callable[[Service], bool],
+        *,
+        peers: Sized,
     ) -> None:
         self.policy = RemotePolicy()
         """Decides which other nodes may provide functions."""
@@ -41,6 +50,7 @@ class Unavailability:
         self._builtins = builtins
         self._groups = groups
         self._is_reachable = is_reachable
+        self._peers = peers
 
     def error(self, header: Call, grants: Grants, *, is_away: bool) -> MajulaError:
         """The error, which says why, and whether to try again.
@@ -59,8 +69,10 @@ class Unavailability:
             if refused := self._services.refused(header.function, node=header.node, provider=name):
                 return refused_offer(self.policy, refused, header.function, own_node=self._node_id)
             text = f"{name!r} does not offer {what}" if name else f"nobody offers {what}"
-            if not is_away and (hint := self._other_provider(header, grants)):
-                text = f"{text}; {hint}"
+            if not is_away:
+                hint = self._other_provider(header, grants) or self._pending_registration(header)
+                if hint:
+                    text = f"{text}; {hint}"
             return NoProvider(text, function=header.function, is_away=is_away)
         if not any(map(self._is_reachable, wanted)):
             text = f"the provider of {what} cannot be reached at the moment; try again"
@@ -88,6 +100,13 @@ class Unavailability:
             if own.name == header.function and grants.allows(SERVICES.scope, own.provider):
                 return f"for the keys of Raft groups, name the provider {own.provider!r}"
         return ""
+
+    def _pending_registration(self, header: Call) -> str:
+        """Return words about a registration that may not have arrived yet, or an empty string if none can be under way."""
+        # A lone gateway knows each registration at once, and no program registers the functions of stores or of the bridge.
+        if not self._peers or is_reserved(header.function):
+            return ""
+        return "if it was registered a moment ago, register it with `sync=True`"
 
     def _node_of(self, service: Service) -> str:
         return service.node or self._node_id

@@ -11,7 +11,7 @@ from majula.gateway.exchange import Exchange
 from majula.gateway.session import ConnectRequest
 from majula.gateway.settings import GatewaySettings
 from majula.messages.routing import ClientIdClaim, Granted, Refused
-from tests.local_gateway import LocalGateway
+from tests.local_gateway import LocalGateway, LocalTables
 from tests.waiting import until
 
 
@@ -25,6 +25,7 @@ class Gateway(LocalGateway):
         super().__init__(GatewaySettings(port=1))
         self.claims = {}
         self.admissions = {}
+        self.tables = LocalTables(self)
         self.admission = admission.SessionAdmission(self)
         self.admission.role_changed(roles.ROUTER, is_running=True)
 
@@ -35,9 +36,6 @@ class Gateway(LocalGateway):
 
     def arm_at(self, deadline):
         """No deadline passes."""
-
-    def put(self, table, key, value):
-        """There are no tables."""
 
     async def arrive(self, client_id, reserve=None):
         request = ConnectRequest("native", ANYBODY, client_id, reserve=reserve)

@@ -15,7 +15,7 @@ from majula.gateway.session import ConnectRequest
 from majula.gateway.settings import GatewaySettings
 from majula.messages.operations import OperationRequest, SessionRenewed
 from majula.wire.headers import MSGPACK, Request
-from tests.local_gateway import LocalGateway
+from tests.local_gateway import LocalGateway, LocalTables
 
 
 class Gateway(LocalGateway):
@@ -28,6 +28,7 @@ class Gateway(LocalGateway):
         super().__init__(GatewaySettings(port=1))
         self.switch.accounts.is_open = False
         self.sent = []
+        self.tables = LocalTables(self)
         self.admission = SessionAdmission(self)
         self.switch.renewals.begin = self.admission.renew
 
@@ -42,9 +43,6 @@ class Gateway(LocalGateway):
 
     def arm_at(self, deadline):
         """No deadline passes."""
-
-    def put(self, table, key, value):
-        """There are no tables."""
 
     def new_token(self, name):
         token = make_token(name.encode().ljust(32)).reveal()

@@ -14,7 +14,7 @@ from .world import Node
 
 def test_welcome_says_who_and_where_and_what_is_allowed() -> None:
     client = Node().client("c")
-    welcome = decode_header(client.switch.welcome(client.session)[6:])
+    welcome = decode_header(client.switch.description.welcome(client.session)[6:])
     assert isinstance(welcome, Welcome)
     assert (welcome.node_id, welcome.client_id, welcome.secret, welcome.gateway) == ("n1", "c", "secret", "gateway:1")
     assert welcome.limits["message_bytes"] == 1 << 20

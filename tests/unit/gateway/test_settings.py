@@ -94,4 +94,4 @@ def test_welcome_says_the_limits_of_now() -> None:
     node = Node()
     client = node.client()
     change(node, subscriptions=7)
-    assert b"subscriptions\x07" in client.switch.welcome(client.session)
+    assert b"subscriptions\x07" in client.switch.description.welcome(client.session)

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from majula.api import rendering
-from majula.api.packages.packages import Packages
+from majula.api.packages.writer import PackageWriter
 from majula.api.rendering import RecentWrites
 from majula.api.websocket.dialects import FrameDialect, JsonDialect
 from majula.wire.frames import encode_frame
@@ -43,8 +43,10 @@ def test_sessions_with_the_same_frames_share_their_bytes(shared):
 
 def test_a_shared_frame_is_rendered_once_between_personal_ones(shared, monkeypatch):
     rendered = []
-    render_frames = Packages.render_frames
-    monkeypatch.setattr(Packages, "render_frames", lambda self, frames: rendered.extend(frames) or render_frames(self, frames))
+    render_frames = PackageWriter.render_frames
+    monkeypatch.setattr(
+        PackageWriter, "render_frames", lambda self, frames: rendered.extend(frames) or render_frames(self, frames)
+    )
     for number in range(3):
         asking = dialect({"method": "REGISTER_CLIENT", "args": {"batch": True}})
         written = asking.render([shared, publication(b"%d" % number)])

@@ -37,6 +37,19 @@ def test_call_of_a_builtin_function_is_told_to_name_init(choice):
     assert refusal(Mesh(2)["a"].client(), "add", **choice).endswith("name the provider 'init'")
 
 
+@pytest.mark.parametrize("make_caller", [lambda: Mesh(2)["a"].client(), lambda: Node(2).client()], ids=["mesh", "two gateways"])
+def test_call_is_told_of_sync_if_a_registration_may_be_under_way_from_another_gateway(make_caller):
+    assert refusal(make_caller(), "f") == "nobody offers 'f'; if it was registered a moment ago, register it with `sync=True`"
+
+
+def test_lone_gateway_does_not_mention_sync():
+    assert refusal(Node(1).client(), "f") == "nobody offers 'f'"
+
+
+def test_missing_store_does_not_mention_sync():
+    assert "sync" not in refusal(Mesh(2)["a"].client(), "@store.jobs.append")
+
+
 def test_init_is_not_suggested_while_the_real_provider_is_expected_back():
     node = Node(2)
     node.client("p", 2).send(Register(0, "add"))

@@ -53,7 +53,7 @@ class Scene(Shop):
 @pytest.mark.parametrize(("of_gateway", "expected"), [(100, [BOUND, 100]), (5, [5, 5])])
 def test_welcome_names_the_bound_of_the_session(of_gateway, expected):
     scene = Scene(pending_calls=of_gateway)
-    frames = [scene.switch.welcome(client.session) for client in (scene.ann, scene.worker)]
+    frames = [scene.switch.description.welcome(client.session) for client in (scene.ann, scene.worker)]
     assert [read_header(frame, frame_span(frame)).limits["pending_calls"] for frame in frames] == expected
 
 
