@@ -90,10 +90,10 @@ def _target(text: str) -> ProxyTarget:
 @click.option("--strip", is_flag=True, help="The service gets the path without --path.")
 @click.option(
     "--strategy",
-    type=click.Choice(("least_connections", "round_robin", "client")),
+    type=click.Choice(("least_connections", "load", "round_robin", "client")),
     default="least_connections",
     show_default=True,
-    help="How a target is chosen. With client, each visitor's address stays at one target.",
+    help="How a target is chosen. load means least_connections. With client, each visitor's address stays at one target.",
 )
 @click.option(
     "--check",

@@ -24,7 +24,7 @@ class Proxies(Requests):
         *,
         path: str = "/",
         strip: bool = False,
-        strategy: Literal["least_connections", "round_robin", "client"] = "least_connections",
+        strategy: Literal["least_connections", "load", "round_robin", "client"] = "least_connections",
         check: str = "",
         check_interval_s: float = 2.0,
         check_timeout_s: float = 2.0,
@@ -50,7 +50,8 @@ class Proxies(Requests):
                 `majula.proxy.operations`.
             path: The path that the proxy serves, with all paths below it.
             strip: Remove the prefix `path` before a request goes to the service.
-            strategy: The way in which a target is chosen. With `client`, each visitor's address stays at one target.
+            strategy: The way in which a target is chosen. `load` is another name of `least_connections`. With `client`, each
+                visitor's address stays at one target.
             check: A path that must answer with a status below 400. Without it, connecting suffices.
             check_interval_s: The seconds between the checks of a target.
             check_timeout_s: The seconds that one check may take.

@@ -178,6 +178,9 @@ def checked_proxy(given: Proxy, own_node: str) -> Proxy:
         raise _invalid("rewrite_host", "nginx sends one header Host to all targets, so their URLs need the same host")
     user = given.user or (DEFAULT_USER if isinstance(given, ProxySetRequest) and given.password else "")
     fields = {name: getattr(given, name) for name in Proxy.__struct_fields__}
+    # Only the first name is stored and listed, because older releases and their clients know no other.
+    if given.strategy == "load":
+        fields["strategy"] = "least_connections"
     return replace(
         Proxy(**fields),
         hosts=tuple(dict.fromkeys(_host(host, "hosts") for host in given.hosts)),

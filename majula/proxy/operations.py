@@ -55,7 +55,8 @@ class Proxy(_ProxyKeywords, frozen=True):
     targets: The services that get the requests.
     path: The path that the proxy serves, with all paths below it.
     strip: Remove the prefix `path` before a request goes to the service.
-    strategy: The way in which a target is chosen. With `client`, each visitor's address stays at one target.
+    strategy: The way in which a target is chosen. `load` is another name of `least_connections`. With `client`, each visitor's
+        address stays at one target.
     check: A path that a healthy target answers with a status below 400. By default, a target is healthy if it accepts a
         connection.
     timeout_s: The seconds of silence after which a request or WebSocket is closed.
@@ -77,7 +78,7 @@ class Proxy(_ProxyKeywords, frozen=True):
     targets: Annotated[tuple[ProxyTarget, ...], msgspec.Meta(min_length=1, max_length=16)]
     path: _Text = "/"
     strip: bool = False
-    strategy: Literal["least_connections", "round_robin", "client"] = "least_connections"
+    strategy: Literal["least_connections", "load", "round_robin", "client"] = "least_connections"
     check: _Text = ""
     timeout_s: Annotated[int, msgspec.Meta(ge=1, le=604_800)] = 600
     networks: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=64)] = ()

@@ -794,10 +794,10 @@ interface Operations {
       /** Remove the prefix `path` before a request goes to the service. */
       readonly strip?: boolean;
       /**
-       * The way in which a target is chosen. With `client`, each visitor's address stays at one target. Default:
-       * "least_connections".
+       * The way in which a target is chosen. `load` is another name of `least_connections`. With `client`, each
+       * visitor's address stays at one target. Default: "least_connections".
        */
-      readonly strategy?: "client" | "least_connections" | "round_robin";
+      readonly strategy?: "client" | "least_connections" | "load" | "round_robin";
       /**
        * A path that a healthy target answers with a status below 400. By default, a target is healthy if it accepts a
        * connection.
@@ -2372,8 +2372,11 @@ interface Proxy {
   readonly path: string;
   /** Remove the prefix `path` before a request goes to the service. */
   readonly strip: boolean;
-  /** The way in which a target is chosen. With `client`, each visitor's address stays at one target. */
-  readonly strategy: "client" | "least_connections" | "round_robin";
+  /**
+   * The way in which a target is chosen. `load` is another name of `least_connections`. With `client`, each
+   * visitor's address stays at one target.
+   */
+  readonly strategy: "client" | "least_connections" | "load" | "round_robin";
   /**
    * A path that a healthy target answers with a status below 400. By default, a target is healthy if it accepts a
    * connection.

@@ -149,7 +149,7 @@ async def test_all_mistakes_are_named_without_their_values(web: Web, bob: Socket
         assert "hosts is missing (a list" in error
         assert "targets[0] must be an object with the fields url (required), node, weight" in error
         assert "targets[1] has no field 'nod' (did you mean node?)" in error
-        assert "strategy must be one of 'least_connections', 'round_robin', 'client'" in error
+        assert "strategy must be one of 'least_connections', 'load', 'round_robin', 'client'" in error
         assert "secret" not in error
 
 

@@ -104,3 +104,7 @@ def test_route_to_the_signaling_server_is_in_the_one_server_that_gets_the_public
     http = configuration([proxy], [certificate], settings, Machine("/run", False, "ca"), "")[-1]["block"]
     servers = [{line["directive"]: line["args"] for line in one["block"]} for one in http if one["directive"] == "server"]
     assert [(one["server_name"], *one["ssl_certificate"]) for one in servers if "rewrite" in one] == expected
+
+
+def test_strategy_load_is_stored_under_the_name_that_older_releases_know():
+    assert checked_proxy(replace(SHOP, strategy="load"), "a").strategy == "least_connections"

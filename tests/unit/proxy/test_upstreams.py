@@ -14,7 +14,7 @@ from majula.actors.io.loopback import Peer, SharedAddresses, listening, peer_of,
 from majula.actors.proxy.direct_dials import DirectDials, Withdrawal
 from majula.actors.proxy.targets import checking_context
 from majula.proxy.directives import Machine, Route
-from majula.proxy.entries import service_of, target_socket
+from majula.proxy.entries import checked_proxy, service_of, target_socket
 from majula.proxy.operations import Proxy, ProxyTarget
 from majula.proxy.upstreams import direct_address, upstream
 from majula.system import linux
@@ -68,11 +68,17 @@ async def test_worker_that_lends_no_socket_is_ended(tmp_path, monkeypatch):
             assert process.wait(30) == 0
 
 
-def lines(*are_tried):
+def lines(*are_tried, strategy="least_connections"):
     proxy = Proxy("shop", ("shop.test",), tuple(ProxyTarget(f"http://h:{port + 1}") for port in range(len(are_tried))))
+    proxy = checked_proxy(replace(proxy, strategy=strategy), "a")
     routes = {target_socket(proxy, one): Route(one.url[7:], tried) for one, tried in zip(proxy.targets, are_tried, strict=True)}
     found = upstream(proxy, Machine("/run", False, "/ca", routes=routes), "a")["block"]
     return [" ".join([one["directive"], *one["args"]]) for one in found]
+
+
+@pytest.mark.parametrize(("strategy", "follows_load"), [("least_connections", True), ("load", True), ("round_robin", False)])
+def test_strategy_decides_whether_nginx_counts_running_requests(strategy, follows_load):
+    assert ("least_conn" in lines(True, True, strategy=strategy)) == follows_load
 
 
 def servers(*are_tried):
