@@ -22,9 +22,9 @@ Longer tasks, and the objects that these methods return, have modules of their o
 - `transfer`: progress and result of `client.upload` and `client.download`. `tunnels`: the leases of `client.tunnel`.
 - `direct`: the threads of the synchronous client write their publications past the event loop.
 
-`client.publish` continues in `outbox` (messages become runs) and `session` (one write per turn of the event loop). `client.call`
-continues in `calls` (open calls and their frames) and takes the same way out. Received frames arrive in `Session.frames_received`
-and go to:
+`client.publish` continues in `outbox` (messages become runs) and `writer` (one write per turn of the event loop). `client.call`
+continues in `calls` (open calls and their frames) and takes the same way out; `retries` says when a failed call is made again.
+Received frames arrive in `session`, at `Session.frames_received`, and go to:
 
 - `interests`, which finds the subscriptions of a publication, and `subscription`, which hands over each `message`.
   `last_values` keeps a subscription from getting a retained value twice.
@@ -41,9 +41,12 @@ function that blocks the event loop. `contexts` keeps the context variables of c
 `watchdog` tells systemd that this loop runs.
 `signals` catches SIGTERM and Ctrl-C for `run_until_stopped`. `pool` has threads that outlast the main thread.
 
-`session_core` is the pure state machine below `session`: greeting, restoring subscriptions and functions, heartbeats,
-reconnecting. `events` has its inputs and outputs, `state` what the program is told: changes, counters, log lines.
-`silence` decides when the client leaves a silent gateway, and `failover` probes for another.
+`session_core` is the pure state machine below `session`. It greets, restores, sends heartbeats and reconnects, with these parts:
+
+- `events`: its inputs and outputs. `state`: the changes, counters and log lines that the program gets.
+- `desired`: the subscriptions and functions that each session restores. `open_requests`: the requests that wait for answers.
+- `dialer`: makes the connections. `backoff`: the pauses between its attempts.
+- `silence`: decides when the client leaves a silent gateway. `failover`: probes for another.
 
 `address` finds the node, `trust` checks the gateway and reads the token. `tokens` asks a file or function for it, and `renewal`
 replaces it in an open session. `transport` chooses among `native` (Unix socket, TCP), `websocket` and `http`; the latter two
@@ -54,7 +57,7 @@ and awaiting a coroutine 0.09 us. Messages travel in runs, and large chunks are 
 each, so that caller, gateway and provider work at the same time.
 """
 
-from majula.api.sdk.calls import Call, Retry
+from majula.api.sdk.calls import Call
 from majula.api.sdk.client import Client, connect
 from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.election import Duty
@@ -65,6 +68,7 @@ from majula.api.sdk.jobs import GiveUp, RetryLater, StoredMessage
 from majula.api.sdk.message import Message, PrivateMessage
 from majula.api.sdk.middleware import Step
 from majula.api.sdk.raft_group import RaftGroup
+from majula.api.sdk.retries import Retry
 from majula.api.sdk.state import State, Statistics
 from majula.api.sdk.store import Store
 from majula.api.sdk.subscription import Subscription

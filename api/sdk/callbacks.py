@@ -33,7 +33,7 @@ def is_generator(function: Callable[..., object]) -> bool:
     return any(kind(one) for kind in kinds for one in (function, type(function).__call__))
 
 
-def is_left(result: object) -> TypeGuard[Awaitable[object]]:
+def must_be_awaited(result: object) -> TypeGuard[Awaitable[object]]:
     """Whether a plain callback has left the client something to await, as `lambda message: client.publish("b")` does.
 
     A task or another future runs by itself. The program may have started it to handle several messages at one time.
@@ -46,7 +46,7 @@ def awaiting(callback: Callable[[Any], object]) -> Callable[[Any], Coroutine[Any
 
     async def call(message: Any) -> None:
         result = callback(message)
-        if is_left(result):
+        if must_be_awaited(result):
             await result
 
     return call

@@ -197,7 +197,7 @@ class Client(Topics, Rpc, PrivateMessages, Proxies, FileTransfers, Operations):
             await self._answers.wait_for_move()
             await self._provider.finish()  # Calls that waited behind the results may have begun.
         while self._outbox.waiting_messages:
-            await self._wait_for_room()
+            await self._writer.wait_for_room()
         await self._flows.settle()
 
     async def _finish_running(self, timeout_s: float) -> None:
@@ -536,12 +536,12 @@ class Client(Topics, Rpc, PrivateMessages, Proxies, FileTransfers, Operations):
         core = self._core
         return Statistics(
             phase=core.phase.value,
-            connections=self._connections,
-            reconnects=max(0, self._connections - 1),
+            connections=self._dialer.connections,
+            reconnects=max(0, self._dialer.connections - 1),
             rtt_ms=round(self._rtt_s * 1e3, 3),
             published_messages=self._outbox.published + self._acknowledged,
             received_messages=self._received_messages,
-            sent_bytes=self._sent_bytes,
+            sent_bytes=self._writer.sent_bytes,
             received_bytes=self._received_bytes,
             waiting_bytes=self._outbox.waiting_bytes,
             slow_notices=self._reports.slow_notices,

@@ -17,7 +17,7 @@ Ticket = Hashable
 """Identifies a waiting caller, who gets exactly one `Settle`: a future or a callback. None: nobody waits."""
 
 DesiredKey = tuple[object, ...]
-"""Identifies a subscription or function at the gateway: see `session_core.desired_key`."""
+"""Identifies a subscription or function at the gateway: see `desired.desired_key`."""
 
 
 class Start(Struct, frozen=True):

@@ -17,8 +17,8 @@ from typing import NamedTuple
 import msgspec
 
 from majula.api.sdk import events
-from majula.api.sdk.calls import Retry
 from majula.api.sdk.payloads import PayloadType
+from majula.api.sdk.retries import Retry
 from majula.errors import (
     DeadlineExceeded,
     InvalidRequest,

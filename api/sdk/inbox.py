@@ -15,8 +15,8 @@ from majula.api.sdk.callbacks import (
     awaiting,
     finish,
     is_async,
-    is_left,
     lasting_context,
+    must_be_awaited,
     wait_for_tasks,
 )
 from majula.api.sdk.contexts import within
@@ -80,7 +80,10 @@ class Inbox:
         if self._consumer is None:
             return 0
         is_busy = not self._consumer.done() and not self._readers
-        return len(self._queue) + is_busy
+        unhandled = len(self._queue)
+        if is_busy:
+            unhandled += 1
+        return unhandled
 
     def add(self, messages: list[PrivateMessage]) -> None:
         """Take received messages: call the callback, or queue them, even over the limit: they are acknowledged already."""
@@ -159,7 +162,7 @@ class Inbox:
         context = self._context.copy()
         assert callback is not None
         try:
-            if (result := context.run(callback, message)) is not None and is_left(result):
+            if (result := context.run(callback, message)) is not None and must_be_awaited(result):
                 task = self._spawn(self._go_on(callback, result, context), name="majula messages")
                 if self._callback is callback:  # it has not replaced itself
                     self._is_direct = False

@@ -19,7 +19,7 @@ from typing import Any, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from majula.api.sdk.callbacks import awaited, is_async, is_generator, is_left
+from majula.api.sdk.callbacks import awaited, is_async, is_generator, must_be_awaited
 from majula.api.sdk.contexts import within
 from majula.api.sdk.incoming import arrival, current_call
 from majula.errors import InvalidRequest
@@ -139,7 +139,7 @@ class Chain(tuple[Middleware, ...]):
             opened = self._begin_handling()
             with opened.starting():
                 result = opened.context.run(handler, *arguments, **keywords)
-            return _lasting(opened, result, _streamed) if is_left(result) else _streamed(opened, result)
+            return _lasting(opened, result, _streamed) if must_be_awaited(result) else _streamed(opened, result)
 
         async def asynchronous(*arguments: Any, **keywords: Any) -> Any:
             opened = self._begin_handling()
@@ -168,7 +168,7 @@ class Chain(tuple[Middleware, ...]):
             opened, message = self._begin_message(message, step_of)
             with opened.starting():
                 result = opened.context.run(callback, message)
-            return _lasting(opened, result, _ended) if is_left(result) else _ended(opened, result)
+            return _lasting(opened, result, _ended) if must_be_awaited(result) else _ended(opened, result)
 
         async def asynchronous(message: M) -> None:
             opened, message = self._begin_message(message, step_of)

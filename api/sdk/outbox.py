@@ -188,10 +188,13 @@ class Outbox:
             at_once: flush now, because the caller waits for this frame alone.
         """
         size = len(frame)
+        limit_bytes = self._limit_bytes
+        if reserve:
+            limit_bytes *= 2
         if 2 * size > self._limit_bytes >= 0 and not self._large_bytes:
             self._large_bytes = size
             self._is_large_bound = True
-        elif self.waiting_bytes - self._large_bytes + size > self._limit_bytes << reserve:
+        elif self.waiting_bytes - self._large_bytes + size > limit_bytes:
             return False
         if self._batch:
             self._close_batch()

@@ -80,7 +80,7 @@ class PrivateMessages(Requests):
         await self._flows.wait_and_send(
             future, client, data, loop.time(), node=node, encoding=encoding, headers=headers or None, ttl_s=ttl_s
         )
-        if not self._is_open:
+        if not self._writer.is_open:
             self._set_timer()  # the message may expire before the next connection
         if wait_s is None:
             state = await future
@@ -120,7 +120,7 @@ class PrivateMessages(Requests):
         if (
             type(payload) is bytes
             and loop is not None
-            and self._is_open
+            and self._writer.is_open
             and headers is None
             and client in flows.valid_names
             and len(payload) <= self._outbox.message_bytes
@@ -135,13 +135,13 @@ class PrivateMessages(Requests):
             raise Overloaded(f"other messages to {client!r} wait for room", retry_after_s=0.05)
         future: asyncio.Future[str] = loop.create_future()
         flows.send(future, client, data, loop.time(), node=node, encoding=encoding, headers=headers or None, ttl_s=ttl_s)
-        if not self._is_open:
+        if not self._writer.is_open:
             self._set_timer()
         return future
 
     def _checked(self, client: str, payload: object, headers: dict[str, str] | None) -> tuple[Encoding, bytes]:
         """Check the message; return its payload as bytes."""
-        if not self._is_open:
+        if not self._writer.is_open:
             self._check_not_closed()
         if client not in self._flows.valid_names:
             self._check_name(client)

@@ -13,12 +13,12 @@ from typing import overload
 
 import msgspec
 
-from majula.api.sdk.calls import Retry
 from majula.api.sdk.election import Duty, Fence
 from majula.api.sdk.payloads import PayloadType
 from majula.api.sdk.raft_destroy import Destruction, GroupDestruction
 from majula.api.sdk.raft_members import CHANGE_S, MemberChange, Membership
 from majula.api.sdk.requests import ASK_S, Ask
+from majula.api.sdk.retries import Retry
 from majula.election.operations import OVERTIME_MS, duty_key, lock_group
 from majula.errors import Compacted, ConnectionLost, InvalidRequest, MajulaError, NotFound, NotNow, from_code
 from majula.raft import operations as raft

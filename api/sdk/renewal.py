@@ -12,9 +12,9 @@ from contextlib import suppress
 from math import inf
 from random import Random
 
+from majula.api.sdk.desired import desired_key
 from majula.api.sdk.events import Event, Forbidden, LoginEnded
 from majula.api.sdk.requests import Ask
-from majula.api.sdk.session_core import desired_key
 from majula.api.sdk.tokens import ChangingToken, NoToken
 from majula.errors import DeadlineExceeded, MajulaError, NotFound, Overloaded, PermissionDenied, Unavailable
 from majula.gateway.operations import RENEW, SessionRenewAnswer, SessionRenewRequest

@@ -113,8 +113,8 @@ class Requests(Session):
     async def _until_connected(self) -> None:
         """Wait until the session is open. Raises ConnectionLost if the client is closed."""
         self._check_not_closed()
-        while not self._is_open:
-            await self._wait_for_room()
+        while not self._writer.is_open:
+            await self._writer.wait_for_room()
             self._check_not_closed()
 
     async def services(

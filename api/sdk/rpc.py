@@ -11,12 +11,14 @@ from typing import Any, overload
 from msgspec.structs import replace
 
 from majula.api.sdk import events
-from majula.api.sdk.calls import REQUEST_S, SWEEP_S, Call, EncodedResult, Retry, check_timeout
+from majula.api.sdk.calls import REQUEST_S, SWEEP_S, Call, EncodedResult, check_timeout
+from majula.api.sdk.desired import desired_key
 from majula.api.sdk.functions import Function, describe
 from majula.api.sdk.middleware import OpenStep, Passed
 from majula.api.sdk.payloads import PayloadType, decode_payload
+from majula.api.sdk.retries import Retry
 from majula.api.sdk.session import Session
-from majula.api.sdk.session_core import Phase, desired_key
+from majula.api.sdk.session_core import Phase
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.streams import HEADER as STREAM
 from majula.api.streams import MAX_STREAM_S, Batch, read_parts
@@ -130,6 +132,8 @@ class Rpc(Session):
         Promise: docs/promises.md, P9 to P11. Wire: docs/protocol.md, frames CALL, RESULT, CANCEL.
         """
         loop = self._running_loop()
+        # Middleware, a type and retries wrap the plain call below, so they enter this method again. Headers of the class
+        # `Passed` show that the middleware has seen the call.
         if self._middleware and not isinstance(headers, Passed):
             with self._middleware.begin("call", function, headers, provider, node) as passed:
                 options: dict[str, Any] = {"provider": provider, "node": node, "idempotent": idempotent, "headers": passed}
@@ -138,8 +142,10 @@ class Rpc(Session):
             options = {"provider": provider, "node": node, "idempotent": idempotent, "headers": headers}
             retry = retry or _ONCE
             return await self._call_again(function, arguments, timeout_s=timeout_s, type=type, retry=retry, options=options)
-        if not self._is_open:
+
+        if not self._writer.is_open:
             self._check_not_closed()
+        # A client that drains has withdrawn its functions, but its running handlers may still call them.
         if self._provider.retired:
             self._offer_to_itself(function)
         future: asyncio.Future[Any] = loop.create_future() if type is None else EncodedResult(loop=loop)
@@ -396,7 +402,7 @@ class Rpc(Session):
 
         def start(word: str, left_s: float, first: Batch | None) -> asyncio.Future[Encoded]:
             self._check_not_closed()
-            if first is not None and not (self._is_open or self._caller.is_leaving):
+            if first is not None and not (self._writer.is_open or self._caller.is_leaving):
                 raise ConnectionLost("the connection to the node ended before the stream")
             is_hold = word.startswith(HOLD)
             if is_hold and 2 * len(self._held) >= self._caller.limit:  # the others are for their pulls
@@ -419,7 +425,7 @@ class Rpc(Session):
             if is_hold:
                 self._held.add(future)
                 future.add_done_callback(self._held.discard)
-            self._flush()  # the reader may now compute, or die
+            self._writer.flush()  # the reader may now compute, or die
             return future
 
         first_s = check_timeout(timeout_s if first_timeout_s is None else first_timeout_s)
@@ -449,6 +455,10 @@ class Rpc(Session):
         self, function: str, arguments: object, *, timeout_s: float, type: Any, retry: Retry, options: dict[str, Any]
     ) -> Any:
         """`call` with a type or with more than one attempt."""
+        # A number is refused, because it counts the attempts in some libraries and the repetitions in others.
+        if not isinstance(retry, Retry):
+            example = "`idempotent=True, retry=majula.Retry(attempts=3)`"
+            raise InvalidRequest(f"`retry` takes a `majula.Retry`, as in {example}, not {retry!r}")
         if retry.attempts > 1 and not options["idempotent"]:
             raise InvalidRequest("`retry` needs `idempotent=True`: the function may run twice")
         if type is Encoded:

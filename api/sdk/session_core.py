@@ -4,8 +4,9 @@
                 ^                                  |        |
                 └──── WAITING <────── lost ────────┴────────┘        any -> CLOSED
 
-GREETING waits for WELCOME, RESTORING for the acknowledgement of every subscription and function that the program wants. Only then
-is the session OPEN and `connected` announced. LEAVING follows a gateway's request to reconnect: open calls end first.
+GREETING waits for WELCOME. RESTORING waits for the acknowledgement of every subscription and function that the program wants
+(`desired`). Only then is the session OPEN, and `connected` is announced. LEAVING follows a gateway's request to reconnect, and
+lets open calls end first. WAITING is the pause before the next attempt (`backoff`).
 A session that leaves a silent gateway (`silence`) has its next connection already, and goes from OPEN to GREETING.
 
 `handle(event, now)` returns effects, to be carried out in their order. It never raises for a frame of the gateway: an invalid one
@@ -18,16 +19,15 @@ from collections.abc import Callable
 from enum import Enum
 from math import inf
 from random import Random
-from typing import Any, assert_never
+from typing import assert_never
 
-import msgspec
-
+from majula.api.sdk.backoff import Backoff
+from majula.api.sdk.desired import DesiredSet
 from majula.api.sdk.events import (
     AddDesired,
     Announce,
     CallExpired,
     Close,
-    DesiredKey,
     Dial,
     Disconnect,
     Drain,
@@ -50,14 +50,13 @@ from majula.api.sdk.events import (
     SessionEnded,
     Settle,
     Start,
-    Ticket,
     TimerFired,
     TokenFetched,
     UseSpare,
-    Withdrawn,
     Woke,
 )
 from majula.api.sdk.interests import HeldBySubscription
+from majula.api.sdk.open_requests import MAX_REQUESTS, OpenRequests
 from majula.api.sdk.silence import LONG_POLL_S, Silence
 from majula.api.sdk.state import State
 from majula.api.sdk.tokens import FETCH_S, LoggedOut
@@ -68,50 +67,36 @@ from majula.errors import (
     Conflict,
     ConnectionLost,
     DeadlineExceeded,
-    LimitReached,
     MajulaError,
     NotNow,
-    Overloaded,
     ProtocolError,
     Unauthorized,
     from_code,
 )
 from majula.wire import headers
-from majula.wire.headers import PROTOCOL_VERSION, Header, Register, Subscribe
+from majula.wire.headers import PROTOCOL_VERSION, Header
 
 GREETING_S = 10.0
-"""Limit for one attempt. A healthy gateway answers in milliseconds."""
+"""The timeout for dialling, and again for the greeting. A healthy gateway answers in milliseconds."""
 
 RESTORING_S = 30.0
-"""Limit for up to `MAX_DESIRED` acknowledgements."""
+"""The timeout for up to `MAX_DESIRED` acknowledgements."""
 
 LEAVING_S = 60.0
-"""The time limit for leaving a gateway. One that asks its clients to reconnect closes their connections long before."""
+"""The timeout for leaving a gateway. One that asks its clients to reconnect closes their connections long before."""
 
 PING_S = 20.0
-PING_LIMIT = 2
+MAX_PINGS = 2
+"""The client pings after each `PING_S` without a byte. It gives the connection up when so many pings had no answer."""
+
 WAKE_S = 3.0
 """How long the gateway has to answer one ping after a sleep of the machine."""
-
-RETRY_FIRST_S = 0.05
-RETRY_LIMIT_S = 5.0
-
-REBOOT_S = 120.0
-REBOOT_LIMIT_S = 1.0
-"""The longest pause between attempts for `REBOOT_S` after a steady session, while the node is expected back."""
-
-STEADY_S = 1.0
-"""A session that lasted this long resets the pauses between attempts. Without a minimum, a gateway that accepts and closes at
-once would be dialled forty times a second."""
 
 RENEWAL_S = 10.0
 """A client whose token from a file or function is no longer accepted tries again for this long: the next may be on its way."""
 
 SWEEP_S = 0.05
-"""Shortest time between two searches for expired requests."""
-
-MAX_REQUESTS = 4_096
-MAX_DESIRED = 11_000
+"""The shortest time between two searches for expired requests, because each search visits all requests."""
 
 
 class Phase(Enum):
@@ -125,37 +110,23 @@ class Phase(Enum):
     CLOSED = "closed"
 
 
-class _Desired:
-    """A subscription or function that the program wants. `sent`: to the gateway of this session; `request`: number of the request
-    without an answer, or 0; `held`: it was active once; `tickets`: waiting callers with their deadlines."""
-
-    __slots__ = ("held", "request", "sent", "template", "tickets")
-
-    def __init__(self, template: Subscribe | Register) -> None:
-        self.template = template
-        self.sent = False
-        self.request = 0
-        self.held = False
-        self.tickets: dict[Ticket, float] = {}
-
-
-def desired_key(template: Subscribe | Register) -> DesiredKey:
-    """Subscriptions and functions with one key are one to the gateway."""
-    match template:
-        case Subscribe():
-            return ("topic", template.topic, template.pattern, template.queue)
-        case Register():
-            return ("function", template.function)
+# In these phases the session sends requests and heartbeats.
+_SERVING = (Phase.OPEN, Phase.LEAVING)
+# In these the gateway has a session for this client.
+_WELCOMED = (Phase.RESTORING, *_SERVING)
+# In these there is a connection.
+_CONNECTED = (Phase.GREETING, *_WELCOMED)
 
 
 class SessionCore:
     """One client's session.
 
     Args:
-        client_id: the requested id; empty: the gateway makes one, which later sessions keep.
-        token: bearer token, empty: none.
-        agent: name and version of this client.
-        random: the source for the jitter of reconnection and numbering.
+        client_id: the requested id. If it is empty, the gateway makes one, which later sessions keep.
+        token: the bearer token, which may be empty.
+        agent: the name and version of this client.
+        random: the source for the jitter of attempts and probes.
+        heartbeat: whether the client pings a gateway that sends nothing.
         held_topics: returns the topics of the retained values that the subscriptions hold.
         may_fail_over: whether a new connection might work while the present one is silent.
     """
@@ -173,442 +144,364 @@ class SessionCore:
     ) -> None:
         self.phase = Phase.IDLE
         self.welcome: headers.Welcome | None = None
-        self._client_id = client_id
-        self._token = token
-        self._agent = agent
+        """The last WELCOME, which stays when its session ends."""
         self.is_asked_to_stay = False
-        """`stay` of the last RECONNECT."""
-        self._secret = ""
-        self._random = random
-        self._heartbeat = heartbeat
-        self._held_topics = held_topics
-        self._may_fail_over = may_fail_over
-        self._silence: Silence | None = None
-        self._attempt = 0
-        self._was_open = False
-        self._refused_at = inf  # when the token was first refused since the last session
-        self._desired: dict[DesiredKey, _Desired] = {}
-        self._desired_requests: dict[int, DesiredKey] = {}
-        self._requests: dict[int, tuple[Ticket, float]] = {}
-        self._pings: dict[int, tuple[Ticket, float]] = {}
-        self._long_polls: set[int] = set()  # a part of `_requests`
-        self._last_request = 0
-        self._phase_until = inf  # when the present phase has taken too long, or WAITING ends
-        self._heard_at = 0.0
-        self._pinged = 0  # pings without an answer since `_heard_at`
-        self._expected_until = -inf
-        self._opened_at = inf
-        self._sweep_at = inf
-        self._reconnect_after_s = 0.0
+        """The field `stay` of the last RECONNECT."""
         self.close_reason = ""
         """Why the session is closed. It is empty if the program has asked for that."""
+
+        self._client_id = client_id
+        self._secret = ""
+        """The secret of the last WELCOME, with which the next session takes the client id over."""
+        self._token = token
+        self._agent = agent
+        self._random = random
+        self._has_heartbeat = heartbeat
+        self._may_fail_over = may_fail_over
+
+        self._backoff = Backoff(random)
+        self._phase_until = inf
+        """When the present phase has taken too long, or WAITING ends."""
+        self._was_open = False
+        self._refused_at = inf
+        """When the token was first refused since the last session."""
         self._last_error: MajulaError | None = None
+        """The last error on this connection that answered no request. It may explain why the gateway closes."""
 
-    def heard(self, now: float) -> None:
-        """Bytes came in. A method, because an event for each chunk would cost too much."""
-        self._heard_at = now
-        self._pinged = 0
-        self._silence = None
+        self._open = OpenRequests(self._watch)
+        self._desired = DesiredSet(self._open, held_topics, self._watch)
+        self._sweep_at = inf
+        """When to search for tickets whose deadlines have come."""
 
-    def next_deadline(self) -> float:
-        """When `TimerFired` is due; infinity: never."""
-        ping_at = inf
-        if self._heartbeat and self.phase in (Phase.OPEN, Phase.LEAVING):
-            ping_at = self._ping_at()
-        return min(self._phase_until, ping_at, self._sweep_at, self._silence_due_at())
+        self._heard_at = 0.0
+        self._unanswered_pings = 0
+        self._silence: Silence | None = None
+
+    # --- what others see
 
     @property
     def desired(self) -> int:
-        """Number of subscriptions and functions that the program wants."""
+        """The number of subscriptions and functions that the program wants."""
         return len(self._desired)
 
     @property
     def requests(self) -> int:
-        """Number of requests without an answer."""
-        return len(self._requests) + len(self._pings)
+        """The number of requests and pings without an answer."""
+        return len(self._open.requests) + len(self._open.pings)
+
+    @property
+    def open_requests(self) -> int:
+        """The number of requests without an answer. Pings do not count."""
+        return len(self._open.requests)
+
+    @property
+    def can_request(self) -> bool:
+        """Whether a request would be sent now."""
+        return self.phase in _SERVING and len(self._open.requests) + len(self._open.pings) < MAX_REQUESTS
+
+    def next_deadline(self) -> float:
+        """Return when `TimerFired` is due, or infinity if it is not needed."""
+        ping_at = inf
+        if self._has_heartbeat and self.phase in _SERVING:
+            ping_at = self._ping_at()
+        return min(self._phase_until, ping_at, self._sweep_at, self._silence_due_at())
+
+    # --- events
+
+    def heard(self, now: float) -> None:
+        """Note that bytes have arrived. This is a method, because an event for each chunk would cost too much."""
+        self._heard_at = now
+        self._unanswered_pings = 0
+        self._silence = None
+
+    def replied(self, header: headers.Reply, body: bytes) -> list[Settle]:
+        """Handle a REPLY. It needs no event: it changes no deadline, and after the end of its connection nobody waits for it."""
+        ticket = self._open.take(header.request)
+        if ticket is None:
+            return []
+        return [Settle(ticket, encoding=header.encoding, body=body)]
 
     def handle(self, event: Event, now: float) -> list[Effect]:
+        """Return the effects of an event. An event that does not fit the present phase has none."""
         match event:
             case SendRequest():
-                return self._send_request(event, now)
+                if self.phase not in _SERVING:
+                    return [Settle(event.ticket, error=ConnectionLost("there is no connection to the node"))]
+                return [self._open.send(event)]
             case Received():
                 return self._received(event.header, event.body, now)
             case Start():
-                return self._dial(now) if self.phase is Phase.IDLE else []
+                if self.phase is Phase.IDLE:
+                    return self._dial(now)
             case TokenFetched():
                 if self.phase is Phase.DIALLING:
-                    self._phase_until = now + GREETING_S
-                return []
+                    self._phase_until = now + GREETING_S  # The time that the token took does not count against the gateway.
             case Opened():
-                return self._greet(now) if self.phase is Phase.DIALLING else []
+                if self.phase is Phase.DIALLING:
+                    return self._greet(now)
             case Lost():
-                error = event.error if self.phase is Phase.DIALLING else None
-                if isinstance(error, CallerError | Unreachable) and not self._waits_for_token(error, now):
-                    return self._give_up(error)
-                return self._lost(self._with_last_error(event.reason), now)
+                return self._lost(event, now)
             case AddDesired():
-                return self._add_desired(event, now)
+                if self.phase is Phase.CLOSED:
+                    return [Settle(event.ticket, error=ConnectionLost("the client is closed"))]
+                return self._desired.add(event, can_send=self.phase in _WELCOMED)
             case RemoveDesired():
-                return self._remove_desired(event, now)
+                return self._desired.remove(event)
             case Forbidden():
-                return self._withdraw(event.key, event.error)
+                return self._desired.withdraw(event.key, event.error)
             case LoginEnded():
                 # Open calls may have run, so they must not fail as if they were refused.
                 loss = ConnectionLost(f"the client is closed: {event.error}", cause=event.error.code)
-                return [*self._close(event.error, for_waiters=loss), Failed(event.error)]
+                return [*self._close(event.error, session_error=loss), Failed(event.error)]
             case Forget():
-                self._forget(event.ticket)
-                return []
+                was_request = self._open.forget(event.ticket)
+                if not was_request:
+                    self._desired.forget(event.ticket)
             case Drained():
-                return [Disconnect(), *self._lost("the gateway asked to reconnect", now)] if self.phase is Phase.LEAVING else []
+                if self.phase is Phase.LEAVING:
+                    return self._disconnect("the gateway asked to reconnect", now)
             case Woke():
                 return self._ping_after_sleep(now)
             case CallExpired():
                 self._begin_silence(now)
-                return []
             case Probed():
                 return self._probed(event, now)
             case TimerFired():
-                return self._timer(now)
+                return self._on_timer(now)
             case Close():
                 return self._close(ConnectionLost("the client is closed"), is_requested=True)
             case _:
                 assert_never(event)
+        return []
 
     # --- connecting
 
     def _dial(self, now: float) -> list[Effect]:
         self.phase = Phase.DIALLING
-        self._phase_until = now + GREETING_S + (FETCH_S if self._token.is_renewable else 0.0)
+        self._phase_until = now + GREETING_S
+        if self._token.is_renewable:
+            self._phase_until += FETCH_S  # The attempt first asks a file or function for the token.
         self._last_error = None
-        return [Announce(State("connecting")), Dial(self._attempt)]
+        return [Announce(State("connecting")), Dial(self._backoff.attempt)]
 
     def _greet(self, now: float) -> list[Effect]:
         self.phase = Phase.GREETING
         self._phase_until = now + GREETING_S
-        return [Send(headers.Hello(PROTOCOL_VERSION, self._client_id, self._secret, self._token.reveal(), self._agent))]
+        hello = headers.Hello(PROTOCOL_VERSION, self._client_id, self._secret, self._token.reveal(), self._agent)
+        return [Send(hello)]
 
     def _welcomed(self, welcome: headers.Welcome, now: float) -> list[Effect]:
+        if self.phase is not Phase.GREETING:
+            return self._disconnect("the gateway sent a second WELCOME", now)
+        if welcome.version != PROTOCOL_VERSION:
+            error = ProtocolError(f"the gateway speaks protocol version {welcome.version}, this client {PROTOCOL_VERSION}")
+            return self._give_up(error)
+
         self.welcome = welcome
-        self._token.note_accepted(self._token.reveal())
-        self._refused_at = inf
         self._client_id = welcome.client_id
         self._secret = welcome.secret
+        self._token.note_accepted(self._token.reveal())
+        self._refused_at = inf
         self.phase = Phase.RESTORING
         self._phase_until = now + RESTORING_S
-        held_topics = self._held_topics()
-        effects: list[Effect] = []
-        for key, desired in self._desired.items():
-            header = self._request_desired(key, desired)
-            if isinstance(header, Subscribe) and header.retained:
-                topics = held_topics.get((header.topic, header.pattern, header.queue), ())
-                if desired.held or topics:  # with `sync`, values come before the acknowledgement
-                    header = msgspec.structs.replace(header, removals=True, held=headers.held_within_bounds(topics))
-            effects.append(Send(header))
-        return effects or self._restored(now)
+        effects = self._desired.restore()
+        return effects + self._open_if_restored(now)
 
-    def _request_desired(self, key: DesiredKey, desired: _Desired) -> Subscribe | Register:
-        desired.sent = True
-        desired.request = self._next_request()
-        self._desired_requests[desired.request] = key
-        # `sync` matters to a waiting caller only. After a reconnection, being active at this gateway is enough.
-        sync = desired.template.sync and bool(desired.tickets)
-        return msgspec.structs.replace(desired.template, request=desired.request, sync=sync)
-
-    def _restored(self, now: float) -> list[Effect]:
+    def _open_if_restored(self, now: float) -> list[Effect]:
+        if self.phase is not Phase.RESTORING or self._desired.unanswered:
+            return []
         assert self.welcome is not None
         self.phase = Phase.OPEN
         self._phase_until = inf
         self._was_open = True
-        self._opened_at = now
+        self._backoff.note_opened(now)
         self.heard(now)
         return [Resume(self.welcome), Announce(State("connected"))]
 
-    # --- losing the connection, closing
-
-    def _with_last_error(self, reason: str) -> str:
-        return f"{reason} ({self._last_error})" if self._last_error else reason
-
-    def _lost(self, reason: str, now: float) -> list[Effect]:
-        if self.phase in (Phase.IDLE, Phase.WAITING, Phase.CLOSED):
-            return []
-        if now - self._opened_at >= STEADY_S:
-            self._attempt = 0
-            self._expected_until = now + REBOOT_S
-        self._opened_at = inf
-        limit_s = REBOOT_LIMIT_S if now < self._expected_until else RETRY_LIMIT_S
-        delay_s = min(limit_s, RETRY_FIRST_S * 2.0 ** min(self._attempt, 16)) * self._random.uniform(0.5, 1.0)
-        delay_s += self._reconnect_after_s * self._random.uniform(1.0, 1.5)
-        self._reconnect_after_s = 0.0
-        self._attempt += 1
-        effects = self._end_session(ConnectionLost(f"the connection to the node broke: {reason}"))
-        self.phase = Phase.WAITING
-        self._phase_until = now + delay_s
-        return [*effects, Announce(State("disconnected", reason=reason, retry_in_s=delay_s))]
-
-    def _end_session(self, error: MajulaError) -> list[Effect]:
-        effects: list[Effect] = [SessionEnded(error)]
-        waiting = [*self._requests.values(), *self._pings.values()]
-        effects += [Settle(ticket, error=error) for ticket, _ in waiting]
-        self._silence = None
-        self._long_polls.clear()
-        self._requests.clear()
-        self._pings.clear()
-        self._desired_requests.clear()
-        for desired in self._desired.values():
-            desired.sent = False
-            desired.request = 0
-        return effects
-
-    def _close(self, error: MajulaError, *, for_waiters: MajulaError | None = None, is_requested: bool = False) -> list[Effect]:
-        if self.phase is Phase.CLOSED:
-            return []
-        effects: list[Effect] = [Send(headers.Bye())] if self.phase in (Phase.RESTORING, Phase.OPEN, Phase.LEAVING) else []
-        effects.append(Disconnect())
-        effects += self._end_session(for_waiters or error)
-        for desired in self._desired.values():
-            effects += [Settle(ticket, error=error) for ticket in desired.tickets]
-        self._desired.clear()
-        self.phase = Phase.CLOSED
-        if not is_requested:
-            self.close_reason = str(error)
-        self._phase_until = self._sweep_at = inf
-        return [*effects, Announce(State("closed", reason=str(error), code=error.code))]
-
-    def _give_up(self, error: MajulaError) -> list[Effect]:
-        """The gateway refused this client, and would refuse it again."""
-        error = self._token.end_of_login(error) or error
-        return [*self._close(error), Failed(error)]
+    def _greeting_refused(self, error: MajulaError, now: float) -> list[Effect]:
+        is_final = isinstance(error, CallerError | ProtocolError)
+        is_occupied = isinstance(error, Conflict) or error.detail.get("limit") == "user_connections"
+        # This client's own earlier session may still hold its id, or count as a connection of its user.
+        if is_occupied and self._was_open:
+            is_final = False
+        if is_final and not self._waits_for_token(error, now):
+            return self._give_up(error)
+        return self._disconnect(str(error), now)
 
     def _waits_for_token(self, error: MajulaError, now: float) -> bool:
-        """Note a refusal. True: it concerns a token that may still be replaced, so the client tries again."""
+        """Note a refusal, and return whether the client tries again because its token may still be replaced."""
         if isinstance(error, LoggedOut):
             return False
+        # The client's own attempts with the old token can exhaust the wrong tokens that its address may send.
         is_about_token = isinstance(error, Unauthorized) or error.detail.get("limit") == "wrong_tokens"
+        # The first connection does not wait: `connect` reports the refusal at once.
         if not (is_about_token and self._was_open and self._token.is_renewable):
             return False
+        # The refusal of an earlier token, which was used during an outage of its source, says nothing about the next one.
         if self._token.forget_fallback():
             self._refused_at = inf
             return True
         self._refused_at = min(self._refused_at, now)
         return now < self._refused_at + RENEWAL_S
 
+    # --- losing the connection, closing
+
+    def _lost(self, event: Lost, now: float) -> list[Effect]:
+        if self.phase in (Phase.IDLE, Phase.WAITING, Phase.CLOSED):
+            return []
+        error = event.error
+        if self.phase is Phase.DIALLING and isinstance(error, CallerError | Unreachable):
+            waits_for_token = self._waits_for_token(error, now)
+            if not waits_for_token:
+                return self._give_up(error)
+
+        reason = event.reason
+        if self._last_error is not None:
+            reason += f" ({self._last_error})"
+        return self._wait_for_retry(reason, now)
+
+    def _disconnect(self, reason: str, now: float) -> list[Effect]:
+        """End the connection or the attempt from this side, and try again later."""
+        return [Disconnect(), *self._wait_for_retry(reason, now)]
+
+    def _wait_for_retry(self, reason: str, now: float) -> list[Effect]:
+        pause_s = self._backoff.next_pause_s(now)
+        effects = self._end_session(ConnectionLost(f"the connection to the node broke: {reason}"))
+        self.phase = Phase.WAITING
+        self._phase_until = now + pause_s
+        return [*effects, Announce(State("disconnected", reason=reason, retry_in_s=pause_s))]
+
+    def _end_session(self, error: MajulaError) -> list[Effect]:
+        self._silence = None
+        self._desired.end_session()
+        return [SessionEnded(error), *self._open.end_session(error)]
+
+    def _close(self, error: MajulaError, *, session_error: MajulaError | None = None, is_requested: bool = False) -> list[Effect]:
+        """End the session for good.
+
+        Args:
+            session_error: the error for open calls and requests, if it differs from `error`.
+            is_requested: whether the program has asked for it.
+        """
+        if self.phase is Phase.CLOSED:
+            return []
+        effects: list[Effect] = []
+        if self.phase in _WELCOMED:
+            effects.append(Send(headers.Bye()))
+        effects.append(Disconnect())
+        effects += self._end_session(session_error or error)
+        effects += self._desired.close(error)
+
+        self.phase = Phase.CLOSED
+        self._phase_until = inf
+        self._sweep_at = inf
+        if not is_requested:
+            self.close_reason = str(error)
+        return [*effects, Announce(State("closed", reason=str(error), code=error.code))]
+
+    def _give_up(self, error: MajulaError) -> list[Effect]:
+        """Close the session, because another attempt would fail in the same way."""
+        login_error = self._token.end_of_login(error)
+        if login_error is not None:
+            error = login_error
+        return [*self._close(error), Failed(error)]
+
     # --- frames of the gateway
 
     def _received(self, header: Header, body: bytes, now: float) -> list[Effect]:
-        if self.phase in (Phase.IDLE, Phase.DIALLING, Phase.WAITING, Phase.CLOSED):
-            return []  # a late frame of a connection that has ended
+        if self.phase not in _CONNECTED:
+            return []  # This is a late frame of a connection that has ended.
         match header:
             case headers.Welcome():
-                if self.phase is not Phase.GREETING:
-                    return self._violated("a second WELCOME", now)
-                if header.version != PROTOCOL_VERSION:
-                    error = ProtocolError(f"the gateway speaks protocol version {header.version}, this client {PROTOCOL_VERSION}")
-                    return self._give_up(error)
                 return self._welcomed(header, now)
             case headers.Error():
                 return self._refused(header, now)
             case headers.Ack():
-                if header.request in self._desired_requests:
-                    return self._desired_acknowledged(header.request, header.guarantee, now)
-                ticket = self._take_ticket(header.request)
-                return [] if ticket is None else [Settle(ticket, guarantee=header.guarantee)]
+                if header.request in self._desired.unanswered:
+                    effects = self._desired.acknowledged(header.request, header.guarantee)
+                    return effects + self._open_if_restored(now)
+                ticket = self._open.take(header.request)
+                if ticket is None:
+                    return []
+                return [Settle(ticket, guarantee=header.guarantee)]
             case headers.Reply():
                 return [*self.replied(header, body)]
             case headers.Ping():
                 return [Send(headers.Pong(header.number))]
             case headers.Pong():
-                entry = self._pings.pop(header.number, None)
-                return [] if entry is None else [Settle(entry[0])]
+                return self._open.settle_ping(header.number)
             case headers.Reconnect():
-                self._reconnect_after_s = min(max(header.after_ms, 0) / 1000.0, RETRY_LIMIT_S * 12)
-                if self.phase is Phase.OPEN:
-                    self.phase = Phase.LEAVING
-                    self.is_asked_to_stay = header.stay
-                    self._phase_until = now + LEAVING_S
-                    return [Drain()]
-                return []
+                return self._asked_to_reconnect(header, now)
             case _:
-                return self._violated(f"a {type(header).__name__.upper()} that only a client may send", now)
+                kind = type(header).__name__.upper()
+                return self._disconnect(f"the gateway sent a {kind} that only a client may send", now)
 
-    def replied(self, header: headers.Reply, body: bytes) -> list[Settle]:
-        """Handle a REPLY. It changes no deadline, and after the end of its connection nobody waits for it."""
-        ticket = self._take_ticket(header.request)
-        return [] if ticket is None else [Settle(ticket, encoding=header.encoding, body=body)]
-
-    def _violated(self, what: str, now: float) -> list[Effect]:
-        return [Disconnect(), *self._lost(f"the gateway sent {what}", now)]
+    def _asked_to_reconnect(self, header: headers.Reconnect, now: float) -> list[Effect]:
+        self._backoff.request_pause(header.after_ms / 1000.0)
+        if self.phase is not Phase.OPEN:
+            return []
+        self.phase = Phase.LEAVING
+        self._phase_until = now + LEAVING_S
+        self.is_asked_to_stay = header.stay
+        return [Drain()]
 
     def _refused(self, header: headers.Error, now: float) -> list[Effect]:
         error = from_code(header.code, header.message, header.detail)
         if self.phase is Phase.GREETING:
-            is_occupied = isinstance(error, Conflict) or error.detail.get("limit") == "user_connections"
-            fatal = isinstance(error, CallerError | ProtocolError) and not (self._was_open and is_occupied)
-            if fatal and not self._waits_for_token(error, now):
-                return self._give_up(error)
-            return [Disconnect(), *self._lost(str(error), now)]
-        if header.request in self._desired_requests:
+            return self._greeting_refused(error, now)
+        if header.request in self._desired.unanswered:
             return self._desired_refused(header.request, error, now)
-        ticket = self._take_ticket(header.request)
+        ticket = self._open.take(header.request)
         if ticket is not None:
             return [Settle(ticket, error=error)]
         if header.request and isinstance(error, DeadlineExceeded):
             return []  # The request has expired here a moment earlier, and its caller has that error.
-        self._last_error = error
-        # Two refusals are not worth a log line. CLOSE: the next state reports it. RECEIPT: a client repeats its receipts after
-        # each reconnection, and a new gateway refuses them where the client may not send; the sender then repeats its messages.
-        return [] if header.method in ("CLOSE", "RECEIPT") else [Refused(error, header.method)]
 
-    def _desired_acknowledged(self, request: int, guarantee: str, now: float) -> list[Effect]:
-        desired = self._desired.get(self._desired_requests.pop(request))
-        effects: list[Effect] = []
-        if desired is not None and desired.request == request:
-            desired.request = 0
-            desired.held = True
-            effects += [Settle(ticket, guarantee=guarantee) for ticket in desired.tickets]
-            desired.tickets.clear()
-        if self.phase is Phase.RESTORING and not self._desired_requests:
-            effects += self._restored(now)
-        return effects
+        self._last_error = error
+        # Two refusals are not worth a log line. The next state reports a CLOSE. A client repeats its RECEIPTs after each
+        # reconnection, and a new gateway refuses them where the client may not send; the sender then repeats its messages.
+        if header.method in ("CLOSE", "RECEIPT"):
+            return []
+        return [Refused(error, header.method)]
 
     def _desired_refused(self, request: int, error: MajulaError, now: float) -> list[Effect]:
-        key = self._desired_requests.pop(request)
-        desired = self._desired.get(key)
-        effects: list[Effect] = []
-        if desired is not None and desired.request == request:
-            if self.phase is Phase.RESTORING and desired.held and isinstance(error, NotNow):
-                return [Disconnect(), *self._lost(f"a subscription or function cannot be restored yet: {error}", now)]
-            effects += [Settle(ticket, error=error) for ticket in desired.tickets]
-            desired.tickets.clear()
-            desired.request = 0
-            # After a refused second request (for `sync` or retained values), the first one still applies.
-            if not desired.held or self.phase is Phase.RESTORING:
-                del self._desired[key]
-                if desired.held:
-                    effects.append(Withdrawn(key, error))
-        if self.phase is Phase.RESTORING and not self._desired_requests:
-            effects += self._restored(now)
-        return effects
-
-    def _withdraw(self, key: DesiredKey, error: MajulaError) -> list[Effect]:
-        desired = self._desired.pop(key, None)
-        if desired is None:
-            return []
-        return [*(Settle(ticket, error=error) for ticket in desired.tickets), Withdrawn(key, error)]
-
-    def _take_ticket(self, request: int) -> Ticket | None:
-        self._long_polls.discard(request)
-        entry = self._requests.pop(request, None)
-        return None if entry is None else entry[0]
-
-    # --- subscriptions, functions and requests of the program
-
-    def _add_desired(self, event: AddDesired, now: float) -> list[Effect]:
-        if self.phase is Phase.CLOSED:
-            return [Settle(event.ticket, error=ConnectionLost("the client is closed"))]
-        key = desired_key(event.template)
-        desired = self._desired.get(key)
-        if desired is None:
-            if len(self._desired) >= MAX_DESIRED:
-                error = LimitReached(f"a client has at most {MAX_DESIRED} subscriptions and functions", limit="subscriptions")
-                return [Settle(event.ticket, error=error)]
-            desired = self._desired[key] = _Desired(event.template)
-        elif event.again:
-            desired.template = event.template
-        elif desired.held and not desired.request:
-            return [Settle(event.ticket, guarantee="gateway")]
-        else:
-            desired.tickets[event.ticket] = event.deadline
-            self._watch(event.deadline)
-            return []
-        desired.tickets[event.ticket] = event.deadline
-        self._watch(event.deadline)
-        if self.phase in (Phase.OPEN, Phase.RESTORING, Phase.LEAVING):
-            return [Send(self._request_desired(key, desired))]
-        return []
-
-    def _remove_desired(self, event: RemoveDesired, now: float) -> list[Effect]:
-        desired = self._desired.pop(event.key, None)
-        gone = ConnectionLost("withdrawn before it was active")
-        effects: list[Effect] = [] if desired is None else [Settle(ticket, error=gone) for ticket in desired.tickets]
-        if desired is None or not desired.sent:
-            return effects if event.ticket is None else [*effects, Settle(event.ticket)]
-        request = 0
-        if event.ticket is not None:
-            request = self._next_request()
-            self._requests[request] = (event.ticket, event.deadline)
-            self._watch(event.deadline)
-        header: Header
-        match desired.template:
-            case Subscribe() as wanted:
-                header = headers.Unsubscribe(request, wanted.topic, wanted.pattern, wanted.queue)
-            case Register() as wanted:
-                header = headers.Unregister(request, wanted.function)
-        return [*effects, Send(header)]
-
-    @property
-    def open_requests(self) -> int:
-        return len(self._requests)
-
-    @property
-    def can_request(self) -> bool:
-        """Whether a request would be sent now."""
-        return self.phase in (Phase.OPEN, Phase.LEAVING) and len(self._requests) + len(self._pings) < MAX_REQUESTS
-
-    def _send_request(self, event: SendRequest, now: float) -> list[Effect]:
-        if self.phase not in (Phase.OPEN, Phase.LEAVING):
-            return [Settle(event.ticket, error=ConnectionLost("there is no connection to the node"))]
-        if not self.can_request:
-            return [Settle(event.ticket, error=Overloaded(f"{MAX_REQUESTS} requests wait for their answers"))]
-        number = self._next_request()
-        self._watch(event.deadline)
-        if isinstance(event.template, headers.Ping):
-            self._pings[number] = (event.ticket, event.deadline)
-            return [Send(headers.Ping(number))]
-        self._requests[number] = (event.ticket, event.deadline)
-        if event.is_long_poll:
-            self._long_polls.add(number)
-        header: Any = msgspec.structs.replace(event.template, request=number)
-        return [Send(header, event.body)]
-
-    def _forget(self, ticket: Ticket) -> None:
-        for table in (self._requests, self._pings):
-            for number, (waiting, _) in table.items():
-                if waiting == ticket:
-                    del table[number]
-                    self._long_polls.discard(number)
-                    return
-        for desired in self._desired.values():
-            if desired.tickets.pop(ticket, None) is not None:
-                return
-
-    def _next_request(self) -> int:
-        self._last_request = self._last_request + 1 if self._last_request < 0xFFFFFFFF else 1
-        return self._last_request
+        is_restoring = self.phase is Phase.RESTORING
+        # A passing refusal must not cost the program a subscription or function that it had.
+        if is_restoring and isinstance(error, NotNow) and self._desired.was_active(request):
+            return self._disconnect(f"a subscription or function cannot be restored yet: {error}", now)
+        effects = self._desired.refused(request, error, is_restoring=is_restoring)
+        return effects + self._open_if_restored(now)
 
     # --- a silent gateway
 
     def _begin_silence(self, now: float) -> Silence:
+        """Return the present silence, which begins now unless there is one."""
         if self._silence is None:
             self._silence = Silence(heard_at=self._heard_at, random=self._random, now=now)
         return self._silence
 
     def _silence_due_at(self) -> float:
-        if not self._may_fail_over or self.phase not in (Phase.OPEN, Phase.LEAVING):
+        """Return when a silence begins or takes its next step, or infinity if neither is due."""
+        if not self._may_fail_over or self.phase not in _SERVING:
             return inf
         if self._silence is not None:
             return self._silence.due_at
-        return self._heard_at + LONG_POLL_S if self._long_polls else inf
+        if self._open.long_polls:
+            return self._heard_at + LONG_POLL_S
+        return inf
 
     def _probed(self, event: Probed, now: float) -> list[Effect]:
         # The gateway may have spoken, or the session may have ended, while the probes were under way.
         if self._silence is None or not self._silence.is_probing:
             return []
-        if not self._silence.end_round(event.status, now):
+        must_leave = self._silence.end_round(event.status, now)
+        if not must_leave:
             return []
-        reason = "the gateway is silent, and a new connection answers"
+
+        # What the old gateway has said does not apply to the next one.
         self._last_error = None
-        self._reconnect_after_s = 0.0
+        self._backoff.request_pause(0.0)
+        reason = "the gateway is silent, and a new connection answers"
         return [
             Disconnect(),
             *self._end_session(ConnectionLost(f"the connection to the node broke: {reason}")),
@@ -624,53 +517,53 @@ class SessionCore:
         self._sweep_at = min(self._sweep_at, deadline)
 
     def _ping_at(self) -> float:
-        return self._heard_at + PING_S * (self._pinged + 1)
+        """Return when the next ping is due. After the last ping, that is when the connection is given up."""
+        return self._heard_at + PING_S * (self._unanswered_pings + 1)
 
-    def _ping_after_sleep(self, now: float) -> list[Effect]:
-        """Ping the gateway after a sleep.
-
-        One on this machine has slept too, and answers. One elsewhere has probably given the connection up.
-        """
-        if not self._heartbeat or self.phase not in (Phase.OPEN, Phase.LEAVING):
-            return []
-        self._heard_at = now + WAKE_S - PING_S * (PING_LIMIT + 1)
-        self._pinged = PING_LIMIT
-        return [Send(headers.Ping(0))]
-
-    def _timer(self, now: float) -> list[Effect]:
+    def _on_timer(self, now: float) -> list[Effect]:
         effects: list[Effect] = []
         if now >= self._sweep_at:
             effects += self._sweep(now)
+
         if now >= self._phase_until:
             if self.phase is Phase.WAITING:
                 return effects + self._dial(now)
-            return [*effects, Disconnect(), *self._lost(f"no answer from the gateway while {self.phase.value}", now)]
-        if self._heartbeat and self.phase in (Phase.OPEN, Phase.LEAVING) and now >= self._ping_at():
-            if now > self._ping_at() + (WAKE_S if self._pinged >= PING_LIMIT else PING_S):  # the clock has jumped
+            return effects + self._disconnect(f"no answer from the gateway while {self.phase.value}", now)
+
+        if self._has_heartbeat and self.phase in _SERVING and now >= self._ping_at():
+            is_last_timeout = self._unanswered_pings >= MAX_PINGS
+            # A timer that is later than this shows that the clock has jumped. The silence is then not the gateway's fault.
+            max_delay_s = WAKE_S if is_last_timeout else PING_S
+            if now > self._ping_at() + max_delay_s:
                 return effects + self._ping_after_sleep(now)
-            if self._pinged >= PING_LIMIT:
-                return [*effects, Disconnect(), *self._lost(f"nothing heard for {now - self._heard_at:.0f} s", now)]
-            self._pinged += 1
+            if is_last_timeout:
+                return effects + self._disconnect(f"nothing heard for {now - self._heard_at:.0f} s", now)
+            self._unanswered_pings += 1
             effects.append(Send(headers.Ping(0)))
+
         if now >= self._silence_due_at():
-            effects.append(self._begin_silence(now).advance(now))
+            silence = self._begin_silence(now)
+            effects.append(silence.advance(now))
         return effects
 
+    def _ping_after_sleep(self, now: float) -> list[Effect]:
+        """Give the gateway one ping, and `WAKE_S` for its answer.
+
+        A gateway on this machine has slept too, and answers. One elsewhere has probably given the connection up.
+        """
+        if not self._has_heartbeat or self.phase not in _SERVING:
+            return []
+        # This counts as the last ping, and is dated so that `_ping_at` is `WAKE_S` from now.
+        self._unanswered_pings = MAX_PINGS
+        self._heard_at = now + WAKE_S - PING_S * (MAX_PINGS + 1)
+        return [Send(headers.Ping(0))]
+
     def _sweep(self, now: float) -> list[Effect]:
+        """Fail the tickets whose deadlines have come."""
         error = DeadlineExceeded("the gateway did not answer in time")
-        effects: list[Effect] = []
-        next_at = inf
-        for table in (self._requests, self._pings):
-            late = [number for number, (_, deadline) in table.items() if deadline <= now]
-            effects += [Settle(table.pop(number)[0], error=error) for number in late]
-            self._long_polls.difference_update(late)
-            next_at = min(next_at, *(deadline for _, deadline in table.values()), inf)
-        for desired in self._desired.values():
-            if desired.tickets:
-                for ticket in [ticket for ticket, deadline in desired.tickets.items() if deadline <= now]:
-                    del desired.tickets[ticket]
-                    effects.append(Settle(ticket, error=error))
-                next_at = min(next_at, *desired.tickets.values(), inf)
+        effects = self._open.expire(now, error)
+        effects += self._desired.expire(now, error)
+        next_at = min(self._open.next_deadline(), self._desired.next_deadline())
         self._sweep_at = max(next_at, now + SWEEP_S)
         if effects:
             self._begin_silence(now)

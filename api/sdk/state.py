@@ -14,7 +14,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from majula.api.sdk.callbacks import Tasks, end_program, finish, is_left
+from majula.api.sdk.callbacks import Tasks, end_program, finish, must_be_awaited
 from majula.api.sdk.contexts import within
 from majula.api.sdk.outbox import Outbox
 from majula.errors import MajulaError
@@ -231,7 +231,7 @@ class Reports:
 
     def follow(self, result: object) -> None:
         """Await what `on_state` or `on_error` has returned, if it is an awaitable, after the earlier ones."""
-        if result is None or not is_left(result):
+        if result is None or not must_be_awaited(result):
             return
         if len(self._left) >= _MAX_LEFT:
             _log.error("callback.skipped reason=%d earlier calls of on_state and on_error have not ended", _MAX_LEFT)

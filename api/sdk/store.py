@@ -17,7 +17,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from majula.api.sdk.calls import Retry, check_timeout
+from majula.api.sdk.calls import check_timeout
 from majula.api.sdk.consumer import Consumer
 from majula.api.sdk.feeds import Feeds, final_error, repetition_pause_s
 from majula.api.sdk.follower import EntryReader, Follower, GapCallback, History, LogMessage, UnfitCallback
@@ -27,6 +27,7 @@ from majula.api.sdk.jobs import Fetched, Initializer, StoredMessage, check_handl
 from majula.api.sdk.middleware import Chain, Passed, Step
 from majula.api.sdk.payloads import PayloadType
 from majula.api.sdk.requests import ASK_S
+from majula.api.sdk.retries import Retry
 from majula.api.sdk.verdicts import Owner
 from majula.errors import (
     ConnectionLost,

@@ -187,7 +187,7 @@ class Topics(Session):
 
     async def end_subscription(self, subscription: Subscription) -> None:
         """End a subscription, for `Subscription.unsubscribe`."""
-        if self._withdraw(subscription) and self._is_open:
+        if self._withdraw(subscription) and self._writer.is_open:
             # Messages that are under way arrive before the answer. The subscription has ended even without one.
             with contextlib.suppress(ConnectionLost, DeadlineExceeded):
                 await self.flush()
@@ -198,7 +198,7 @@ class Topics(Session):
         same = self._interests.same(*wanted)
         if subscription in same and all(one.is_draining for one in same):
             self._step(events.RemoveDesired(("topic", *wanted)))
-            if self._is_open:
+            if self._writer.is_open:
                 with contextlib.suppress(ConnectionLost, DeadlineExceeded):  # as in `end_subscription`
                     await self.flush()
         self._interests.remove(subscription)
@@ -221,9 +221,9 @@ class Topics(Session):
             return
         while verdict == REFUSED:
             self._check_not_closed()
-            if not self._is_open:
+            if not self._writer.is_open:
                 raise Overloaded(f"no connection to the node, and {self._outbox.waiting_bytes} bytes wait for one")
-            await self._wait_for_room()
+            await self._writer.wait_for_room()
             verdict = self._outbox.add(topic, payload, retain, headers)
 
     async def _publish_acknowledged(self, topic: str, payload: object, retain: bool, headers: dict[str, str] | None) -> None:
@@ -234,9 +234,9 @@ class Topics(Session):
         header = wire.Publish(topic, encoding, RETAIN if retain else 0, headers=headers or None)
         loop = self._running_loop()
         deadline = loop.time() + REQUEST_S
-        while self._is_open and not self._outbox.has_room(len(data)):
+        while self._writer.is_open and not self._outbox.has_room(len(data)):
             if loop.time() >= deadline:
                 raise DeadlineExceeded(f"the buffer of this client was full for {REQUEST_S:g} s; the message was not sent")
-            await self._wait_for_room(timeout_s=deadline - loop.time())
+            await self._writer.wait_for_room(timeout_s=deadline - loop.time())
         await self._request(lambda ticket: events.SendRequest(header, ticket, deadline, encode_run([data])))
         self._acknowledged += 1

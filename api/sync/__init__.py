@@ -10,10 +10,10 @@ It is the asyncio client of `majula.api.sdk` in a private thread, so behaviour a
   `store` and `client` from the modules of the same names in `majula.api.sdk`, docstrings included. A test compares them.
 """
 
-from majula.api.sdk.calls import Retry
 from majula.api.sdk.follower import History, LogMessage
 from majula.api.sdk.jobs import GiveUp, RetryLater, StoredMessage
 from majula.api.sdk.message import Message
+from majula.api.sdk.retries import Retry
 from majula.api.sdk.state import State, Statistics
 from majula.api.sdk.trust import Trust
 from majula.api.sync.client import Client

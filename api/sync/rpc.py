@@ -8,7 +8,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, overload
 
-from majula.api.sdk.calls import REQUEST_S, Retry
+from majula.api.sdk.calls import REQUEST_S
+from majula.api.sdk.retries import Retry
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sync.session import Session
 

@@ -21,7 +21,7 @@ from contextvars import copy_context
 from typing import Any
 
 from majula.api.sdk import blocking
-from majula.api.sdk.callbacks import callback_task, is_async, is_generator, is_left
+from majula.api.sdk.callbacks import callback_task, is_async, is_generator, must_be_awaited
 from majula.api.sdk.consumer import OVERDUE
 from majula.api.sdk.jobs import check_handler
 from majula.api.sdk.message import Message
@@ -382,7 +382,7 @@ def _guarded(callback: Callable[..., object], arguments: tuple[Any, ...]) -> Non
 
 def check_result[R](result: R) -> R:
     """Refuse what a plain callback leaves to await, as a lambda around an async function does."""
-    if result is not None and is_left(result):
+    if result is not None and must_be_awaited(result):
         if inspect.iscoroutine(result):
             result.close()
         raise TypeError(_PLAIN)

@@ -30,6 +30,7 @@ _HISTORIES = {
     "actorsystem.forked.endpoint": {"_ROUTES_LIMIT": 3},
     "api.packages.recent": {"_KEPT_BYTES": 4_000},
     "api.sdk.calls": {"_MAX_TAILS": 3},
+    "api.sdk.retries": {"_MAX_EXPECTED_FUNCTIONS": 3},
     "gateway.rpc.abandoned_streams": {"_CANCELLED_OPENINGS": 3},
     "gateway.rpc.plans": {"PLANS_LIMIT": 3, "_PEER_PLANS": 3},
     "raft.comparison": {"_CHECKPOINTS_KEPT": 2},

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from majula.api.sdk.calls import BACKSTOP_S, CallFrames, OpenCalls, error_of_fault
-from majula.errors import InvalidRequest, LimitReached, NoProvider, Overloaded, RemoteError
+from majula.errors import InvalidRequest, LimitReached, NoProvider, Overloaded, RemoteError, TooLarge
 from majula.wire.frames import FrameReader, decode_header, result_frame
 from majula.wire.headers import Call, Encoding, Fault, Header, Result
 
@@ -57,6 +59,18 @@ def test_a_result_frame_says_the_same_as_an_encoded_one(number: int, encoding: E
 def test_a_name_that_cannot_be_sent_is_the_callers_error(name: object) -> None:
     with pytest.raises(InvalidRequest):
         call_frame(function=name)  # type: ignore[arg-type]  # what a program without a type checker may do
+
+
+@pytest.mark.parametrize(("provider", "node", "headers"), [("a\nb", "", None), ("", "a\nb", None), ("", "", {"k": 1})])
+def test_a_provider_node_or_header_that_cannot_be_sent_is_the_callers_error(provider: str, node: str, headers: Any) -> None:
+    with pytest.raises(InvalidRequest):
+        CallFrames().frame(1, b"", ("f", 1, 5, provider, node, False), headers)
+
+
+def test_headers_of_a_call_do_not_travel_with_the_next_one() -> None:
+    frames = CallFrames()
+    frames.frame(1, b"", ("f", 1, 5, "", "", False), {"k": "v"})
+    assert opened(frames.frame(2, b"", ("f", 1, 5, "", "", False)))[0] == Call(2, "f", 1, 5)
 
 
 def test_an_empty_provider_lets_the_gateway_choose() -> None:
@@ -130,3 +144,16 @@ def test_an_overloaded_provider_says_when_to_try_again() -> None:
     error = error_of_fault(Fault("overloaded", "full", "", 0.25))
     assert isinstance(error, Overloaded)
     assert error.retry_after_s == 0.25
+
+
+@pytest.mark.parametrize(
+    ("code", "kind", "has_run"), [("too_large", "TooLarge", True), ("too_large", "", False), ("conflict", "TooLarge", False)]
+)
+def test_only_a_result_over_the_limit_is_both_too_large_and_a_remote_error(code: str, kind: str, has_run: bool) -> None:
+    error = error_of_fault(Fault(code, "no", kind))
+    assert (isinstance(error, TooLarge) and isinstance(error, RemoteError)) is has_run
+
+
+@pytest.mark.parametrize(("kind", "detail"), [("unknown", {"outcome": "unknown"}), ("away", {"is_away": True}), ("other", {})])
+def test_the_type_of_a_fault_becomes_the_detail_of_its_error(kind: str, detail: dict[str, object]) -> None:
+    assert error_of_fault(Fault("no_provider", "no", kind)).detail == detail

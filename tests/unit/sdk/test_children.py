@@ -613,7 +613,7 @@ async def learn_that_jobs_are_short(client, monkeypatch):
     numbers = itertools.count(100)
     while True:
         asked = await client.asked["fetch"].get()
-        if worker._ahead():
+        if asked.request.limit > 2:
             return worker, asked
         due = {next(numbers) for _ in range(asked.request.limit)}
         asked.answer.set_result(FetchAnswer([FetchedMessage(n, 1, f"r{n}", "nothing") for n in due], fetched().ack_s))

@@ -89,7 +89,7 @@ async def test_socket_that_may_not_be_opened_is_told_at_once(monkeypatch: pytest
     async def refuse(*_: object, **__: object) -> NoReturn:
         raise PermissionError(errno.EACCES, "Permission denied")  # root, who may run this test, may open every socket
 
-    monkeypatch.setattr("majula.api.sdk.session.dial", refuse)
+    monkeypatch.setattr("majula.api.sdk.dialer.dial", refuse)
     with pytest.raises(ConnectionLost, match="Permission denied"):
         await connect("unix:/run/other.sock", timeout_s=3_600)
 
@@ -172,7 +172,7 @@ async def test_a_closed_client_refuses_everything(clients: Clients) -> None:
 
 async def test_close_bears_a_connection_that_its_last_write_finds_broken(clients: Clients, monkeypatch) -> None:
     client = await clients.connect()
-    connection = client._connection
+    connection = client._writer.connection
     monkeypatch.setattr(type(connection), "write", lambda *_: client.connection_lost(connection, "broken"))
     await client.close()
     connection.abort()
@@ -713,3 +713,12 @@ async def test_services_are_asked_of_the_gateway(gateway: FakeGateway, clients: 
     (request,) = gateway.of(headers.Request)
     assert isinstance(request, headers.Request)
     assert request.operation == "rpc.services"
+
+
+async def test_a_refusal_that_nobody_waits_for_is_counted_and_logged(gateway, clients, caplog):
+    client = await clients.connect()
+    for _ in range(2):
+        gateway.sessions[0].send(Error(0, "permission_denied", "not this topic", {}, "PUBLISH"))
+    await client.flush()
+    assert client.statistics().refused == 2
+    assert "request.refused method=PUBLISH code=permission_denied error=not this topic" in caplog.text

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 
 import pytest
 
 from majula.api.sdk import Client, Message
-from majula.errors import ConnectionLost, DeadlineExceeded, NoProvider
+from majula.errors import ConnectionLost, DeadlineExceeded, NoProvider, Unauthorized
+from majula.wire.frames import result_frame
 from majula.wire.headers import Call, Publish, Result, Unregister, Unsubscribe
+from majula.wire.values import encode_value
 from tests.unit.sdk.conftest import Clients
-from tests.unit.sdk.gateway import FakeGateway
+from tests.unit.sdk.gateway import FakeGateway, revoke_old
 from tests.unit.sdk.handlers import Slow
+from tests.unit.sdk.scripted import fetched
 
 
 @pytest.fixture
@@ -296,3 +300,49 @@ async def test_closing_lets_a_callback_finish_its_message_and_says_what_it_cuts_
     assert "session.cut_off received_messages=3 open_calls=1 running_calls=1 " in caplog.text
     with pytest.raises(ConnectionLost):
         await call
+
+
+async def test_closing_ends_the_task_of_a_handler_that_catches_its_cancellation(clients: Clients) -> None:
+    client = await clients.connect()
+    handler_tasks = asyncio.Queue()
+
+    async def hang() -> None:
+        handler_tasks.put_nowait(asyncio.current_task())
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+
+    await client.register("hang", hang)
+    call = client.start_call("hang")
+    task = await handler_tasks.get()
+    await client.close()
+    with pytest.raises(ConnectionLost):
+        await call
+    assert task.done()
+
+
+async def test_closing_does_not_interrupt_the_cleanup_of_a_job_whose_session_the_node_has_ended(
+    gateway: FakeGateway, clients: Clients, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("majula.api.sdk.session.CLOSE_S", 0.0)
+    gateway.answers[Call] = lambda _, fetch: [result_frame(fetch.call, *encode_value(fetched(1)))]
+    job_tasks = asyncio.Queue()
+    cleanup = Slow()
+
+    async def handle(_: object) -> None:
+        job_tasks.put_nowait(asyncio.current_task())
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await cleanup("job")
+
+    client = await clients.connect(token="mjl_old")
+    subscription = await client.subscribe("t")
+    await client.store("jobs").consume("workers", handle, concurrency=1)
+    task = await job_tasks.get()
+    revoke_old(gateway)
+    with pytest.raises(Unauthorized):
+        await subscription.receive()
+    await client.close()
+    cleanup.go.set()
+    await asyncio.wait([task])
+    assert cleanup.finished == ["job"]

@@ -9,7 +9,7 @@ import threading
 import msgspec
 import pytest
 
-from majula.api.sdk import renewal, session_core
+from majula.api.sdk import backoff, renewal
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, NotFound, PermissionDenied, Unauthorized, Unavailable
 from majula.wire.headers import Error, Reply, Request
 from tests.unit.sdk.gateway import presented
@@ -58,7 +58,7 @@ class Scene:
 
 @pytest.fixture
 def scene(clients, monkeypatch):
-    monkeypatch.setattr(session_core, "RETRY_FIRST_S", 0.001)
+    monkeypatch.setattr(backoff, "RETRY_FIRST_S", 0.001)
     monkeypatch.setattr(renewal, "SHORTEST_PAUSE_S", 0.001)
     monkeypatch.setattr(renewal, "CLOCK_CHECK_S", DAY_S)
     monkeypatch.setattr(renewal, "retry_pause_s", lambda *_: 0)

@@ -7,6 +7,7 @@ import pytest
 
 import majula
 from majula.api.sdk import calls
+from majula.api.sdk.retries import Expectations
 from majula.errors import ConnectionLost, Draining, NoProvider
 from majula.wire.calls import AWAY, STREAM
 from majula.wire.headers import Call, Fault, Reconnect, Register, Result
@@ -199,7 +200,7 @@ async def test_retry_does_not_wait_for_a_bridge_that_is_away(gateway, clients):
 
 
 def test_function_is_expected_for_half_a_minute_after_the_session():
-    expectations = calls.Expectations()
+    expectations = Expectations()
     expectations.answered("f")
     expectations.session_ended(0)
     assert [expectations.is_away("f", NoProvider(""), now) for now in (29, 31)] == [True, False]

@@ -47,6 +47,15 @@ async def test_what_passes_is_tried_again(gateway: FakeGateway, clients: Clients
     assert len(came) == 3
 
 
+@pytest.mark.parametrize("retry", [3, True, "3", {"attempts": 3}])
+async def test_anything_but_a_retry_is_refused_with_an_example(gateway: FakeGateway, clients: Clients, retry) -> None:
+    came = refusing(gateway, 0, "overloaded")
+    client = await clients.connect()
+    with pytest.raises(InvalidRequest, match=r"idempotent=True, retry=majula\.Retry\(attempts=3\)"):
+        await client.call("f", idempotent=True, retry=retry)
+    assert came == []
+
+
 async def test_the_last_error_is_raised(gateway: FakeGateway, clients: Clients) -> None:
     came = refusing(gateway, 9, "overloaded")
     client = await clients.connect()
@@ -98,6 +107,16 @@ def test_pauses_grow_up_to_their_limit() -> None:
     pauses = [Retry(100, 0.1, 0.8).pause_s(n, Unavailable(), Random(3)) for n in range(1, 8)]
     assert pauses[0] is not None and pauses[-1] is not None
     assert (pauses[0] <= 0.1, 0.4 <= pauses[-1] <= 0.8) == (True, True)
+
+
+def test_each_pause_is_twice_as_long_as_the_one_before() -> None:
+    first_s, second_s = (Retry(100, 0.1, 60).pause_s(attempt, Unavailable(), Random(3)) for attempt in (1, 2))
+    assert first_s is not None
+    assert second_s == 2 * first_s
+
+
+def test_the_pause_after_thousands_of_attempts_does_not_overflow() -> None:
+    assert Retry(10_000).pause_s(5_000, Unavailable(), Random(1)) is not None
 
 
 @pytest.mark.parametrize("error", [DeadlineExceeded(), RemoteError(), NoProvider()])

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from math import inf
-from random import Random
-from typing import Any
 
 import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from majula.api.sdk.desired import desired_key
 from majula.api.sdk.events import (
     AddDesired,
     Announce,
@@ -19,17 +18,14 @@ from majula.api.sdk.events import (
     Disconnect,
     Drain,
     Drained,
-    Effect,
     Event,
     Failed,
     Forget,
     Lost,
     Opened,
-    Received,
     Refused,
     RemoveDesired,
     Resume,
-    Send,
     SendRequest,
     SessionEnded,
     Settle,
@@ -38,71 +34,11 @@ from majula.api.sdk.events import (
     Withdrawn,
     Woke,
 )
-from majula.api.sdk.session_core import PING_S, WAKE_S, Phase, SessionCore, desired_key
-from majula.api.sdk.trust import Secret
+from majula.api.sdk.session_core import PING_S, WAKE_S, Phase
 from majula.errors import ConnectionLost, DeadlineExceeded, PermissionDenied, ProtocolError, Unauthorized
 from majula.wire import headers
-from majula.wire.headers import Ack, Header, Hello, Register, Subscribe, Welcome
-
-WELCOME = Welcome(1, "n1", "c1", "s3cret", "gateway:1", {})
-
-
-class Harness:
-    """A core with its clock; keeps everything it said."""
-
-    def __init__(self, *, client_id: str = "", **options) -> None:
-        self.now = 100.0
-        self.said: list[Effect] = []
-        self.core = SessionCore(client_id=client_id, token=Secret(""), agent="test", random=Random(1), **options)
-
-    def tell(self, event: Event) -> list[Effect]:
-        effects = self.core.handle(event, self.now)
-        self.said += effects
-        return effects
-
-    def hear(self, header: Header, body: bytes = b"") -> list[Effect]:
-        self.core.heard(self.now)
-        return self.tell(Received(header, body))
-
-    def fire(self) -> list[Effect]:
-        """Jump to the deadline and fire; the deadline must then have moved."""
-        at = self.core.next_deadline()
-        assert at < inf
-        self.now = max(self.now, at)
-        effects = self.tell(TimerFired())
-        assert self.core.next_deadline() > at
-        return effects
-
-    def open(self) -> Harness:
-        """As far as greeting goes; subscriptions still have to be acknowledged."""
-        self.tell(Start())
-        self.tell(Opened())
-        self.hear(WELCOME)
-        return self
-
-    def acknowledge_all(self, effects: list[Effect]) -> list[Effect]:
-        found: list[Effect] = []
-        for header in sent(effects):
-            if isinstance(header, Subscribe | Register):
-                found += self.hear(Ack(header.request, "gateway"))
-        return found
-
-
-def of[E](kind: type[E], effects: list[Effect]) -> list[E]:
-    return [effect for effect in effects if isinstance(effect, kind)]
-
-
-def sent(effects: list[Effect]) -> list[Header]:
-    return [effect.header for effect in of(Send, effects)]
-
-
-def names(effects: list[Effect]) -> list[str]:
-    return [effect.state.name for effect in of(Announce, effects)]
-
-
-def subscribe(topic: str = "t", ticket: Any = "w", *, deadline: float = inf, again: bool = False, **more: Any) -> AddDesired:
-    return AddDesired(Subscribe(0, topic, **more), ticket, deadline, again)
-
+from majula.wire.headers import Ack, Header, Hello, Register, Subscribe
+from tests.unit.sdk.core_harness import WELCOME, Harness, names, of, sent, subscribe
 
 # --- coming up
 

@@ -209,7 +209,7 @@ async def test_a_stream_whose_provider_is_lost_never_looks_complete_and_does_not
 async def test_a_provider_that_loses_its_connection_closes_its_generators(rig):
     stream = rig.caller.stream("waits")
     await anext(stream)
-    rig.provider._break("cut by the test")
+    rig.provider._writer.abort("cut by the test")
     await rig.closed.wait()
 
 

@@ -11,12 +11,13 @@ import msgspec
 import pytest
 
 import majula
-from majula.api.sdk import events, renewal, session_core, tokens
+from majula.api.sdk import backoff, dialer, events, renewal, session_core, tokens
 from majula.errors import ConnectionLost, InvalidRequest, LimitReached, Unauthorized
 from majula.system import clock
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Error, Hello, Reply, Request
 from tests.unit.sdk.gateway import presented, revoke_old
+from tests.waiting import TIMEOUT_S
 
 
 class Service:
@@ -44,7 +45,7 @@ def expire_in(gateway, seconds):
 
 @pytest.fixture(autouse=True)
 def service(gateway, monkeypatch):
-    monkeypatch.setattr(session_core, "RETRY_FIRST_S", 0.001)
+    monkeypatch.setattr(backoff, "RETRY_FIRST_S", 0.001)
     monkeypatch.setattr(session_core, "RENEWAL_S", 0.0)
     monkeypatch.setattr(renewal, "SHORTEST_PAUSE_S", 0.001)
     monkeypatch.setattr(renewal, "MAX_PAUSE_S", 0.002)
@@ -119,6 +120,21 @@ def test_the_time_of_the_function_does_not_count_against_the_gateway():
     assert core.next_deadline() > tokens.FETCH_S
     core.handle(events.TokenFetched(), 3.0)
     assert core.next_deadline() == 3.0 + session_core.GREETING_S
+
+
+async def test_a_dial_that_hangs_does_not_get_the_time_of_the_function(clients, service, monkeypatch):
+    real_dial = dialer.dial
+
+    async def hang_once(*_, **__):
+        monkeypatch.setattr(dialer, "dial", real_dial)
+        monkeypatch.setattr(session_core, "GREETING_S", TIMEOUT_S)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(dialer, "dial", hang_once)
+    monkeypatch.setattr(session_core, "GREETING_S", 0.01)
+    monkeypatch.setattr(session_core, "FETCH_S", 10 * TIMEOUT_S)
+    await clients.connect(token=service, timeout_s=TIMEOUT_S)
+    assert service.calls == 2
 
 
 async def test_the_error_names_what_the_function_has_raised():
