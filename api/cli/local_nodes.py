@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import os
 from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
 
 import click
 
-from majula.api.cli.control import local_statuses
-from majula.api.local_sockets import run_roots
+from majula.api.cli.control import CONTROL, local_statuses, status_at
+from majula.api.cli.output import printable
+from majula.api.local_sockets import find_sockets, run_roots
 from majula.api.node_status import NodeStatus
 from majula.api.unseen_nodes import check_unseen
 from majula.errors import Conflict, NoSuchNode, Unavailable
 from majula.system.files import user_id
+from majula.system.sockets import is_listening
 from majula.system.terminal import command_line
 
 
@@ -48,16 +52,40 @@ def address_of_named(name: str) -> str:
     return address
 
 
-def address_among_several(name: str) -> str | None:
-    """`address_of_named`, if a client without an address could not choose a node. None: it can, or no node runs."""
+def address_of_local(name: str, *, is_in_mesh: Callable[[], bool]) -> str | None:
+    """Return `address_of_named` if only that address leads to the node, or None if the command should connect as usual.
+
+    Args:
+        is_in_mesh: asks the node that a client without an address finds whether its mesh has this name.
+    """
     from majula.api.sdk.address import find_default_address  # noqa: PLC0415  # `--help` loads no client
 
     try:
-        find_default_address()
+        usual = find_default_address()
     except Conflict:
         return address_of_named(name)
     except NoSuchNode:
         return None  # the command reports it when it connects
+
+    # The node of `majula up` is preferred to all others, but it can pass a request on only within its own mesh.
+    sockets = find_sockets(run_roots(os.environ, user_id()), user_id(), CONTROL)
+    other_sockets = [socket for socket in sockets if socket.parent != Path(usual.path).parent]
+    # The mesh is asked first, so that a local node which hangs delays no command that is meant for the mesh.
+    if not other_sockets or is_in_mesh():
+        return None
+    others = []
+    for socket in other_sockets:
+        status = status_at(socket)
+        if status is not None and status.node_id == name:
+            return address_of_named(name)
+        if status is not None:
+            others.append(status.node_id)
+        elif is_listening(socket):
+            others.append(f"one in {socket.parent} that does not answer")
+
+    # The command goes on, because a message may wait for a node that joins later.
+    if others:
+        click.echo(printable(f"warning: the mesh has no node {name!r}; other nodes here are {', '.join(others)}"), err=True)
     return None
 
 

@@ -22,7 +22,7 @@ import msgspec
 from majula.api.cli import control
 from majula.api.cli.exits import OK, TOO_LATE, Stopped, exit_on_error, unfinished
 from majula.api.cli.help_page import ConnectionOption
-from majula.api.cli.local_nodes import NodeChoice, address_among_several, address_of_named
+from majula.api.cli.local_nodes import NodeChoice, address_of_local, address_of_named
 from majula.api.cli.numbers import Real
 from majula.api.cli.output import CLEAR_SCREEN, draw, print_json, printable
 from majula.api.cli.values import read_line
@@ -171,11 +171,25 @@ def mesh_options(command: Callable[..., Any], *, chooses_connection: bool = True
 
 
 def choose_connection(options: NodeOptions, node: str) -> NodeOptions:
-    """The options with the address of `node`, if several nodes run on this machine and nothing else chooses between them."""
+    """Return the options with the address of `node`, if it runs on this machine and the usual connection does not lead to it."""
     if options.address or not node:
         return options
-    address = address_among_several(node)
+    address = address_of_local(node, is_in_mesh=partial(_is_in_mesh, options, node))
     return options._replace(address=address, is_node_local=address is not None)
+
+
+def _is_in_mesh(options: NodeOptions, node: str) -> bool:
+    """Whether the node that a command usually connects to knows this name, or may know it."""
+    from majula.routing import operations as routing  # noqa: PLC0415  # few commands need it
+
+    try:
+        answer: routing.NodesAnswer = ask(options, routing.NODES, routing.NodesRequest(all=True))
+    except ConnectionLost:
+        raise  # The command itself would wait as long again for the same error.
+    except MajulaError:
+        # A command that is meant for another machine must never change a local node of the same name.
+        return True
+    return any(line.node == node for line in answer.nodes)
 
 
 def complete_node(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import select
+import shutil
 import signal
 import socket
 import textwrap
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 from msgspec.structs import replace
 
+import majula.sync
 from majula.admin.machine import commands
 from majula.config.changes.editing import edited
 from majula.config.plain import given_values
@@ -23,7 +27,7 @@ from majula.runner.exits import ALREADY_RUNNING, BAD_CONFIG, CANNOT_BIND, NOT_RE
 from majula.testing import free_ports
 from majula.testing.processes import is_alive
 from tests.cluster.rigs.homes import JOIN, Home, public_address
-from tests.waiting import POLL_S, TIMEOUT_S
+from tests.waiting import POLL_S, TIMEOUT_S, block_until
 
 
 def altered(invite: str, **fields: str) -> str:
@@ -192,6 +196,50 @@ def test_removed_machine_joins_again_by_the_printed_commands(home: Home, vps: Ho
     invite = vps.invite("found")
     home.run(home.refusal(invite).reason.splitlines()[-1])
     assert "found is linked to vps" in home.run(JOIN, invite)
+
+
+def test_signaling_server_of_a_public_node_lists_what_each_node_offers(home: Home, vps: Home) -> None:
+    home.run(f"{JOIN} --single", vps.invite("shop"))
+    home.run("majula store create orders")
+    names = [f"f{number:03}" for number in range(600)]  # more than one page
+
+    def offers():
+        lines = json.loads(vps.run("majula signaling nodes --json"))["nodes"]
+        return {line["node"]: (line["functions"], line["stores"]) for line in lines}
+
+    with majula.sync.connect(f"unix:{next(home.folder.glob('r/*/native*.sock'))}") as client:
+        for name in names:
+            client.register(name, lambda: None, sync=name == names[-1])
+        block_until(lambda: len(offers().get("shop", ([], []))[1]) == 2)
+        assert offers()["shop"] == (names, ["orders", "orders-dead"])
+        assert re.search(
+            r"^shop +online .* f000 (f... ){6}f007 and 592 more +orders orders-dead$",
+            vps.run("majula signaling nodes"),
+            re.MULTILINE,
+        )
+
+
+def test_name_finds_a_local_node_beside_that_of_up_unless_the_mesh_has_the_name(home: Home, vps: Home) -> None:
+    home.run(f"{JOIN} --single", vps.invite("twin"))
+    with ExitStack() as stack:
+        for name, port in zip(("a", "twin"), free_ports(2), strict=True):
+            settings = {"node_id": name, "processes": "single", "data_dir": name, "majula_servers": [{"port": port}]}
+            (vps.folder / f"{name}.yaml").write_text(json.dumps(settings))
+            node = stack.enter_context(vps.start(f"exec majula node run {name}.yaml"))
+            stack.callback(node.terminate)
+            assert any(line.startswith(f"majula node {name} is ready") for line in node.stdout)
+
+        assert "router" in vps.run("majula actors --node a")
+        assert json.loads(vps.run("majula call node_info --provider init --node a"))["id"] == "a"
+        assert re.search("other nodes here are (a, twin|twin, a)\n.*no_such_node", vps.run("majula actors --node b", code=3))
+
+        # A local node that hangs must not even be asked.
+        (vps.folder / "r/hung").mkdir(0o700)
+        stack.callback(shutil.rmtree, vps.folder / "r/hung")
+        hung = stack.enter_context(socket.create_server(str(vps.folder / "r/hung/control.sock"), family=socket.AF_UNIX))
+        assert [line["peer"] for line in json.loads(vps.run("majula links --node twin --json"))["links"]][:1] == ["vps"]
+        assert select.select([hung], [], [], 0)[0] == []
+        assert "r/hung that does not answer" in vps.run("majula actors --node b", code=3)
 
 
 def test_commands_find_the_node_and_its_file_beside_a_signaling_server(vps: Home) -> None:
