@@ -156,7 +156,8 @@ def test_forwarding_in_the_background_outlives_the_command_and_its_tunnel(user: 
 
 def test_ctrl_c_on_a_terminal_reaches_the_remote_command(user: User) -> None:
     ours, theirs = pty.openpty()
-    command = user.command("""-t home:{own} 'trap "exit 7" INT; echo ready; read line'""")
+    # The program that waits must say "ready" itself. A signal just before bash's own `read` would not interrupt it.
+    command = user.command("""-t home:{own} 'trap "exit 7" INT; echo ready | cat - /dev/tty'""")
     with subprocess.Popen(command, stdin=theirs, stdout=subprocess.PIPE) as process, open(ours, "wb", 0) as keyboard:
         os.close(theirs)
         assert process.stdout.readline() == b"ready\r\n"
