@@ -20,7 +20,8 @@ def starve(kept: list[bytes]) -> None:
     for block in _BLOCKS:
         try:
             while True:
-                kept.append(bytes(block))
+                # In CPython 3.15.1, an `append` that gets no memory frees its item twice, which corrupts the heap (gh-151818).
+                kept += (bytes(block),)
         except MemoryError:
             continue  # smaller ones may still fit
     raise MemoryError("told to have none left")
