@@ -185,7 +185,7 @@ async def test_bounded_wait_names_the_holder_and_leaves(node, wait_s):
         ((ConnectionLost("broken"),), "broken"),
     ],
 )
-async def test_bounded_wait_without_a_decision_is_unavailable(node, monkeypatch, answers, reason):
+async def test_bounded_wait_without_a_decision_is_unavailable(node, monkeypatch, steady_clock, answers, reason):
     monkeypatch.setattr("majula.api.sdk.election._TRY_S", 0.02)
     monkeypatch.setattr("majula.api.sdk.election._LAST_TRY_S", 0.02)
     monkeypatch.setattr("majula.api.sdk.election._LEAVE_S", 0.01)
@@ -246,7 +246,7 @@ async def test_bounded_wait_reports_what_the_raft_group_says_at_its_end(node, ha
         await candidate.on_duty(0.01).__aenter__()
 
 
-async def test_try_that_gives_up_still_takes_the_refusal_of_its_read(node, monkeypatch):
+async def test_try_that_gives_up_still_takes_the_refusal_of_its_read(node, monkeypatch, steady_clock):
     monkeypatch.setattr("majula.api.sdk.election._TRY_S", 0.02)
     monkeypatch.setattr("majula.api.sdk.election._LAST_TRY_S", 0.02)
     read = asyncio.get_running_loop().create_future()
