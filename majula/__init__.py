@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from majula.errors import CallRefused, MajulaError
     from majula.wire.users import decode_user, encode_user, user_of
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 __all__ = [
     "Call",

@@ -18,6 +18,7 @@ RELEASES = {
     "0.3.0-2": "3f7f57fb",  # the second release that calls itself 0.3.0
     "0.4.0": "e283a4cf",
     "0.5.0": "6bcd231e",
+    "0.6.0": "25de98b7",
 }
 """The commit of each version, oldest first."""
 

@@ -24,7 +24,7 @@ import { Change, Wait, guarded, within } from "./waiting.js";
 /** @import { ConnectionOwner } from "./connection.js" */
 /** @import { Header, Receiver } from "./frames.js" */
 
-const AGENT = "majula-js/0.6.0";
+const AGENT = "majula-js/0.7.0";
 
 const CONNECT_MS = 5000;
 const ATTEMPT_MS = 10_000; // for the handshake and WELCOME. A healthy gateway answers in milliseconds
