@@ -45,7 +45,13 @@ def definition(file, name):
 
 
 def fields(file, name):
-    return [line.target.id for line in definition(file, name).body if isinstance(line, ast.AnnAssign)]
+    return [encoded_name(line) for line in definition(file, name).body if isinstance(line, ast.AnnAssign)]
+
+
+def encoded_name(line):
+    """The name of a field, or the one that its `msgspec.field(name=...)` gives it."""
+    names = [keyword.value.value for keyword in getattr(line.value, "keywords", ()) if keyword.arg == "name"]
+    return names[0] if names else line.target.id
 
 
 @pytest.mark.parametrize("module", STARTED_MODULES)
